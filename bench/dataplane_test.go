@@ -62,12 +62,12 @@ func service(i, n int, other netip.Addr) *model.Service {
 }
 
 func full() *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for i := range services {
 			e.SetService(service(i, perService, netip.Addr{}))
 		}
-	}).On(node)
+	}).ForNode(node)
 }
 
 func open(b *testing.B, ns netns.NS) *kernel.Applier {
@@ -95,7 +95,7 @@ func BenchmarkDataplaneLoad(b *testing.B) {
 	var inKernel int64
 	for b.Loop() {
 		b.StopTimer()
-		a, err := kernel.Open(kernel.Config{Netns: netnstest.Namespace(b, "bench")})
+		a, err := kernel.Open(kernel.Config{Netns: netnstest.NewNamespace(b, "bench")})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func BenchmarkDataplaneLoad(b *testing.B) {
 
 // BenchmarkDataplaneRestart opens and adopts a namespace that is programmed already.
 func BenchmarkDataplaneRestart(b *testing.B) {
-	s, ns := full(), netnstest.Namespace(b, "bench")
+	s, ns := full(), netnstest.NewNamespace(b, "bench")
 	program(b, open(b, ns), s)
 	start := cpu()
 	for b.Loop() {
@@ -129,7 +129,7 @@ func BenchmarkDataplaneRestart(b *testing.B) {
 
 // BenchmarkDataplaneDiff compares kernel and plan at full size.
 func BenchmarkDataplaneDiff(b *testing.B) {
-	a := open(b, netnstest.Namespace(b, "bench"))
+	a := open(b, netnstest.NewNamespace(b, "bench"))
 	program(b, a, full())
 	start := cpu()
 	for b.Loop() {
@@ -154,12 +154,12 @@ func BenchmarkDataplaneChange(b *testing.B) {
 		{"new-service", func(i int) *model.Service { return service(services+i, perService, netip.Addr{}) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			s, a := full(), open(b, netnstest.Namespace(b, "bench"))
+			s, a := full(), open(b, netnstest.NewNamespace(b, "bench"))
 			program(b, a, s)
 			runtime.GC()
 			var took []time.Duration
 			for i := 0; b.Loop(); i++ {
-				next := s.With(func(e *model.Edit) { e.SetService(c.change(i)) }).On(node)
+				next := s.Edit(func(e *model.Editor) { e.SetService(c.change(i)) }).ForNode(node)
 				start := time.Now()
 				program(b, a, next)
 				if err := a.Reap(context.Background(), next); err != nil {
@@ -178,11 +178,11 @@ func BenchmarkDataplaneChange(b *testing.B) {
 // BenchmarkDataplaneSilentNode is one of 100 nodes that dies and comes back, at full size: half of the Services have an
 // endpoint there.
 func BenchmarkDataplaneSilentNode(b *testing.B) {
-	s, a := full().WithSilent(nil, model.Empty()), open(b, netnstest.Namespace(b, "bench"))
+	s, a := full().WithDeadNodes(nil, model.EmptySnapshot()), open(b, netnstest.NewNamespace(b, "bench"))
 	program(b, a, s)
 	last, start := s, cpu()
 	for i := 0; b.Loop(); i++ {
-		next := s.WithSilent(hosts[:(i+1)%2], last)
+		next := s.WithDeadNodes(hosts[:(i+1)%2], last)
 		program(b, a, next)
 		if err := a.Reap(context.Background(), next); err != nil {
 			b.Fatal(err)

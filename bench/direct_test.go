@@ -22,10 +22,10 @@ func BenchmarkDirectHop(b *testing.B) {
 	samples := map[string][]float64{}
 	for round := range 18 {
 		s, name := l.Service("bench", "r r", client.To), []string{"plain", "passed"}[round%2]
-		s.DirectReturn = name == "passed"
+		s.DSR = name == "passed"
 		l.Set(s, nil)
 		conn := client.MustDial(b)
-		for s.DirectReturn && strings.HasPrefix(conn.Pod, l.Announcer(client.To.Addr()).Name) {
+		for s.DSR && strings.HasPrefix(conn.Pod, l.Announcer(client.To.Addr()).Name) {
 			conn = client.MustDial(b)
 		}
 		const requests = 10_000
@@ -50,7 +50,7 @@ func BenchmarkDirectChange(b *testing.B) {
 	for _, services := range []int{1, 1000} {
 		b.Run(fmt.Sprint(services), func(b *testing.B) {
 			l := spreading.NewLAN(b, 3)
-			l.Edit(func(e *model.Edit) {
+			l.Edit(func(e *model.Editor) {
 				for i, at := 0, spreading.Addrs[0]; i < services; i, at = i+1, netip.AddrPortFrom(at.Addr().Next(), 80) {
 					e.SetService(l.Service(fmt.Sprint(i), "r r r", at))
 				}
@@ -60,7 +60,7 @@ func BenchmarkDirectChange(b *testing.B) {
 			loaded, memory := time.Since(start), kernelMemory()-before
 			for i := 0; b.Loop(); i++ {
 				s := l.Service("0", []string{"r r rr", "r r r"}[i%2], spreading.Addrs[0])
-				l.Edit(func(e *model.Edit) { e.SetService(s) })
+				l.Edit(func(e *model.Editor) { e.SetService(s) })
 				node.Apply(l.Snapshot)
 			}
 			start = time.Now()

@@ -37,8 +37,8 @@ type busyNode struct {
 }
 
 func newBusyNode(b *testing.B) *busyNode {
-	ns, pods := netnstest.Namespace(b, "node"), netnstest.Namespace(b, "pods")
-	netnstest.Link(b, ns, "eth0", "172.30.0.11/24", pods, "eth0", "172.30.0.12/24")
+	ns, pods := netnstest.NewNamespace(b, "node"), netnstest.NewNamespace(b, "pods")
+	netnstest.AddVethPair(b, ns, "eth0", "172.30.0.11/24", pods, "eth0", "172.30.0.12/24")
 	netnstest.Run(b, ns, "sh", "-ec", `ip route add default via 172.30.0.12
 		sysctl -qw net.netfilter.nf_conntrack_tcp_timeout_syn_sent=600`)
 	netnstest.Run(b, pods, "ip", "route", "add", "local", "10.244.2.0/24", "dev", "lo")
@@ -47,9 +47,9 @@ func newBusyNode(b *testing.B) *busyNode {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { l.Close() })
-	n := &busyNode{b: b, ns: ns, applier: open(b, ns), last: model.Empty()}
-	r := reset.New(reset.Config{Netns: ns, Dataplane: n.applier, Report: func(string) {}})
-	n.drainer = drainer.New(drainer.Config{Tables: []drainer.Table{r}, Paused: func() bool { return false },
+	n := &busyNode{b: b, ns: ns, applier: open(b, ns), last: model.EmptySnapshot()}
+	r := reset.New(reset.Config{Netns: ns, Dataplane: n.applier, ReportProblem: func(string) {}})
+	n.drainer = drainer.New(drainer.Config{Tables: []drainer.ConnTable{r}, Paused: func() bool { return false },
 		Log: slog.New(slog.DiscardHandler)})
 	var running sync.WaitGroup
 	b.Cleanup(running.Wait)
@@ -94,12 +94,12 @@ func primary(moves int) *model.Service {
 }
 
 func (n *busyNode) apply(services ...*model.Service) {
-	n.last = n.last.With(func(e *model.Edit) {
+	n.last = n.last.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for _, s := range services {
 			e.SetService(s)
 		}
-	}).On(node)
+	}).ForNode(node)
 	ctx := n.b.Context()
 	err := n.drainer.Withdraw(ctx, n.last)
 	program(n.b, n.applier, n.last)
@@ -167,7 +167,7 @@ func BenchmarkDrainBesideFlapping(b *testing.B) {
 			time.Sleep(time.Second)
 		}
 	}
-	n.last = n.last.With(func(e *model.Edit) { e.DeleteService(service(1, 1, netip.Addr{}).Name) })
+	n.last = n.last.Edit(func(e *model.Editor) { e.DeleteService(service(1, 1, netip.Addr{}).Name) })
 	n.apply()
 
 	var longest time.Duration

@@ -25,16 +25,16 @@ func nodeAddrAt(i int) netip.Addr { return routerAddr(i).Next() }
 
 // startRouter starts router i in a namespace of its own, with the node as its only neighbor.
 func (w *world) startRouter(t *testing.T, i int, asn uint32, node router.Neighbor) (*router.Router, netns.NS) {
-	ns := netnstest.Namespace(t, "router")
-	netnstest.Link(t, w.node, fmt.Sprint("uplink", i), nodeAddrAt(i).String()+"/24", ns, "eth0",
+	ns := netnstest.NewNamespace(t, "router")
+	netnstest.AddVethPair(t, w.node, fmt.Sprint("uplink", i), nodeAddrAt(i).String()+"/24", ns, "eth0",
 		routerAddr(i).String()+"/24")
 	node.Addr = nodeAddrAt(i).String()
 	r := router.Start(t, router.BIRD, ns, router.Config{ASN: asn, Neighbors: []router.Neighbor{node}})
 	// A speaker that is refused waits before it dials again.
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		if yes, err := ns.Listens(netip.AddrPortFrom(routerAddr(i), 179), unix.IPPROTO_TCP); yes {
+		if yes, err := ns.IsListening(netip.AddrPortFrom(routerAddr(i), 179), unix.IPPROTO_TCP); yes {
 			return r, ns
-		} else if time.Since(start) > netnstest.Wait {
+		} else if time.Since(start) > netnstest.LongTimeout {
 			t.Fatalf("BIRD does not listen: %v", err)
 		}
 	}

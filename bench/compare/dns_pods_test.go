@@ -42,7 +42,7 @@ func TestVerifiedPods(t *testing.T) {
 						"--kubeconfig", kubeconfig, fmt.Sprint("--dns-watch-pods=", mode == "verified")}
 				}}, api)
 				r.await(t, "resolve the last pod", func() error {
-					addrs, err := server.Ask(t.Context(), w.node, netip.MustParseAddrPort(nodeAddr+":53"), last)
+					addrs, err := server.LookupAddrs(t.Context(), w.node, netip.MustParseAddrPort(nodeAddr+":53"), last)
 					if len(addrs) == 0 {
 						return fmt.Errorf("no address (%v)", err)
 					}

@@ -79,7 +79,7 @@ func compareRouteRequests(t *testing.T, proxies []gatewayProxy) {
 		c.proxies = append(c.proxies, g.proxy)
 		if p.name == minatoName {
 			c.proxies = append(c.proxies,
-				runningProxy{httpProxy{name: ingressName, plain: statuswriter.FrontPorts.HTTP}, g.proxy.running})
+				runningProxy{httpProxy{name: ingressName, plain: statuswriter.ProxyServiceTargetPorts.HTTP}, g.proxy.running})
 		}
 	}
 	for _, p := range c.proxies {

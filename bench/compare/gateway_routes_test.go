@@ -101,13 +101,13 @@ func (g *gateway) start(t *testing.T) (took time.Duration) {
 
 // targetPort reads minato's port from the Service in front of the Gateway, as a service proxy would.
 func (g *gateway) targetPort(t *testing.T) (port uint16) {
-	front := model.FrontOf(model.ObjectName{Namespace: namespace, Name: g.class})
+	front := model.GatewayService(model.ObjectName{Namespace: namespace, Name: g.class})
 	g.proxy.await(t, "read the Service in front of the Gateway", func() error {
 		s, err := g.cluster.core.CoreV1().Services(namespace).Get(t.Context(), front.Name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
-		if len(s.Spec.Ports) != 1 || s.Spec.Ports[0].TargetPort.IntVal < model.FirstTargetPort {
+		if len(s.Spec.Ports) != 1 || s.Spec.Ports[0].TargetPort.IntVal < model.FirstGatewayTargetPort {
 			return fmt.Errorf("its ports are %+v", s.Spec.Ports)
 		}
 		port = uint16(s.Spec.Ports[0].TargetPort.IntVal)
@@ -136,7 +136,7 @@ func (c *routeClient) get(host, page string) (body string, err error) {
 		}
 		c.conn = conn
 	}
-	if err = c.conn.SetDeadline(time.Now().Add(netnstest.Wait)); err == nil {
+	if err = c.conn.SetDeadline(time.Now().Add(netnstest.LongTimeout)); err == nil {
 		body, err = clientConn{Conn: c.conn}.get(host, page)
 	}
 	if err != nil && !errors.As(err, new(statusError)) {

@@ -55,7 +55,7 @@ func traefikGateway(name string, flags ...string) gatewayProxy {
 func tunedTraefik(t *testing.T) gatewayProxy {
 	dir := t.TempDir()
 	cert := filepath.Join(dir, "certificate.pem")
-	if _, err := proxy.DefaultCertificate(cert); err != nil {
+	if _, err := proxy.LoadOrCreateCertificate(cert); err != nil {
 		t.Fatal(err)
 	}
 	store := fmt.Sprintf("tls: {stores: {default: {defaultCertificate: {certFile: %[1]q, keyFile: %[1]q}}}}", cert)

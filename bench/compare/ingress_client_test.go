@@ -48,7 +48,7 @@ func (s *site) open(p runningProxy, over protocol, from netip.Addr, host, page s
 	}
 	c.Conn = c.tcp
 	body := ""
-	err = c.SetDeadline(time.Now().Add(netnstest.Wait))
+	err = c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	if err == nil && over.tls {
 		c.Conn, err = handshake(c.tcp, host, over)
 	}

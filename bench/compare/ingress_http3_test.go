@@ -126,7 +126,10 @@ func (s *site) dialHTTP3(t *testing.T, p runningProxy) (client *http.Client, han
 		t.Fatalf("%s: the cipher suite is %s", p.name, tls.CipherSuiteName(got))
 	}
 	transport := (&http3.Transport{DisableCompression: true}).NewClientConn(c)
-	return &http.Client{Transport: transport, Timeout: netnstest.Wait}, func() { c.CloseWithError(0, ""); socket.Close() }
+	return &http.Client{Transport: transport, Timeout: netnstest.LongTimeout}, func() {
+		c.CloseWithError(0, "")
+		socket.Close()
+	}
 }
 
 type timedAnswer struct {

@@ -38,7 +38,7 @@ func (p httpProxy) address(over protocol) string {
 // httpProxies returns the proxies that -peers selects, and prints the versions of all programs in use.
 func httpProxies(t *testing.T) []httpProxy {
 	cert := filepath.Join(t.TempDir(), "certificate.pem") // with its key
-	if _, err := proxy.DefaultCertificate(cert); err != nil {
+	if _, err := proxy.LoadOrCreateCertificate(cert); err != nil {
 		t.Fatal(err)
 	}
 	nginxVersion := findProgram(t, "nginx", "-V", "the package nginx of conda-forge, or Debian's older one")

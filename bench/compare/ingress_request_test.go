@@ -121,7 +121,7 @@ func (s *site) measureRequests(t *testing.T, p runningProxy, c requestCase) (tim
 	duration := warmUp + *window + 50*time.Millisecond
 	log := filepath.Join(t.TempDir(), "requests")
 	defer os.Remove(log)
-	ctx, cancel := context.WithTimeout(t.Context(), duration+netnstest.Wait)
+	ctx, cancel := context.WithTimeout(t.Context(), duration+netnstest.LongTimeout)
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "taskset", append([]string{"-c", "0", "h2load", "--log-file", log,

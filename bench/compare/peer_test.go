@@ -260,7 +260,7 @@ func memoryCgroup(t *testing.T) string {
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
 		root = "/sys/fs/cgroup"
 	}
-	at := filepath.Join(root, netnstest.Name("bench"))
+	at := filepath.Join(root, netnstest.UniqueName("bench"))
 	if err := os.Mkdir(at, 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,8 @@ func newWorld(t *testing.T) *world { return newWorldWithLinks(t, "") }
 
 // newWorldWithLinks gives a prefix to the names of the node's links.
 func newWorldWithLinks(t *testing.T, prefix string) *world {
-	w := &world{netnstest.Namespace(t, "node"), netnstest.Namespace(t, "client"), netnstest.Namespace(t, "server")}
+	w := &world{netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "client"),
+		netnstest.NewNamespace(t, "server")}
 	run := func(ns netns.NS, argv ...string) { netnstest.Run(t, ns, argv...) }
 	for _, s := range []string{"net.ipv4.ip_forward=1", "net.ipv4.conf.all.rp_filter=0",
 		"net.ipv4.conf.default.rp_filter=0"} {
@@ -49,7 +50,7 @@ func newWorldWithLinks(t *testing.T, prefix string) *world {
 		ns   netns.NS
 		addr netip.Addr
 	}{{prefix + "client", w.client, clientAddr}, {prefix + "server", w.server, serverAddr}} {
-		netnstest.Link(t, w.node, p.dev, nodeAddr+"/32", p.ns, "eth0", p.addr.String()+"/32")
+		netnstest.AddVethPair(t, w.node, p.dev, nodeAddr+"/32", p.ns, "eth0", p.addr.String()+"/32")
 		run(p.ns, "ip", "route", "add", nodeAddr, "dev", "eth0")
 		run(p.ns, "ip", "route", "add", "default", "via", nodeAddr)
 		run(p.ns, "sysctl", "-qw", "net.ipv4.ip_local_port_range=10000 65000")

@@ -66,7 +66,7 @@ func BenchmarkFailover(b *testing.B) {
 	w.Kubectl(b, "wait", "--for=condition=Ready", "pod/client", "--timeout=60s")
 	pod := w.PodNetns(b, "default", "client")
 
-	lan := netns.At(filepath.Join(netns.Dir, w.Name+"-lan"))
+	lan := netns.FromPath(filepath.Join(netns.Dir, w.Name+"-lan"))
 	forwarding := func(state string) { netnstest.Run(b, lan, "bridge", "link", "set", "dev", "p-"+victim, "state", state) }
 	verb := func(verb string) {
 		if r := w.Verb("node", verb, victim); r.Err != nil {

@@ -134,7 +134,8 @@ func (c churn) round(prefix string) {
 		}
 	}
 	for i := range nIngresses {
-		proxy := []string{world.At(world.Default().Node(1+i%3), 80), world.At(c.ingress.addr, statuswriter.FrontPorts.HTTP)}[i%2]
+		proxy := []string{world.At(world.Default().Node(1+i%3), 80),
+			world.At(c.ingress.addr, statuswriter.ProxyServiceTargetPorts.HTTP)}[i%2]
 		c.await(func() error { return fetch(c.w.NodeNetns("node1"), proxy, name(i)) })
 		c.await(func() error { return fetch(c.agent.ns, world.At(addresses[i], 80), name(i)) })
 	}

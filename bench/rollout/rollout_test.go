@@ -121,7 +121,7 @@ func lan(b *testing.B, w *world.World) []load.Source {
 	var all []load.Source
 	for i := range sources {
 		a := netip.AddrFrom4([4]byte{172, 30, 0, byte(60 + i)})
-		netnstest.Run(b, w.Host, "ip", "address", "add", a.String()+"/32", "dev", nodes.HostLink(w.Name))
+		netnstest.Run(b, w.Host, "ip", "address", "add", a.String()+"/32", "dev", nodes.HostLinkName(w.Name))
 		all = append(all, load.Source{NS: w.Host, Addr: a})
 	}
 	return all

@@ -42,10 +42,10 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 	if err != nil {
 		return err
 	}
-	if err := cfg.CheckTakeOver(); err != nil {
+	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
 		if s, ok := read[name]; ok {
-			return s.Wrap(err)
+			return s.WrapError(err)
 		}
 	}
 	return nil
@@ -68,9 +68,9 @@ func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
 	if !ok {
 		return strings.Join(s.Values, ","), nil
 	}
-	text, err := s.One()
+	text, err := s.SingleValue()
 	if _, isBool := typed.Get().(bool); isBool {
-		if text = flagfile.Bool(text); err == nil && text == "" {
+		if text = flagfile.NormalizeBool(text); err == nil && text == "" {
 			err = fmt.Errorf("%s has no value; give true or false", s.Name)
 		}
 	} else if text == "" {

@@ -40,7 +40,7 @@ affinity-clients: 1000
 	}
 	cidrs := []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("fd00:96::/112")}
 	if cfg.Components != (agent.Components{Proxy: true, Ingress: true}) || !slices.Equal(cfg.Proxy.ServiceCIDRs, cidrs) ||
-		!cfg.Proxy.Localhost || cfg.Proxy.AffinityClients != 1000 {
+		!cfg.Proxy.LocalhostNodePorts || cfg.Proxy.MaxAffinityClients != 1000 {
 		t.Errorf("%+v", cfg)
 	}
 }

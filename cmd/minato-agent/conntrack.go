@@ -15,13 +15,13 @@ func conntrackFlags(fs *flag.FlagSet, l *conntrack.Limits) {
 	fs.Func("conntrack-min", "minimum `number` of conntrack entries, regardless of the CPU count; default: 131072",
 		optional(&l.Min, kubeproxy.ParseCount))
 	fs.Func("conntrack-tcp-timeout-established", "conntrack `timeout` for idle TCP connections"+asIs+"; default: "+
-		"24h", optional(&l.Established, kubeproxy.ParseTimeout))
+		"24h", optional(&l.EstablishedTimeout, kubeproxy.ParseTimeout))
 	fs.Func("conntrack-tcp-timeout-close-wait", "conntrack `timeout` for TCP connections in CLOSE_WAIT"+asIs+"; default: "+
-		"1h", optional(&l.CloseWait, kubeproxy.ParseTimeout))
+		"1h", optional(&l.CloseWaitTimeout, kubeproxy.ParseTimeout))
 	fs.Func("conntrack-udp-timeout", "conntrack `timeout` for unanswered UDP flows"+asIs,
-		optional(&l.UDP, kubeproxy.ParseTimeout))
+		optional(&l.UDPTimeout, kubeproxy.ParseTimeout))
 	fs.Func("conntrack-udp-timeout-stream", "conntrack `timeout` for idle UDP streams"+asIs,
-		optional(&l.UDPStream, kubeproxy.ParseTimeout))
+		optional(&l.UDPStreamTimeout, kubeproxy.ParseTimeout))
 	fs.Var(optionalBool{&l.BeLiberal}, "conntrack-tcp-be-liberal",
 		"accept TCP packets outside of the window, and do not drop those that conntrack finds invalid")
 }

@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string) error {
 		return fmt.Errorf("unexpected arguments %q; minato-agent has only flags", fs.Args())
 	}
 	if fs.Lookup("version").Value.String() == "true" {
-		_, err := fmt.Println(version.Line("minato-agent"))
+		_, err := fmt.Println(version.String("minato-agent"))
 		return err
 	}
 	if fs.Lookup(controlsocket.PodFlag).Value.String() == "true" {
@@ -75,26 +75,26 @@ func run(ctx context.Context, args []string) error {
 	if fs.Lookup(awaitKubeProxy).Value.String() == "true" {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 		defer cancel()
-		return kubeproxy.Await(ctx, netns.NS{})
+		return kubeproxy.WaitForRules(ctx, netns.NS{})
 	}
 	if *cleanup {
 		return agent.Cleanup(ctx)
 	}
 	if *started {
-		return agent.Started(cfg.StateDir)
+		return agent.CheckStarted(cfg.StateDir)
 	}
-	if err := cfg.Proxy.Settings.Check(); err != nil {
+	if err := cfg.Proxy.Settings.Validate(); err != nil {
 		return err
 	}
-	if err := cfg.CheckTakeOver(); err != nil {
+	if err := cfg.ValidateTakeOver(); err != nil {
 		return err
 	}
 	given := givenFlags(fs)
-	cfg.ComponentsChosen, cfg.LocalhostChosen = given["components"], given["localhost-nodeports"]
-	if !cfg.LocalhostChosen && cfg.Proxy.Settings.NodePorts.NamesLoopback() {
-		cfg.Proxy.Localhost, cfg.LocalhostChosen = true, true
+	cfg.ComponentsExplicit, cfg.LocalhostExplicit = given["components"], given["localhost-nodeports"]
+	if !cfg.LocalhostExplicit && cfg.Proxy.Settings.NodePorts.IncludesLoopback() {
+		cfg.Proxy.LocalhostNodePorts, cfg.LocalhostExplicit = true, true
 	}
-	cfg.MetricsChosen = given["metrics-address"]
+	cfg.MetricsAddrExplicit = given["metrics-address"]
 	return runWorkload(ctx, fs, cfg)
 }
 
@@ -106,7 +106,7 @@ func modeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
 	fs.Bool(controlsocket.PodFlag, false, "connect standard input and output to the minato-agent in this container; "+
 		"minato status and other commands run this")
 	file = new(string)
-	fs.Var(pathValue{file, flagfile.Path}, "config",
+	fs.Var(pathValue{file, flagfile.ExpandPath}, "config",
 		"YAML `file` with more flags: each key is the name of a flag; the command line takes precedence")
 	return file, fs.Bool("cleanup", false, "remove all rules left by minato-agent and exit"),
 		fs.Bool("started", false,
@@ -121,7 +121,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Var(&cfg.Components, "components",
 		"comma-separated `components` that the agent runs: proxy, dns, loadbalancer, ingress")
 	workloadFlags(fs, &cfg.Workload)
-	fs.Var(pathValue{&cfg.Kubeconfig, flagfile.FilePath}, "kubeconfig",
+	fs.Var(pathValue{&cfg.Kubeconfig, flagfile.ExpandFilePath}, "kubeconfig",
 		"kubeconfig `file` for the API server; default: the pod's service account")
 	fs.Func("api-server", "comma-separated `host:port` of each API server. The agent saves the cluster's API servers in "+
 		"the state directory, so it needs this flag only for its first start without kube-proxy",
@@ -131,7 +131,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 		})
 	fs.StringVar(&cfg.NodeName, "node-name", strings.ToLower(host), "`name` of this machine's Node object")
 	cfg.StateDir = "/var/lib/minato-agent"
-	fs.Var(pathValue{&cfg.StateDir, flagfile.Path}, "state-dir",
+	fs.Var(pathValue{&cfg.StateDir, flagfile.ExpandPath}, "state-dir",
 		"`directory` for the state that is kept across restarts of the agent")
 	fs.Func("service-cidr", "comma-separated Service `CIDRs`. Traffic to unallocated ClusterIPs in them is dropped",
 		ranges(&cfg.Proxy.ServiceCIDRs))
@@ -144,12 +144,12 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Func("health-port", "`port` of the agent's /healthz, /livez and /readyz; default: 10256",
 		portNumber(&cfg.HealthPort))
 	fs.Func("dns-clients", "comma-separated `CIDRs` that may query the DNS server. Nodes and pods are always allowed; "+
-		"default: all private addresses", ranges(&cfg.DNS.Clients))
+		"default: all private addresses", ranges(&cfg.DNS.AllowedClients))
 	namespaceFlag(fs, cfg)
-	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.FilePath}, "heartbeat-key-file",
+	fs.Var(pathValue{&cfg.HeartbeatKeyFile, flagfile.ExpandFilePath}, "heartbeat-key-file",
 		"`file` with the heartbeat key that all agents share. With heartbeats, connections and LoadBalancer IPs avoid a "+
 			"failed node after one second")
-	fs.Var(pathValue{&cfg.ControllerDir, flagfile.Path}, "controller-dir",
+	fs.Var(pathValue{&cfg.ControllerDir, flagfile.ExpandPath}, "controller-dir",
 		"`directory` where the Secret minato-shared is mounted. With it, the agents leave cluster-wide work to the "+
 			"controller")
 	fs.Func("take-over-class",
@@ -163,7 +163,7 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 	fs.Func("take-over-default",
 		"default for a key that the replaced controller's ConfigMap does not set, as `[CLASS:]KEY=VALUE`; can be repeated",
 		cfg.AddTakeOverDefault)
-	fs.BoolVar(&cfg.Gateways, "gateway-api", true,
+	fs.BoolVar(&cfg.EnableGatewayAPI, "gateway-api", true,
 		"let the HTTP proxy also serve the Gateways of the GatewayClass with the same name as its IngressClass")
 	fs.BoolVar(&cfg.ShareHosts, "share-hosts", false,
 		"let Ingresses of several namespaces use the same host; otherwise it belongs to the namespace of the oldest one")
@@ -194,18 +194,18 @@ func flags(cfg *agent.Config) *flag.FlagSet {
 		ranges(&cfg.Ingress.ProxyProtocol))
 	fs.TextVar(&cfg.MetricsAddr, "metrics-address", netip.AddrFrom4([4]byte{127, 0, 0, 1}),
 		"`address` to serve /metrics on, port 10249; 0.0.0.0 and :: stand for all addresses")
-	cfg.Proxy.Settings = new(model.ProxySettings)
+	cfg.Proxy.Settings = new(model.KubeProxySettings)
 	proxyFlags(fs, cfg.Proxy.Settings)
 	cfg.Proxy.Conntrack = new(conntrack.Limits)
 	conntrackFlags(fs, cfg.Proxy.Conntrack)
-	fs.BoolVar(&cfg.Proxy.Localhost, "localhost-nodeports", false,
+	fs.BoolVar(&cfg.Proxy.LocalhostNodePorts, "localhost-nodeports", false,
 		"also serve NodePorts over TCP and UDP at 127.0.0.1 and ::1")
 	fs.BoolVar(&cfg.KeepDeadConnections, "keep-dead-connections", false,
 		"do not reset the connections to pods on a dead node")
 	fs.Func("affinity-clients",
 		"`number` of clients that session affinity remembers for each IP family; default: 262144",
 		func(s string) (err error) {
-			cfg.Proxy.AffinityClients, err = number(s, mostClients)
+			cfg.Proxy.MaxAffinityClients, err = number(s, mostClients)
 			return err
 		})
 	balancerFlags(fs, cfg)

@@ -16,10 +16,10 @@ func TestTheSettingsThatMigrateIngressPrintsAreAccepted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	configMap, _ := cfg.ConfigMapOf("external")
+	configMap, _ := cfg.ClassConfigMap("external")
 	if !cfg.TakesOver("external") || !cfg.ShareHosts || configMap.String() != "edge/outer" ||
-		cfg.DefaultsOf("external")["proxy-body-size"] != "1m" ||
-		!slices.Contains(cfg.FlagsOf("external"), "--time-buckets=0.1,1") {
+		cfg.ClassDefaults("external")["proxy-body-size"] != "1m" ||
+		!slices.Contains(cfg.ClassFlags("external"), "--time-buckets=0.1,1") {
 		t.Errorf("got %+v", cfg.IngressPolicy)
 	}
 }

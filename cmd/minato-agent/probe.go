@@ -21,17 +21,17 @@ func probeFlags(fs *flag.FlagSet) *probeMode {
 		"run as a probe server, which only replies with this pod's name and the client IP")
 	fs.StringVar(&m.ports, "probe-ports", "8080/tcp,8080/udp", "comma-separated `ports` of --probe-server")
 	fs.BoolVar(&m.client, "probe-client", false, "run the probes read from standard input, print the results and exit")
-	fs.StringVar(&m.order, attempt.OrderFlag, "",
+	fs.StringVar(&m.order, attempt.RequestFlag, "",
 		"make the connection that this `JSON` describes, print the result and exit")
 	return m
 }
 
 func (m *probeMode) run(ctx context.Context) error {
 	if m.order != "" {
-		return attempt.Obey(ctx, m.order, os.Stdout)
+		return attempt.HandleRequest(ctx, m.order, os.Stdout)
 	}
 	if m.client {
-		return probe.Answer(ctx, os.Stdin, os.Stdout)
+		return probe.HandleRequest(ctx, os.Stdin, os.Stdout)
 	}
 	name := os.Getenv("POD_NAME")
 	if name == "" {

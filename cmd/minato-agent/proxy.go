@@ -8,13 +8,13 @@ import (
 )
 
 // proxyFlags defines the flags that minato-agent has in common with kube-proxy's data path.
-func proxyFlags(fs *flag.FlagSet, s *model.ProxySettings) {
+func proxyFlags(fs *flag.FlagSet, s *model.KubeProxySettings) {
 	fs.Func("cluster-cidr", "comma-separated pod `CIDRs` of the cluster. Connections to ClusterIPs from other addresses "+
 		"are masqueraded (SNAT)", ranges(&s.ClusterCIDRs))
 	fs.Func("detect-local-mode",
 		"`mode` for detecting traffic from pods: ClusterCIDR (default), NodeCIDR, BridgeInterface or InterfaceNamePrefix",
 		func(text string) (err error) {
-			s.DetectLocal, err = model.ParseLocalMode(text)
+			s.DetectLocal, err = model.ParseDetectLocalMode(text)
 			return err
 		})
 	fs.StringVar(&s.BridgeInterface, "pod-bridge-interface", "",

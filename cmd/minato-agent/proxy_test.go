@@ -26,13 +26,13 @@ func TestSettingsOfKubeProxy(t *testing.T) {
 		"--detect-local-mode=InterfaceNamePrefix --pod-interface-name-prefix=cali*":   "matches no interface",
 		"--detect-local-mode=BridgeInterface --pod-bridge-interface=0123456789abcdef": "matches no interface",
 	} {
-		var s model.ProxySettings
+		var s model.KubeProxySettings
 		fs := flag.NewFlagSet("", flag.ContinueOnError)
 		fs.SetOutput(io.Discard)
 		proxyFlags(fs, &s)
 		err := fs.Parse(strings.Fields(args))
 		if err == nil {
-			err = s.Check()
+			err = s.Validate()
 		}
 		got, _ := json.Marshal(s)
 		if err != nil {

@@ -21,7 +21,7 @@ import (
 )
 
 // workloadFlags defines the flags that only ordinary pods need.
-func workloadFlags(fs *flag.FlagSet, w *agent.Workload) {
+func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 	fs.Func("workload", "`role` of this pod: agent (the default), dns, ingress or controller", func(s string) error {
 		if w.Name = s; s != "" && s != "agent" && flagsOfPods[s] == nil {
 			return errors.New("the workloads are agent, dns, ingress and controller")
@@ -36,7 +36,7 @@ func workloadFlags(fs *flag.FlagSet, w *agent.Workload) {
 			w.IngressPods.Service, err = model.ParseObjectName(s)
 			return err
 		})
-	fs.BoolVar(&w.IngressPods.HostPorts, "ingress-host-ports", false,
+	fs.BoolVar(&w.IngressPods.UseHostPorts, "ingress-host-ports", false,
 		"the pods of --workload=ingress use the host ports 80 and 443")
 	fs.BoolVar(&w.ClaimQueries, "claim-queries", false,
 		"let a pod of --workload=dns label itself k8s-app=kube-dns at startup, unless another DNS server has that label")
@@ -85,15 +85,21 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	}
 	pod.MetricsAddrs = metrics
 	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests have no writable folder
-		pod.DNS.File = filepath.Join(cfg.StateDir, "names")
+		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
 	}
 	return workload.Run(ctx, pod)
 }
 
 // podConfig joins the flags with the variables of the pod.
 func podConfig(cfg agent.Config) (workload.Config, error) {
-	pod := workload.Config{Kubeconfig: cfg.Kubeconfig, APIServers: cfg.APIServers, Domain: cfg.DNS.Domain, Log: cfg.Log,
-		Name: cmp.Or(os.Getenv("POD_NAME"), cfg.NodeName), AgentNamespace: cfg.AgentNamespace}
+	pod := workload.Config{
+		Kubeconfig:     cfg.Kubeconfig,
+		APIServers:     cfg.APIServers,
+		ClusterDomain:  cfg.DNS.Domain,
+		Log:            cfg.Log,
+		PodName:        cmp.Or(os.Getenv("POD_NAME"), cfg.NodeName),
+		AgentNamespace: cfg.AgentNamespace,
+	}
 	if cfg.Workload.Name == "controller" {
 		var err error
 		pod.Controller, err = controllerConfig(cfg)
@@ -104,16 +110,16 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		if err != nil {
 			return pod, fmt.Errorf("the variable POD_IPS has %q, which is not an address", text)
 		}
-		pod.Addrs = append(pod.Addrs, a)
+		pod.PodAddrs = append(pod.PodAddrs, a)
 	}
 	if cfg.Workload.Name == "dns" {
-		pod.DNS = &workload.DNS{Clients: cfg.DNS.Clients, Claims: cfg.Workload.ClaimQueries,
+		pod.DNS = &workload.DNSConfig{AllowedClients: cfg.DNS.AllowedClients, ClaimQueries: cfg.Workload.ClaimQueries,
 			WatchPods: cfg.Workload.WatchPods}
 		return pod, nil
 	}
-	i := workload.Ingress{Class: cfg.Workload.IngressClass, IngressPods: cfg.Workload.IngressPods,
-		IngressPolicy: cfg.IngressPolicy, Settings: cfg.Ingress, Gateways: cfg.Gateways,
-		BalancerClass: cfg.LoadBalancing.Class}
+	i := workload.IngressConfig{Class: cfg.Workload.IngressClass, IngressPods: cfg.Workload.IngressPods,
+		IngressPolicy: cfg.IngressPolicy, Settings: cfg.Ingress, EnableGatewayAPI: cfg.EnableGatewayAPI,
+		LoadBalancerClass: cfg.LoadBalancerDefaults.Class}
 	if len(elements(i.Class)) != 1 {
 		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", i.Class)
 	}
@@ -128,14 +134,14 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 	return pod, nil
 }
 
-func controllerConfig(cfg agent.Config) (c *workload.Controller, err error) {
-	c = &workload.Controller{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir),
+func controllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
+	c = &workload.ControllerConfig{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir),
 		MetalLBMetrics: cfg.MetalLBMetrics}
 	if cfg.Components.LoadBalancer {
-		c.Pools = &cfg.LoadBalancing
+		c.Pools = &cfg.LoadBalancerDefaults
 	}
 	if cfg.Workload.CreateCRDs {
-		c.CRDs = deploy.CRDs()
+		c.CRDManifest = deploy.CRDs()
 	}
 	if _, err := os.Stat(cfg.HeartbeatKeyFile); err != nil { // the controller makes one
 		return c, nil

@@ -11,7 +11,7 @@ import (
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == "--version" { // containerd passes no arguments
-		fmt.Println(version.Line(plugin.Name))
+		fmt.Println(version.String(plugin.Name))
 		return
 	}
 	os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))

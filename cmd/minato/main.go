@@ -9,7 +9,7 @@ import (
 )
 
 func main() {
-	if plugin.Is(os.Args[0]) { // started by containerd, where no separate plugin was built in
+	if plugin.IsInvocation(os.Args[0]) { // started by containerd, where no separate plugin was built in
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}
 	os.Exit(cli.Main(os.Args[0], os.Args[1:]))

@@ -56,10 +56,10 @@ type Publisher interface {
 // failed. The error is reported and Publish is retried.
 var ErrWithdrawn = errors.New("not everything new is published")
 
-// Observer is a Programmer that can detect changes which another program made to the kernel's state. The next Program
-// then repairs them. Observe is called often, so it must be cheap while nothing has changed.
-type Observer interface {
-	Observe(ctx context.Context) (differs bool, err error)
+// DriftDetector is a Programmer that can detect changes which another program made to the kernel's state. The next
+// Program then repairs them. Observe is called often, so it must be cheap while nothing has changed.
+type DriftDetector interface {
+	DetectDrift(ctx context.Context) (differs bool, err error)
 }
 
 // Source provides the newest snapshot. source.Builder is one.
@@ -86,17 +86,17 @@ type Config struct {
 
 	// A change within Max of the last round waits until no further change has come for Idle, but no longer than Max.
 	// The defaults are 1 ms and 10 ms.
-	Idle, Max          time.Duration
-	RetryMin, RetryMax time.Duration // back-off after errors; by default it doubles from 100 ms to 30 s
-	ObserveEvery       time.Duration // how often Observers are asked; by default every second
+	DebounceDelay, MaxDebounceDelay time.Duration
+	MinRetryDelay, MaxRetryDelay    time.Duration // back-off after errors; by default it doubles from 100 ms to 30 s
+	DriftCheckInterval              time.Duration // how often Observers are asked; by default every second
 }
 
 func (c *Config) defaults() {
-	c.Idle = cmp.Or(c.Idle, time.Millisecond)
-	c.Max = cmp.Or(c.Max, 10*time.Millisecond)
-	c.RetryMin = cmp.Or(c.RetryMin, 100*time.Millisecond)
-	c.RetryMax = cmp.Or(c.RetryMax, 30*time.Second)
-	c.ObserveEvery = cmp.Or(c.ObserveEvery, time.Second)
+	c.DebounceDelay = cmp.Or(c.DebounceDelay, time.Millisecond)
+	c.MaxDebounceDelay = cmp.Or(c.MaxDebounceDelay, 10*time.Millisecond)
+	c.MinRetryDelay = cmp.Or(c.MinRetryDelay, 100*time.Millisecond)
+	c.MaxRetryDelay = cmp.Or(c.MaxRetryDelay, 30*time.Second)
+	c.DriftCheckInterval = cmp.Or(c.DriftCheckInterval, time.Second)
 	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 

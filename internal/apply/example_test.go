@@ -71,14 +71,14 @@ func Example() {
 		{Addr: netip.MustParseAddrPort("10.96.0.10:80"), Kind: model.ClusterIP},
 		{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Kind: model.LoadBalancer},
 	}}
-	cluster := fixed{model.Empty().With(func(e *model.Edit) { e.SetComplete(); e.SetService(web) })}
+	cluster := fixed{model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetComplete(); e.SetService(web) })}
 	names, board := &reverseNames{table: map[netip.Addr]string{}}, &status.Board{}
 	loop := apply.New(apply.Config{Source: cluster, Node: model.Node{Name: "node1"},
 		Publishers: []apply.Publisher{names}, Board: board, Log: slog.Default()})
 
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		_ = board.Wait(ctx, status.Reached(cluster.Revision))
+		_ = board.Wait(ctx, status.ReachedRevision(cluster.Revision))
 		stop()
 	}()
 	_ = loop.Run(ctx)

@@ -81,7 +81,7 @@ func (p *fakeProgrammer) seen() (attempts []uint64, observed int) {
 
 func (p *fakeProgrammer) Name() string { return "dataplane" }
 
-func (p *fakeProgrammer) Observe(context.Context) (differs bool, err error) {
+func (p *fakeProgrammer) DetectDrift(context.Context) (differs bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stuck != nil {
@@ -190,7 +190,7 @@ type fakeSource struct {
 }
 
 func newFakeSource() *fakeSource {
-	return &fakeSource{current: model.Empty(), changed: make(chan struct{}, 1)}
+	return &fakeSource{current: model.EmptySnapshot(), changed: make(chan struct{}, 1)}
 }
 
 func (s *fakeSource) Current() *model.Snapshot {
@@ -201,9 +201,9 @@ func (s *fakeSource) Current() *model.Snapshot {
 
 func (s *fakeSource) Subscribe() (<-chan struct{}, func()) { return s.changed, func() {} }
 
-func (s *fakeSource) update(edit func(*model.Edit)) {
+func (s *fakeSource) update(edit func(*model.Editor)) {
 	s.mu.Lock()
-	s.current = s.current.With(edit)
+	s.current = s.current.Edit(edit)
 	s.mu.Unlock()
 	select {
 	case s.changed <- struct{}{}:

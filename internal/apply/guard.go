@@ -54,7 +54,7 @@ func (l *Loop) isolate(next *model.Snapshot) {
 func onNode(plan model.Planner, v view) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		v := v
-		if s.NodeNamed(v.base.Name) == nil && v.api != nil { // the Node itself may be the cause
+		if s.NodeByName(v.base.Name) == nil && v.api != nil { // the Node itself may be the cause
 			v = newView(v.base)
 		}
 		s = v.of(s)

@@ -44,7 +44,7 @@ func (f *fragile) do(phase string) {
 func (f *fragile) Name() string { return "fragile" }
 func (f *fragile) Reset()       { f.do("reset") }
 
-func (f *fragile) Observe(context.Context) (bool, error)           { f.do("observe"); return false, nil }
+func (f *fragile) DetectDrift(context.Context) (bool, error)       { f.do("observe"); return false, nil }
 func (f *fragile) Reap(context.Context, *model.Snapshot) error     { f.do("reap"); return nil }
 func (f *fragile) Withdraw(context.Context, *model.Snapshot) error { f.do("withdraw"); return nil }
 
@@ -61,7 +61,7 @@ func (f *fragile) Publish(context.Context, *model.Snapshot, func(model.ServiceNa
 // start runs a Loop for a Builder that has read everything, until the test ends.
 func start(t *testing.T, cfg apply.Config, prepare func(*source.Builder)) (*source.Builder, *status.Board) {
 	b := source.NewBuilder()
-	new(file.Objects).Fill(b)
+	new(file.Objects).Populate(b)
 	prepare(b)
 	cfg.Source, cfg.Board, cfg.Log, cfg.Node.Name = b, new(status.Board), slog.New(slog.DiscardHandler), "node1"
 	go apply.New(cfg).Run(t.Context())
@@ -103,16 +103,17 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 	text := func(ttl string) string { return ".:53 {\n kubernetes cluster.local {\n ttl " + ttl + "\n }\n}\n" }
 	write := func(ttl string) func(*source.Builder) {
 		return func(b *source.Builder) {
-			c, _ := source.DNSConfig(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns"},
+			c, _ := source.ConvertDNSConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system",
+				Name: "coredns"},
 				Data: map[string]string{"Corefile": text(ttl)}})
 			b.Update(func(b *source.Batch) { b.DNSConfigs.Set(c) })
 		}
 	}
 	applier := func(s *settings) *corefile.Applier {
-		return &corefile.Applier{Host: corefile.Host{Domain: "cluster.local"}, Table: s, Server: s,
+		return &corefile.Applier{Env: corefile.Environment{Domain: "cluster.local"}, Table: s, Server: s,
 			Log: slog.New(slog.DiscardHandler)}
 	}
-	plan := trial.New(trial.Config{Corefile: func(c *model.DNSConfig) []model.DNSProblem {
+	plan := trial.NewPlanner(trial.Config{CheckCorefile: func(c *model.DNSConfig) []model.DNSProblem {
 		if c != nil && c.Corefile == text("13") {
 			panic("injected")
 		}
@@ -126,7 +127,7 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 		// The process starts with the bad Corefile in the API.
 		b, board := start(t, apply.Config{Publishers: []apply.Publisher{a}, Plan: plan}, write("13"))
 		metrics := prometheus.NewRegistry()
-		metrics.MustRegister(status.SetAside(b.Current))
+		metrics.MustRegister(status.QuarantineCollector(b.Current))
 		for i, step := range []struct {
 			ttl   string
 			want  int
@@ -141,8 +142,8 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 				e.Applied != now.Revision {
 				t.Errorf("step %d: TTL %d, metrics %v (%v), entry %+v", i, s.ttl, all, err, e)
 			}
-			if step.aside > 0 && !strings.HasPrefix(now.SetAside[0].String(), "ConfigMap kube-system/coredns is set aside") {
-				t.Errorf("step %d: %v", i, now.SetAside)
+			if step.aside > 0 && !strings.HasPrefix(now.Quarantined[0].String(), "ConfigMap kube-system/coredns is set aside") {
+				t.Errorf("step %d: %v", i, now.Quarantined)
 			}
 		}
 	})

@@ -28,12 +28,12 @@ func New(cfg Config) *Loop {
 func (l *Loop) Run(ctx context.Context) error {
 	changed, cancel := l.cfg.Source.Subscribe()
 	defer cancel()
-	observe := time.NewTicker(l.cfg.ObserveEvery)
+	observe := time.NewTicker(l.cfg.DriftCheckInterval)
 	defer observe.Stop()
 	retry := time.NewTimer(0)
 	retry.Stop()
 	defer retry.Stop()
-	backoff := l.cfg.RetryMin
+	backoff := l.cfg.MinRetryDelay
 	var last time.Time // end of the last round
 	for {
 		select {
@@ -41,7 +41,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 			l.cfg.Progress.begin()
-			if time.Since(last) < l.cfg.Max {
+			if time.Since(last) < l.cfg.MaxDebounceDelay {
 				l.settle(ctx, changed)
 			}
 		case <-retry.C:
@@ -59,21 +59,21 @@ func (l *Loop) Run(ctx context.Context) error {
 		l.isolate(next)
 		last = time.Now()
 		if done {
-			backoff = l.cfg.RetryMin
+			backoff = l.cfg.MinRetryDelay
 			retry.Stop()
 			continue
 		}
 		retry.Reset(backoff)
-		backoff = min(2*backoff, l.cfg.RetryMax)
+		backoff = min(2*backoff, l.cfg.MaxRetryDelay)
 	}
 }
 
 // settle waits for the end of a burst of changes, so that a rollout takes a few rounds instead of one for each pod. The
 // first change after a pause is applied at once, without settle.
 func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
-	limit := time.NewTimer(l.cfg.Max)
+	limit := time.NewTimer(l.cfg.MaxDebounceDelay)
 	defer limit.Stop()
-	idle := time.NewTimer(l.cfg.Idle)
+	idle := time.NewTimer(l.cfg.DebounceDelay)
 	defer idle.Stop()
 	for {
 		select {
@@ -84,7 +84,7 @@ func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
 		case <-idle.C:
 			return
 		case <-changed:
-			idle.Reset(l.cfg.Idle)
+			idle.Reset(l.cfg.DebounceDelay)
 		}
 	}
 }
@@ -93,9 +93,9 @@ func (l *Loop) settle(ctx context.Context, changed <-chan struct{}) {
 func (l *Loop) observe(ctx context.Context) (differs bool) {
 	first := l.cfg.Progress.begin() // until the kernel has answered
 	for _, p := range l.cfg.Programmers {
-		if o, ok := p.(Observer); ok {
+		if o, ok := p.(DriftDetector); ok {
 			var d bool
-			err := l.call(p, func() (err error) { d, err = o.Observe(ctx); return err })
+			err := l.call(p, func() (err error) { d, err = o.DetectDrift(ctx); return err })
 			if err != nil {
 				l.cfg.Log.Warn("reading the kernel's state failed", "node", l.cfg.Node.Name, "component", p.Name(), "error", err)
 			}
@@ -119,7 +119,7 @@ type view struct {
 func newView(base model.Node) view { return view{base: base, node: &base} }
 
 func (v *view) of(s *model.Snapshot) *model.Snapshot {
-	if api := s.NodeNamed(v.base.Name); api != nil && api != v.api {
+	if api := s.NodeByName(v.base.Name); api != nil && api != v.api {
 		n := *api
 		n.Netns, n.Proxy = v.base.Netns, v.base.Proxy
 		if len(n.Addrs) == 0 {
@@ -130,5 +130,5 @@ func (v *view) of(s *model.Snapshot) *model.Snapshot {
 		}
 		v.api, v.node = api, &n
 	}
-	return s.On(v.node)
+	return s.ForNode(v.node)
 }

@@ -36,13 +36,13 @@ func TestNothingIsProgrammedBeforeTheFirstCompleteSnapshot(t *testing.T) {
 		src := newFakeSource()
 		p, stop := running(t, src, never)
 		defer stop()
-		src.update(func(e *model.Edit) { e.SetService(svc("a", 1)) })
+		src.update(func(e *model.Editor) { e.SetService(svc("a", 1)) })
 		time.Sleep(2 * time.Minute) // long enough for an observation
 		synctest.Wait()
 		if got, _ := p.seen(); len(got) > 0 {
 			t.Fatalf("programmed %v", got)
 		}
-		src.update((*model.Edit).SetComplete)
+		src.update((*model.Editor).SetComplete)
 		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if got, _ := p.seen(); !slices.Equal(got, []uint64{2}) {
@@ -68,7 +68,7 @@ func TestChangesThatComeCloseTogetherAreOneRound(t *testing.T) {
 				p, stop := running(t, src, never)
 				defer stop()
 				for range c.count {
-					src.update((*model.Edit).SetComplete)
+					src.update((*model.Editor).SetComplete)
 					time.Sleep(c.gap)
 				}
 				time.Sleep(time.Second)
@@ -97,9 +97,9 @@ func TestAChangeAfterRestIsAppliedAtOnceAndTheNextAfterOneQuietMillisecond(t *te
 				t.Fatalf("%s: %d rounds, want %d", when, len(got), want)
 			}
 		}
-		src.update((*model.Edit).SetComplete)
+		src.update((*model.Editor).SetComplete)
 		applied(1, "after the first change")
-		src.update((*model.Edit).SetComplete)
+		src.update((*model.Editor).SetComplete)
 		time.Sleep(time.Millisecond - time.Nanosecond)
 		applied(1, "just before the second has rested")
 		time.Sleep(time.Nanosecond)
@@ -119,7 +119,7 @@ func TestErrorsAreTriedAgainWithBackOff(t *testing.T) {
 			return true
 		})
 		defer stop()
-		src.update(func(e *model.Edit) { e.SetComplete(); e.SetService(svc("a", 1)) })
+		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		var got []time.Duration
@@ -133,7 +133,7 @@ func TestErrorsAreTriedAgainWithBackOff(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("attempts at %v, want %v", got, want)
 		}
-		src.update(func(e *model.Edit) { e.SetService(svc("a", 2)) })
+		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
 		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if len(at) != 1 {
@@ -149,7 +149,7 @@ func TestBackOffStartsAnewAfterSuccess(t *testing.T) {
 		fail.Store(true)
 		p, stop := running(t, src, func(step string) bool { return fail.Load() && step == "program all" })
 		defer stop()
-		src.update(func(e *model.Edit) { e.SetComplete(); e.SetService(svc("a", 1)) })
+		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		fail.Store(false)
@@ -157,7 +157,7 @@ func TestBackOffStartsAnewAfterSuccess(t *testing.T) {
 		synctest.Wait()
 		fail.Store(true)
 		before, _ := p.seen()
-		src.update(func(e *model.Edit) { e.SetService(svc("a", 2)) })
+		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
 		time.Sleep(150 * time.Millisecond)
 		synctest.Wait()
 		after, _ := p.seen()
@@ -172,7 +172,7 @@ func TestTheKernelIsLookedAtEverySecondAndRepairedIfItDiffers(t *testing.T) {
 		src := newFakeSource()
 		p, stop := running(t, src, never)
 		defer stop()
-		src.update((*model.Edit).SetComplete)
+		src.update((*model.Editor).SetComplete)
 		time.Sleep(10*time.Second + time.Millisecond)
 		synctest.Wait()
 		if attempts, observed := p.seen(); observed != 10 || len(attempts) != 1 {
@@ -196,7 +196,7 @@ func TestAPausedLoopRepairsOnlyAfterThePause(t *testing.T) {
 		paused.Store(true)
 		p, stop := running(t, src, never, func(c *Config) { c.Paused = paused.Load })
 		defer stop()
-		src.update((*model.Edit).SetComplete)
+		src.update((*model.Editor).SetComplete)
 		p.mu.Lock()
 		p.differs = 1
 		p.mu.Unlock()
@@ -221,19 +221,19 @@ func TestProgressTellsSinceWhenTheLoopIsStuck(t *testing.T) {
 		defer stop()
 		since := func() (waiting, reached time.Duration) {
 			synctest.Wait()
-			w, r := progress.Read()
+			w, r := progress.Times()
 			if !w.IsZero() {
 				waiting = time.Since(w)
 			}
 			return waiting, time.Since(r)
 		}
-		src.update(func(e *model.Edit) { e.SetComplete(); e.SetService(svc("a", 1)) })
+		src.update(func(e *model.Editor) { e.SetComplete(); e.SetService(svc("a", 1)) })
 		time.Sleep(10 * time.Second)
 		if w, r := since(); w != 0 || r > 10*time.Second {
 			t.Errorf("all is applied: waiting for %s, reached %s ago", w, r)
 		}
 		fail.Store(true)
-		src.update(func(e *model.Edit) { e.SetService(svc("a", 2)) })
+		src.update(func(e *model.Editor) { e.SetService(svc("a", 2)) })
 		time.Sleep(time.Minute)
 		if w, _ := since(); w != time.Minute {
 			t.Errorf("programming fails: waiting for %s, want since the change", w)
@@ -262,15 +262,15 @@ func TestTheNodeIsTheAPIsOnceItKnowsIt(t *testing.T) {
 	if n := v.of(s).Node; n.Netns == "" || n.Ready {
 		t.Errorf("before: %+v", n)
 	}
-	s = s.With(func(e *model.Edit) { e.SetNode(&model.Node{Name: "node1", Zone: "a", Ready: true}) })
+	s = s.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: "node1", Zone: "a", Ready: true}) })
 	n := v.of(s).Node
 	if n.Netns != "/run/netns/node1" || n.Zone != "a" || !n.Ready {
 		t.Errorf("then: %+v", n)
 	}
-	if s = s.With(func(e *model.Edit) { e.SetService(svc("a", 1)) }); v.of(s).Node != n {
+	if s = s.Edit(func(e *model.Editor) { e.SetService(svc("a", 1)) }); v.of(s).Node != n {
 		t.Error("an unchanged node has another pointer, which makes every plan new")
 	}
-	if s = s.With(func(e *model.Edit) { e.DeleteNode("node1") }); v.of(s).Node != n {
+	if s = s.Edit(func(e *model.Editor) { e.DeleteNode("node1") }); v.of(s).Node != n {
 		t.Error("a node that the API has lost is not what it was")
 	}
 }

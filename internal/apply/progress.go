@@ -14,16 +14,16 @@ type Progress struct {
 	queued  time.Time
 }
 
-// Read returns the time since when a change has been waiting (zero if none is), and the time when everything was last
+// Times returns the time since when a change has been waiting (zero if none is), and the time when everything was last
 // applied (zero if never). Individual Services that the kernel refuses count as applied, since all others work.
-func (p *Progress) Read() (waiting, reached time.Time) {
+func (p *Progress) Times() (waiting, reached time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.waiting, p.reached
 }
 
-// Queued returns the time when the newest round of changes began to wait; zero if there was none.
-func (p *Progress) Queued() time.Time {
+// QueuedAt returns the time when the newest round of changes began to wait; zero if there was none.
+func (p *Progress) QueuedAt() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.waiting.IsZero() {

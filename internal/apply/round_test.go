@@ -24,7 +24,7 @@ func newLoop(src Source, u *universe, programs, publishes fault) (*Loop, *fakePr
 }
 
 func complete(services ...*model.Service) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for _, s := range services {
 			e.SetService(s)
@@ -56,7 +56,7 @@ func TestANameNeverResolvesToAnAddressThatIsNotProgrammed(t *testing.T) {
 		l, _, _ := newLoop(nil, u, inject, inject)
 		s := complete()
 		for range rapid.IntRange(1, 10).Draw(t, "rounds") {
-			s = s.With(func(e *model.Edit) {
+			s = s.Edit(func(e *model.Editor) {
 				for range rapid.IntRange(0, 3).Draw(t, "changes") {
 					name := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "service")
 					at := rapid.SliceOfNDistinct(rapid.IntRange(1, 4), 0, 2, rapid.ID).Draw(t, "addresses")
@@ -67,10 +67,10 @@ func TestANameNeverResolvesToAnAddressThatIsNotProgrammed(t *testing.T) {
 					}
 				}
 			})
-			l.round(t.Context(), s.On(&model.Node{Name: "node1"}))
+			l.round(t.Context(), s.ForNode(&model.Node{Name: "node1"}))
 		}
 		faults = false
-		if !l.round(t.Context(), s.On(&model.Node{Name: "node1"})) {
+		if !l.round(t.Context(), s.ForNode(&model.Node{Name: "node1"})) {
 			t.Fatalf("not reached without faults:\n%s", board(l))
 		}
 		want := map[model.ServiceName]addrs{}
@@ -88,7 +88,7 @@ func TestAServiceThatFailsIsHeldAndTheOthersGoOn(t *testing.T) {
 	bad := true
 	l, _, _ := newLoop(nil, u, func(step string) bool { return bad && step == "program bad" }, never)
 	node := &model.Node{Name: "node1"}
-	next := complete(svc("good", 1), svc("bad", 2)).On(node)
+	next := complete(svc("good", 1), svc("bad", 2)).ForNode(node)
 	if l.round(t.Context(), next) {
 		t.Error("the round says that everything was reached")
 	}
@@ -113,11 +113,11 @@ func TestAHeldServiceKeepsItsRecords(t *testing.T) {
 	l, _, _ := newLoop(nil, u, func(step string) bool { return bad && step == "program a" }, never)
 	node := &model.Node{Name: "node1"}
 	s := complete(svc("a", 1))
-	l.round(t.Context(), s.On(node))
+	l.round(t.Context(), s.ForNode(node))
 	bad = true
 	for _, at := range [][]int{{1, 2}, {2}} {
-		s = s.With(func(e *model.Edit) { e.SetService(svc("a", at...)) })
-		l.round(t.Context(), s.On(node))
+		s = s.Edit(func(e *model.Editor) { e.SetService(svc("a", at...)) })
+		l.round(t.Context(), s.ForNode(node))
 		if got := describe(u.named); got != "[a=10.96.0.1]" {
 			t.Errorf("at %v: named %s, want the previous record", at, got)
 		}
@@ -129,7 +129,7 @@ func TestADataplaneThatFailsAsAWholeHoldsOnlyWhatItServes(t *testing.T) {
 	l, _, _ := newLoop(nil, u, func(step string) bool { return step == "program all" }, never)
 	headless := svc("headless", 9)
 	headless.Proxied = false
-	l.round(t.Context(), complete(svc("a", 1), headless).On(&model.Node{Name: "node1"}))
+	l.round(t.Context(), complete(svc("a", 1), headless).ForNode(&model.Node{Name: "node1"}))
 	if got := describe(u.named); got != "[headless=10.96.0.9]" {
 		t.Errorf("named %s", got)
 	}
@@ -145,9 +145,9 @@ func TestNothingIsReapedBeforeItIsWithdrawn(t *testing.T) {
 	stuck := false
 	l, _, _ := newLoop(nil, u, never, func(step string) bool { return stuck && (step == "withdraw" || step == "publish") })
 	node := &model.Node{Name: "node1"}
-	l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).On(node))
+	l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
 	stuck = true
-	gone := complete(svc("b", 2)).On(node)
+	gone := complete(svc("b", 2)).ForNode(node)
 	l.round(t.Context(), gone)
 	if got := describe(u.programmed); got != "[a=10.96.0.1 b=10.96.0.2]" {
 		t.Errorf("programmed %s: a name still leads there", got)
@@ -183,8 +183,8 @@ func TestAPublisherThatHasWithdrawnHoldsNothingUp(t *testing.T) {
 		l, p, d := newLoop(nil, u, never, never)
 		l.cfg.Publishers = append(l.cfg.Publishers, incomplete{d, c.err})
 		node := &model.Node{Name: "node1"}
-		l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).On(node))
-		if l.round(t.Context(), complete(svc("a", 1)).On(node)) {
+		l.round(t.Context(), complete(svc("a", 1), svc("b", 2)).ForNode(node))
+		if l.round(t.Context(), complete(svc("a", 1)).ForNode(node)) {
 			t.Errorf("%v: the round counts as a success", c.err)
 		}
 		if there := len(p.programmed[svcName("b")]) > 0; there == c.reaped {

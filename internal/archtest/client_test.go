@@ -37,7 +37,7 @@ func TestTheClientLinksNoQUIC(t *testing.T) {
 }
 
 func TestTheClientIsSmall(t *testing.T) {
-	need.Time(t)
+	need.SkipIfShort(t)
 	const most = 67_900_000 // scripts/release refuses 70 MB, and other systems need up to 3% more than Linux
 	file := filepath.Join(t.TempDir(), "kubectl-minato")
 	if err := need.Build(file, clientProgram, "-ldflags=-s -w"); err != nil { // as `make client`

@@ -33,9 +33,10 @@ func TestOnlyOneEngineSpeaksThroughNetHTTP(t *testing.T) {
 	}
 }
 
-// All namespaces share model.DefaultPolicy, so a change through Ingress.Policy would reach the Ingresses of others.
+// All namespaces share model.DefaultRoutePolicy, so a change through Ingress.Policy would reach the Ingresses of
+// others.
 func TestNobodyWritesToASharedPolicy(t *testing.T) {
-	shared := regexp.MustCompile(`\.Policy\(\)|DefaultPolicy`)
+	shared := regexp.MustCompile(`\.Policy\(\)|DefaultRoutePolicy`)
 	for _, s := range sources(t) {
 		for n := range ast.Preorder(s.ast) {
 			if assign, ok := n.(*ast.AssignStmt); ok {

@@ -28,7 +28,7 @@ func (p listed) Import(path string) (*types.Package, error) {
 
 // Compiling for another system takes minutes. Checking the types, without the functions of dependencies, takes seconds.
 func TestTheProgramsBuildForOtherSystems(t *testing.T) {
-	need.Time(t)
+	need.SkipIfShort(t)
 	for _, tt := range []struct{ system, arch, programs string }{
 		{"darwin", "amd64", clientProgram},
 		{"windows", "amd64", clientProgram},

@@ -28,7 +28,7 @@ func backupCommand(o *options) *cobra.Command {
 			"secret: whoever has it controls the cluster.",
 		Example: "  minato backup before.minato",
 		Args:    cobra.ExactArgs(1),
-		RunE: client.CleansUp(func(c *cobra.Command, args []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
 			inst, err := o.Instance()
 			if err != nil {
 				return err
@@ -37,11 +37,11 @@ func backupCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(c.OutOrStdout(), "saved %s of instance %s to %s\n", plural.Of(n, "object"), inst.Name, args[0])
+			fmt.Fprintf(c.OutOrStdout(), "saved %s of instance %s to %s\n", plural.Count(n, "object"), inst.Name, args[0])
 			if volumes := len(head.Volumes); volumes > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
 					"the data of %s is not in the backup; to save it, stop the cluster and copy the directory %s\n",
-					plural.Of(volumes, "persistent volume"), inst.VolumesDir())
+					plural.Count(volumes, "persistent volume"), inst.VolumesDir())
 			}
 			return nil
 		}),
@@ -49,7 +49,7 @@ func backupCommand(o *options) *cobra.Command {
 }
 
 // writeBackup writes the backup to a temporary file and reads it back. Only a readable backup gets the final name.
-func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, head backup.Head,
+func writeBackup(ctx context.Context, inst instance.Instance, file string) (objects int, head backup.Header,
 	err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.new") // not another user's, or another backup's
 	if err != nil {
@@ -71,7 +71,7 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 }
 
 // checkBackup reads a backup to its end.
-func checkBackup(file string) (objects int, head backup.Head, err error) {
+func checkBackup(file string) (objects int, head backup.Header, err error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return 0, head, err
@@ -99,7 +99,7 @@ func restoreCommand(o *options) *cobra.Command {
 			"backup becomes a second cluster with the same addresses, so only one of the two can run at a time.",
 		Example: "  sudo minato restore before.minato\n  sudo minato restore before.minato --name copy",
 		Args:    cobra.ExactArgs(1),
-		RunE: client.CleansUp(func(c *cobra.Command, args []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
 			inst, err := o.Instance()
 			if err != nil {
 				return err
@@ -121,15 +121,15 @@ func restoreCommand(o *options) *cobra.Command {
 				return err
 			}
 			start := "start it with `sudo minato up" + o.NameFlag() + "`"
-			if container.InImage() {
+			if container.InMinatoImage() {
 				start = "start its container"
 			}
 			fmt.Fprintf(c.OutOrStdout(), "instance %s restored from a backup of %s, created at %s; %s\n", inst.Name, head.Name,
-				head.Made.Format("2006-01-02 15:04:05 MST"), start)
-			if len(head.Empty) > 0 {
+				head.CreatedAt.Format("2006-01-02 15:04:05 MST"), start)
+			if len(head.EmptyVolumes) > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
 					"these claims have empty volumes: %s; if you have their directories, copy them to %s\n",
-					strings.Join(folders.Claims(head.Empty), ", "), inst.VolumesDir())
+					strings.Join(folders.ClaimNames(head.EmptyVolumes), ", "), inst.VolumesDir())
 			}
 			return nil
 		}),

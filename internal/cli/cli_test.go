@@ -35,7 +35,7 @@ func execute(args ...string) (string, error) {
 }
 
 func TestUsageErrorsSayWhatToDoAndEndWith2(t *testing.T) {
-	need.Containers(t) // up checks the machine before some of its flags
+	need.RequireContainers(t) // up checks the machine before some of its flags
 	state := t.TempDir()
 	for name, tt := range map[string]struct {
 		args []string
@@ -136,7 +136,7 @@ func config(t *testing.T, old *instance.Config, args ...string) (instance.Config
 		t.Fatal(err)
 	}
 	if old != nil {
-		if err := inst.Save(*old); err != nil {
+		if err := inst.SaveConfig(*old); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -177,7 +177,7 @@ func TestAnInstanceKeepsWhatIsNotSaid(t *testing.T) {
 }
 
 func TestAnImageIsLoadedFromTheContainerEngineOfTheMachine(t *testing.T) {
-	need.Root(t) // run folders belong to root
+	need.RequireRoot(t) // run folders belong to root
 	i, err := instance.New("cli-load", t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -292,7 +292,7 @@ func TestProgressEndsWithReadyOrAnErrorOrNotAtAll(t *testing.T) {
 }
 
 func TestWithoutANameTheInstanceIsSaidWhereOthersRun(t *testing.T) {
-	need.Root(t) // run folders belong to root
+	need.RequireRoot(t) // run folders belong to root
 	other, err := instance.New(fmt.Sprintf("test-%d", os.Getpid()), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -303,7 +303,7 @@ func TestWithoutANameTheInstanceIsSaidWhereOthersRun(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(other.RunDir) })
 	says := func() string {
 		var out strings.Builder
-		(&client.Options{Name: instance.DefaultName}).NoteOthers(&out)
+		(&client.Options{Name: instance.DefaultName}).WarnOtherInstances(&out)
 		return out.String()
 	}
 	if got := says(); strings.Contains(got, other.Name) {

@@ -24,7 +24,7 @@ func TestEveryShellGetsACompletion(t *testing.T) {
 // instance's name.
 func servedInstance(t *testing.T) string {
 	t.Helper()
-	need.Root(t) // the folder of control sockets is root's
+	need.RequireRoot(t) // the folder of control sockets is root's
 	inst, err := instance.New("cli-completion-test", t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func servedInstance(t *testing.T) string {
 			Nodes: func(context.Context) ([]controlsocket.Node, error) {
 				return []controlsocket.Node{{Name: "node1"}, {Name: "node2"}}, nil
 			},
-			Services: func(_ context.Context, namespace string) []string {
+			ServiceNames: func(_ context.Context, namespace string) []string {
 				return map[string][]string{"default": {"web"}, "shop": {"cart", "till"}}[namespace]
 			},
 		})

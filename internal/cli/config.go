@@ -36,10 +36,10 @@ func readFlags(c *cobra.Command, file string) (read configFile, err error) {
 			switch kind := f.Value.Type(); {
 			case kind == "stringSlice" || kind == "stringArray":
 			case len(values) > 1:
-				_, err := s.One()
+				_, err := s.SingleValue()
 				return err
 			case kind == "bool":
-				values = []string{flagfile.Bool(values[0])}
+				values = []string{flagfile.NormalizeBool(values[0])}
 			}
 		}
 		for _, value := range values {
@@ -74,7 +74,7 @@ func (f configFile) locate(err error) error {
 			if s.Name != strings.TrimPrefix(flag, "--") {
 				continue
 			}
-			located := s.Wrap(fmt.Errorf("%s: %w", s.Name, err))
+			located := s.WrapError(fmt.Errorf("%s: %w", s.Name, err))
 			if exit := new(client.ExitError); errors.As(err, &exit) {
 				return &client.ExitError{Code: exit.Code, Err: located}
 			}

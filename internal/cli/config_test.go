@@ -16,7 +16,7 @@ import (
 )
 
 func TestAFileIsNamedAlsoInErrorsAboutSeveralFlags(t *testing.T) {
-	need.Containers(t) // up checks the machine before some of its flags
+	need.RequireContainers(t) // up checks the machine before some of its flags
 	file := filepath.Join(t.TempDir(), "f.yaml")
 	for content, want := range map[string]string{
 		"# lab\nname: A/B":                 `f.yaml:2: name: invalid --name "A/B"`,

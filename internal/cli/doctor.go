@@ -24,7 +24,7 @@ func doctorCommand(o *options) *cobra.Command {
 		if err != nil {
 			return nil, err
 		}
-		cfg, _, err := inst.Load()
+		cfg, _, err := inst.LoadConfig()
 		unreadable := errors.Is(err, fs.ErrPermission)
 		if err != nil && !unreadable {
 			return nil, err
@@ -33,13 +33,13 @@ func doctorCommand(o *options) *cobra.Command {
 			return nil, err
 		}
 		host, want := examine(inst, cfg)
-		want.AsRoot = withSudo(os.Args[1:])
+		want.RootCommand = withSudo(os.Args[1:])
 		found := doctor.Run(c.Context(), host, want)
 		if unreadable {
-			found = withoutSettings(found, inst, want.AsRoot)
+			found = withoutSettings(found, inst, want.RootCommand)
 		}
 		if want.Running {
-			found = append(found, doctor.Observed(c.Context(), inst.ControlSocket())...)
+			found = append(found, doctor.InstanceFindings(c.Context(), inst.ControlSocket())...)
 		}
 		return found, nil
 	})
@@ -49,27 +49,32 @@ func doctorCommand(o *options) *cobra.Command {
 func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
 	for i, f := range found {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
-			found[i] = doctor.Finding{Check: f.Check, Level: doctor.Warn, Do: "run it as root: " + asRoot,
-				Found: "cannot be checked: only root can read the settings in " + inst.StateDir}
+			found[i] = doctor.Finding{Check: f.Check, Level: doctor.Warn, Fix: "run it as root: " + asRoot,
+				Message: "cannot be checked: only root can read the settings in " + inst.StateDir}
 		}
 	}
 	return found
 }
 
 // examine returns the machine that doctor checks, and the requirements of the instance.
-func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Want) {
-	return doctor.Host{IPv6: cfg.HasIPv6(), IsNode: cfg.Host,
+func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Options) {
+	return doctor.Host{IPv6: cfg.HasIPv6(), IsNode: cfg.HostIsNode,
 			Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler))},
-		doctor.Want{StateDir: inst.StateDir, APIPort: cfg.APIPort, Host: cfg.Host, Running: client.Running(inst)}
+		doctor.Options{
+			StateDir:   inst.StateDir,
+			APIPort:    cfg.APIPort,
+			HostIsNode: cfg.HostIsNode,
+			Running:    client.IsRunning(inst),
+		}
 }
 
 // checkMachine fails if the instance cannot start. The first start runs all checks, later ones only the quick ones.
 func checkMachine(ctx context.Context, inst instance.Instance, cfg instance.Config) error {
-	return progress.Limit("the checks of `minato doctor`", 2*time.Minute, func() error {
+	return progress.RunWithTimeout("the checks of `minato doctor`", 2*time.Minute, func() error {
 		host, want := examine(inst, cfg)
-		if _, exists, err := inst.Load(); err == nil && exists {
-			return doctor.Err(doctor.Quick(ctx, host, want))
+		if _, exists, err := inst.LoadConfig(); err == nil && exists {
+			return doctor.FatalError(doctor.RunQuick(ctx, host, want))
 		}
-		return doctor.Err(doctor.Run(ctx, host, want))
+		return doctor.FatalError(doctor.Run(ctx, host, want))
 	})
 }

@@ -21,7 +21,7 @@ func downCommand(o *options) *cobra.Command {
 		Long:    "Stops all pods at once, with their preStop hooks and within their grace periods, and then the cluster.",
 		Example: "  sudo minato down\n  sudo minato down --grace 5s",
 		Args:    cobra.NoArgs,
-		RunE: client.CleansUp(func(c *cobra.Command, _ []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 			inst, err := o.Instance()
 			if err != nil {
 				return err
@@ -32,14 +32,14 @@ func downCommand(o *options) *cobra.Command {
 			return teardown.Down(c.Context(), inst, grace, c.ErrOrStderr())
 		}),
 	}
-	c.Flags().Var(client.OneValue(&grace, "", parseGrace), "grace",
+	c.Flags().Var(client.SingleValue(&grace, "", parseGrace), "grace",
 		"maximum grace period for each pod, such as 5s; 0 also skips the hooks (default: each pod's own grace period)")
 	return c
 }
 
 func parseGrace(text string) (time.Duration, error) {
 	if text == "" {
-		return teardown.FullGrace, nil
+		return teardown.UnlimitedGracePeriod, nil
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
@@ -66,7 +66,7 @@ func deleteCommand(o *options) *cobra.Command {
 		Long:    "This includes the data of persistent volumes. The command first lists their claims, with the size of the data.",
 		Example: "  sudo minato delete --name lab",
 		Args:    cobra.NoArgs,
-		RunE: client.CleansUp(func(c *cobra.Command, _ []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 			inst, err := o.Instance()
 			if err != nil {
 				return err
@@ -74,13 +74,13 @@ func deleteCommand(o *options) *cobra.Command {
 			if err := needControl(inst); err != nil {
 				return err
 			}
-			_, exists, err := inst.Load()
+			_, exists, err := inst.LoadConfig()
 			_, noImages := os.Stat(inst.ImagesDir())
 			if err := teardown.Delete(c.Context(), inst, keepImages, c.ErrOrStderr()); err != nil {
 				return err
 			}
-			if saved, _ := doctor.SavedTables(c.Context(), doctor.Host{}, doctor.Want{}); saved.Do != "" {
-				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Found, saved.Do)
+			if saved, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{}); saved.Fix != "" {
+				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Message, saved.Fix)
 			}
 			switch {
 			case err == nil && !exists && noImages != nil:

@@ -62,7 +62,7 @@ func (o *options) listImagesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if output == controlsocket.JSON {
+			if output == controlsocket.OutputJSON {
 				return json.NewEncoder(c.OutOrStdout()).Encode(all)
 			}
 			for _, name := range all {
@@ -71,7 +71,7 @@ func (o *options) listImagesCommand() *cobra.Command {
 			return nil
 		},
 	}
-	client.FormatFlag(c, &output, controlsocket.Text, controlsocket.JSON)
+	client.AddOutputFlag(c, &output, controlsocket.OutputText, controlsocket.OutputJSON)
 	return c
 }
 
@@ -111,7 +111,7 @@ func (o *options) removeImagesCommand() *cobra.Command {
 
 // imageNames completes the names of loaded images, in the short form unless the word begins like the full one.
 func (o *options) imageNames(c *cobra.Command, _ []string, word string) (names []string, _ cobra.ShellCompDirective) {
-	ctx, cancel := context.WithTimeout(c.Context(), client.CompletionPatience)
+	ctx, cancel := context.WithTimeout(c.Context(), client.CompletionTimeout)
 	defer cancel()
 	if socket, err := o.Client(); err == nil {
 		all, _ := socket.Images(ctx)
@@ -142,7 +142,7 @@ func (o *options) load(c *cobra.Command, source string) error {
 		defer archive.Close()
 		r = archive
 	}
-	names, err := socket.Load(c.Context(), r)
+	names, err := socket.LoadImages(c.Context(), r)
 	var missing noImage
 	if errors.As(err, &missing) {
 		err = missing
@@ -165,8 +165,8 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	case err != nil:
 	case !info.IsDir():
 		return os.Open(source)
-	case images.IsLayout(source):
-		return pipeArchive(func(w io.Writer) error { return images.WriteLayout(w, source) }), nil
+	case images.IsOCILayout(source):
+		return pipeArchive(func(w io.Writer) error { return images.ArchiveOCILayout(w, source) }), nil
 	case !strings.Contains(source, ":"): // images are often named as their folder; with a tag, the image is meant
 		notAFile = "the directory is not an OCI layout (no index.json and blobs)"
 	}

@@ -28,14 +28,14 @@ func kubeconfigCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			cfg, _, err := inst.Load()
+			cfg, _, err := inst.LoadConfig()
 			if err != nil {
 				return err
 			}
 			server := fmt.Sprintf("https://127.0.0.1:%d", cmp.Or(port, cfg.APIPort))
-			data, err := kubeconfig.Export(inst.Kubeconfig(), inst.KubeContext(), server)
+			data, err := kubeconfig.Export(inst.KubeconfigPath(), inst.KubeContext(), server)
 			switch {
-			case errors.Is(err, fs.ErrNotExist) && client.Running(inst):
+			case errors.Is(err, fs.ErrNotExist) && client.IsRunning(inst):
 				return errors.New("the cluster is still starting; try again in a moment")
 			case errors.Is(err, fs.ErrNotExist):
 				return controlsocket.ErrNotRunning

@@ -24,7 +24,7 @@ func kubectlCommand(o *options) *cobra.Command {
 		Example:            "  minato kubectl get nodes\n  minato kubectl --name lab get pods -A",
 		DisableFlagParsing: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			name, stateDir, named := o.Name, o.StateDir, o.Named()
+			name, stateDir, named := o.Name, o.StateDir, o.NameGiven()
 			for len(args) >= 2 && (args[0] == "--name" || args[0] == "--state-dir") {
 				if args[0] == "--name" {
 					name, named = args[1], true
@@ -41,10 +41,10 @@ func kubectlCommand(o *options) *cobra.Command {
 				return strings.HasPrefix(a, "--context") || strings.HasPrefix(a, "--kubeconfig")
 			})
 			if !named && !chosen {
-				o.NoteOthers(os.Stderr)
+				o.WarnOtherInstances(os.Stderr)
 			}
-			if readable(inst.Kubeconfig()) {
-				os.Setenv("KUBECONFIG", inst.Kubeconfig())
+			if readable(inst.KubeconfigPath()) {
+				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
 			} else if isPlugin(args) {
 				list, err := withContext(os.Getenv("KUBECONFIG"), inst.KubeContext())
 				if err != nil {

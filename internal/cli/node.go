@@ -88,7 +88,7 @@ func (o *options) changeNode(c *cobra.Command, change, node string, grace time.D
 	if err != nil {
 		return err
 	}
-	said, err := socket.Change(c.Context(), change, node, grace)
+	said, err := socket.ChangeNode(c.Context(), change, node, grace)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (o *options) listCommand() *cobra.Command {
 		Use: "list", Short: "List the nodes", Example: "  minato node list\n  minato node list -o json", Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error { return o.listNodes(c, output) },
 	}
-	client.FormatFlag(c, &output, controlsocket.Text, controlsocket.JSON)
+	client.AddOutputFlag(c, &output, controlsocket.OutputText, controlsocket.OutputJSON)
 	return c
 }
 
@@ -111,7 +111,7 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	if err != nil {
 		return err
 	}
-	if output == controlsocket.JSON {
+	if output == controlsocket.OutputJSON {
 		return json.NewEncoder(c.OutOrStdout()).Encode(all)
 	}
 	w := tabwriter.NewWriter(c.OutOrStdout(), 0, 0, 3, ' ', 0)
@@ -168,7 +168,7 @@ func (o *options) execOnNode(ctx context.Context, name string, argv []string) er
 	}
 	program, err := exec.LookPath(argv[0])
 	if err == nil {
-		err = netns.At(n.Netns).Do(func() error { return syscall.Exec(program, argv, os.Environ()) })
+		err = netns.FromPath(n.Netns).Do(func() error { return syscall.Exec(program, argv, os.Environ()) })
 	}
 	return fmt.Errorf("run %s on node %s: %w", argv[0], name, err)
 }

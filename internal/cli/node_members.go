@@ -25,7 +25,7 @@ func (o *options) addCommand() *cobra.Command {
 			"cluster, as with `minato up --replace`; pods and Services continue.",
 		Example: "  sudo minato node add\n  sudo minato node add edge=172.30.0.50",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: client.CleansUp(func(c *cobra.Command, args []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
 			n, err := parseNode(strings.Join(args, ""))
 			if err != nil {
 				return client.UsageError(fmt.Errorf("invalid node %q: %w", args[0], err))
@@ -35,14 +35,14 @@ func (o *options) addCommand() *cobra.Command {
 					return cfg, "", err
 				}
 				done := fmt.Sprintf("node %s is added, at %s", n.Name, commaList(n.Addrs))
-				return cfg, done, api.CheckNew(c.Context(), n.Name, n.Addrs)
+				return cfg, done, api.ValidateNewNode(c.Context(), n.Name, n.Addrs)
 			})
 		}),
 	}
 }
 
 func (o *options) removeCommand() *cobra.Command {
-	var d membership.Drain
+	var d membership.DrainOptions
 	var grace time.Duration
 	c := &cobra.Command{
 		Use: "remove NODE", Short: "Drain a node, and remove it from the running cluster",
@@ -50,14 +50,14 @@ func (o *options) removeCommand() *cobra.Command {
 			"deletes the node. It refuses a node with a persistent volume that no other node can use, even with --force.",
 		Example: "  sudo minato node remove node3",
 		Args:    cobra.ExactArgs(1),
-		RunE: client.CleansUp(func(c *cobra.Command, args []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
 			if d.Timeout < 0 || grace < 0 {
 				return client.UsageError(errors.New("--timeout and --grace must be 0 or a duration such as 30s"))
 			}
 			d.Node, d.Out = args[0], c.ErrOrStderr()
 			return o.changeNodes(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
 				cfg, err := cfg.WithoutNode(d.Node)
-				if d.Others = cfg.NodeNames(); err == nil {
+				if d.RemainingNodes = cfg.NodeNames(); err == nil {
 					err = o.vacate(c.Context(), api, d, grace)
 				}
 				return cfg, "node " + d.Node + " is removed", err
@@ -73,25 +73,27 @@ func (o *options) removeCommand() *cobra.Command {
 }
 
 // vacate drains a node, and returns when it gets no new connections.
-func (o *options) vacate(ctx context.Context, api membership.API, d membership.Drain, grace time.Duration) error {
+func (o *options) vacate(
+	ctx context.Context, api membership.API, d membership.DrainOptions, grace time.Duration,
+) error {
 	n, err := o.nodeNamed(ctx, d.Node)
 	if err != nil {
 		return err
 	}
 	paused := n.Condition == fleet.AgentPaused
-	d.CutOff = n.Condition != "" && !paused
+	d.NodeUnreachable = n.Condition != "" && !paused
 	if err := api.Drain(ctx, d); err != nil {
 		return err
 	}
 	socket, err := o.Client()
 	if err == nil && paused {
-		_, err = socket.Change(ctx, "start", d.Node, 0)
+		_, err = socket.ChangeNode(ctx, "start", d.Node, 0)
 	}
-	if err == nil && !d.CutOff {
-		_, err = socket.Change(ctx, "stop", d.Node, grace)
+	if err == nil && !d.NodeUnreachable {
+		_, err = socket.ChangeNode(ctx, "stop", d.Node, grace)
 	}
 	// Until a killed node is NotReady, only its missing heartbeats keep connections away, and a successor expects none.
-	for err == nil && d.CutOff && n.Ready && n.Condition != "" {
+	for err == nil && d.NodeUnreachable && n.Ready && n.Condition != "" {
 		if err = wake.Sleep(ctx, pollInterval); err == nil {
 			n, err = o.nodeNamed(ctx, d.Node)
 		}
@@ -109,7 +111,7 @@ func (o *options) changeNodes(c *cobra.Command,
 	if err := needControl(inst); err != nil {
 		return err
 	}
-	if !client.Running(inst) {
+	if !client.IsRunning(inst) {
 		return controlsocket.ErrNotRunning
 	}
 	unlock, err := inst.LockNodes()
@@ -120,11 +122,11 @@ func (o *options) changeNodes(c *cobra.Command,
 	if err := awaitHandover(c.Context(), inst); err != nil {
 		return err
 	}
-	old, _, err := inst.Load()
+	old, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
-	api, err := membership.Connect(inst.Kubeconfig())
+	api, err := membership.Connect(inst.KubeconfigPath())
 	if err != nil {
 		return err
 	}
@@ -144,7 +146,7 @@ func parseNode(text string) (instance.Node, error) {
 	name, addrs, given := strings.Cut(text, "=")
 	n := instance.Node{Name: name}
 	if given {
-		if err := client.AddList(&n.Addrs, addrs, netip.ParseAddr); err != nil {
+		if err := client.AppendList(&n.Addrs, addrs, netip.ParseAddr); err != nil {
 			return n, fmt.Errorf("must be NAME or NAME=ADDRESS: %w", err)
 		}
 	}

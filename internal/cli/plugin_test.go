@@ -17,7 +17,7 @@ import (
 
 func TestAsAPluginOfKubectlItSaysSo(t *testing.T) {
 	root := newRoot()
-	args := client.CalledAs("/usr/local/bin/kubectl-minato", root, []string{"flows", "--help"})
+	args := client.AdaptToBinaryName("/usr/local/bin/kubectl-minato", root, []string{"flows", "--help"})
 	var out bytes.Buffer
 	root.SetOut(&out)
 	root.SetArgs(args)
@@ -33,7 +33,7 @@ func TestAsAPluginOfKubectlItSaysSo(t *testing.T) {
 
 func TestAFileNamedMinatoIsNotRenamed(t *testing.T) {
 	root := newRoot()
-	client.CalledAs("kubectl-minato", root, nil)
+	client.AdaptToBinaryName("kubectl-minato", root, nil)
 	c, _, err := root.Find([]string{"restore"})
 	if want := "sudo kubectl minato restore before.minato --name copy"; err != nil || !strings.HasSuffix(c.Example, want) {
 		t.Errorf("%v, %q does not end with %q", err, c.Example, want)
@@ -41,7 +41,7 @@ func TestAFileNamedMinatoIsNotRenamed(t *testing.T) {
 }
 
 func TestKubectlIsToldHowToComplete(t *testing.T) {
-	if got := client.CalledAs("kubectl_complete-minato", newRoot(), []string{"node", ""}); !slices.Equal(got,
+	if got := client.AdaptToBinaryName("kubectl_complete-minato", newRoot(), []string{"node", ""}); !slices.Equal(got,
 		[]string{cobra.ShellCompRequestCmd, "node", ""}) {
 		t.Errorf("got %q", got)
 	}

@@ -12,7 +12,7 @@ import (
 
 // parseFolder returns an absolute path, because later starts may have another current folder.
 func parseFolder(text string) (string, error) {
-	path, err := flagfile.Path(text)
+	path, err := flagfile.ExpandPath(text)
 	if err != nil || path == "" {
 		return "", err
 	}

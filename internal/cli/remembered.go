@@ -22,8 +22,8 @@ func remembered(cfg instance.Config, given func(flag string) bool) (flags []stri
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
 		switch {
 		case given(name), name != "ip-family" && slices.Contains(defaults, flag):
-		case (name == "node" || name == "nodes") && (given("node") || given("nodes") || cfg.Host):
-		case name == "node-cidr" && cfg.Host: // the machine's own network
+		case (name == "node" || name == "nodes") && (given("node") || given("nodes") || cfg.HostIsNode):
+		case name == "node-cidr" && cfg.HostIsNode: // the machine's own network
 		default:
 			flags = append(flags, flag)
 		}
@@ -42,14 +42,14 @@ func flagsOf(c instance.Config) (flags []string) {
 	}
 	numbered := instance.Config{Families: c.Families}
 	numbered, _ = numbered.Complete(len(c.Nodes)) // after an error, the nodes differ
-	if c.Changed(withNodes(c, numbered.Nodes)) == "" {
+	if c.ChangedImmutableFlag(withNodes(c, numbered.Nodes)) == "" {
 		add("nodes", fmt.Sprint(len(c.Nodes)))
 	} else {
 		for _, n := range c.Nodes {
 			add("node", n.Name+"="+commaList(n.Addrs))
 		}
 	}
-	add("host", fmt.Sprint(c.Host))
+	add("host", fmt.Sprint(c.HostIsNode))
 	switch {
 	case len(c.Families) > 1:
 		add("ip-family", "dual")
@@ -59,12 +59,12 @@ func flagsOf(c instance.Config) (flags []string) {
 	add("node-cidr", commaList(c.NodeCIDRs()))
 	add("pod-cidr", commaList(c.PodCIDRs()))
 	add("service-cidr", commaList(c.ServiceCIDRs()))
-	add("lb-range", commaList(c.LoadBalancer))
+	add("lb-range", commaList(c.LoadBalancerRanges))
 	add("cluster-domain", c.ClusterDomain)
 	add("api-port", fmt.Sprint(c.APIPort))
 	add("upstream-dns", commaList(c.UpstreamDNS))
-	add("nodeport-addresses", commaList(c.NodePorts))
-	add("refuse-external-ips", fmt.Sprint(c.NoExternalIPs))
+	add("nodeport-addresses", commaList(c.NodePortAddresses))
+	add("refuse-external-ips", fmt.Sprint(c.RefuseExternalIPs))
 	add("keep-dead-connections", fmt.Sprint(c.KeepDeadConnections))
 	add("take-over-class", c.TakeOverClass)
 	add("take-over-configmap", c.TakeOverConfigMap)
@@ -98,10 +98,10 @@ func flagsOf(c instance.Config) (flags []string) {
 	if c.CertificateLifetime != 0 {
 		add("certificate-lifetime", c.CertificateLifetime.String())
 	}
-	if c.ShutdownGrace != 0 {
-		add("shutdown-grace", c.ShutdownGrace.String())
+	if c.ShutdownGracePeriod != 0 {
+		add("shutdown-grace", c.ShutdownGracePeriod.String())
 	}
-	add("registry-hosts", c.RegistryHosts)
+	add("registry-hosts", c.RegistryHostsDir)
 	add("kubeconfig", c.Kubeconfig)
 	return flags
 }

@@ -15,7 +15,7 @@ func needControl(inst instance.Instance) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
-	return inst.CheckStateDir(teardown.PodsRun)
+	return inst.CheckStateDir(teardown.HasRunningPods)
 }
 
 // needRoot refuses a command early, before it has changed anything.

@@ -66,9 +66,9 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 	passSignal := func() { cancel(context.Cause(ctx)) }
 	defer passSignal()
 	stopPassing := context.AfterFunc(ctx, passSignal)
-	o.Ready = func() { stopPassing() }
+	o.OnReady = func() { stopPassing() }
 	r, err := upAfterBackup(running, inst, cfg, o)
-	err = client.AdviseOnFullDisk(err)
+	err = client.WithDiskFullHint(err)
 	end(err)
 	if err = old.restartAfter(ctx, err, stderr); err != nil {
 		return err
@@ -81,7 +81,7 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 		passSignal()
 		return r.Wait()
 	}
-	err = teardown.DownFromInside(context.WithoutCancel(ctx), inst, teardown.FullGrace, stderr, func() {
+	err = teardown.DownInProcess(context.WithoutCancel(ctx), inst, teardown.UnlimitedGracePeriod, stderr, func() {
 		passSignal()
 		<-r.Done()
 	})
@@ -93,7 +93,7 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 
 // asInit runs the instance below this process, which is the first one of a container.
 func asInit(ctx context.Context, inst instance.Instance, args []string) error {
-	code, err := container.Init(ctx, inst, args)
+	code, err := container.RunInit(ctx, inst, args)
 	if err != nil {
 		return err
 	}
@@ -180,11 +180,11 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, r *os.File, limit time.Durat
 	case ended && failure == "" && ctx.Err() == nil:
 		return cmd.Process.Release()
 	}
-	err = progress.Limit("the background process to exit", time.Minute, cmd.Wait)
+	err = progress.RunWithTimeout("the background process to exit", time.Minute, cmd.Wait)
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case exited && client.BySignal(exit.ExitCode()):
+	case exited && client.IsSignalExitCode(exit.ExitCode()):
 		return errStopped
 	case !ended:
 		return fmt.Errorf("the instance exited before it was ready: %w", err)

@@ -48,10 +48,10 @@ func TestTheFormerProgramDoesNotUndoAnotherCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unlock()
-	if err := startWith("exit 1"); !errors.Is(err, instance.ErrRunning) {
+	if err := startWith("exit 1"); !errors.Is(err, instance.ErrAlreadyRunning) {
 		t.Errorf("beside a third process: %v", err)
 	}
-	if _, saved, err := inst.Load(); saved || err != nil {
+	if _, saved, err := inst.LoadConfig(); saved || err != nil {
 		t.Errorf("the former settings were saved: %v", err)
 	}
 }

@@ -34,11 +34,11 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 	if err := awaitHandover(ctx, inst); err != nil { // a drain may have taken minutes
 		return err
 	}
-	old, _, err := inst.Load()
+	old, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
-	pid, err := inst.Holder()
+	pid, err := inst.LockHolder()
 	if err != nil {
 		return err
 	}
@@ -60,12 +60,12 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 	}
 	cfg := old
 	cfg.Nodes, cfg.NodesChanged = next.Nodes, true
-	if err := inst.Save(cfg); err != nil {
+	if err := inst.SaveConfig(cfg); err != nil {
 		return err
 	}
 	start := func() error { return running.replace(ctx, inst, exe, stderr) }
 	if err = start(); err != nil {
-		undone := inst.Save(old)
+		undone := inst.SaveConfig(old)
 		if undone == nil && !readyIn(inst, pid) {
 			fmt.Fprintln(stderr, "minato: rolling back to the previous nodes")
 			undone = start()
@@ -82,7 +82,7 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 				return err
 			}
 		}
-		if hasEnded(process) && client.Running(inst) {
+		if hasEnded(process) && client.IsRunning(inst) {
 			fmt.Fprintf(stderr, "  process %d has exited, so the cluster now runs in the background\n", pid)
 		}
 	}
@@ -108,7 +108,7 @@ func readLaunch(pid int) (l launch, err error) {
 	l.environment = slices.DeleteFunc(lists[0], func(v string) bool { return strings.HasPrefix(v, progressFD+"=") })
 	l.detached = len(l.environment) < len(lists[0])
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
-	c.Flags().Var(client.OneValue(&l.level, "info", parseLevel), "log-level", "")
+	c.Flags().Var(client.SingleValue(&l.level, "info", parseLevel), "log-level", "")
 	err = c.ParseFlags(lists[1])
 	return l, err
 }
@@ -153,7 +153,7 @@ func takeBack(ctx context.Context, inst instance.Instance, level slog.Level) err
 // awaitHandover waits until the instance's process can be replaced without a gap, which it cannot while it starts.
 func awaitHandover(ctx context.Context, inst instance.Instance) error {
 	for !handsOver(inst) {
-		if !client.Running(inst) {
+		if !client.IsRunning(inst) {
 			return controlsocket.ErrNotRunning
 		}
 		if err := wake.Sleep(ctx, pollInterval); err != nil {
@@ -170,7 +170,7 @@ func handsOver(inst instance.Instance) bool {
 
 // readyIn reports whether the process pid runs the instance, and has finished its start.
 func readyIn(inst instance.Instance, pid int) bool {
-	holder, err := inst.Holder()
+	holder, err := inst.LockHolder()
 	return err == nil && holder == pid && handsOver(inst)
 }
 

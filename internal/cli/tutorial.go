@@ -37,7 +37,7 @@ func tutorialCommand(o *options) *cobra.Command {
 			"with q or Ctrl-C at any time, and continue later. Every lesson uses its own namespace, which --clean deletes.",
 		Example: "  minato tutorial\n  minato tutorial kinds\n  minato tutorial 3 --lang ja\n  minato tutorial kinds --clean",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: client.CleansUp(func(c *cobra.Command, args []string) error {
+		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
 			lang, err := f.language()
 			if err != nil {
 				return client.UsageError(err)
@@ -83,7 +83,7 @@ func (f *tutorialFlags) language() (tutorial.Lang, error) {
 	if f.lang != "" {
 		return tutorial.ParseLang(f.lang)
 	}
-	return tutorial.LocaleLang(cmp.Or(os.Getenv("LC_ALL"), os.Getenv("LC_MESSAGES"), os.Getenv("LANG"))), nil
+	return tutorial.LangFromLocale(cmp.Or(os.Getenv("LC_ALL"), os.Getenv("LC_MESSAGES"), os.Getenv("LANG"))), nil
 }
 
 // find returns the lesson with the given name or number.
@@ -109,17 +109,17 @@ type tutorialRun struct {
 }
 
 func (t *tutorialRun) say(en, ja string, args ...any) {
-	fmt.Fprintln(t.out, t.lang.Say(en, ja, args...))
+	fmt.Fprintln(t.out, t.lang.Sprintf(en, ja, args...))
 }
 
 // fail returns an error in the language of the lesson.
 func (t *tutorialRun) fail(en, ja string, args ...any) error {
-	return errors.New(t.lang.Say(en, ja, args...))
+	return errors.New(t.lang.Sprintf(en, ja, args...))
 }
 
 // list prints the lessons. If the instance is running, it also shows the progress in each.
 func (t *tutorialRun) list(ctx context.Context) error {
-	paint := client.Painter(t.out)
+	paint := client.Colorizer(t.out)
 	t.say("Lessons about Services on the running cluster. Each one uses its own namespace.\n",
 		"動いているクラスタの上で Service を学ぶレッスンです。それぞれ専用の Namespace を使います。\n")
 	host, notRunning := t.host(ctx)
@@ -129,9 +129,9 @@ func (t *tutorialRun) list(ctx context.Context) error {
 			state = t.progress(ctx, host, l)
 		}
 		fmt.Fprintf(t.out, "  %d  %-9s %s\n", i+1, l.Name, paint(client.Bold, l.Title))
-		fmt.Fprintf(t.out, "     %-9s %s\n", "", l.Teaches)
+		fmt.Fprintf(t.out, "     %-9s %s\n", "", l.Summary)
 		fmt.Fprintf(t.out, "     %-9s %s%s\n\n", "",
-			t.lang.Say("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(l.Steps), l.Minutes), state)
+			t.lang.Sprintf("%d steps, about %d minutes", "%d ステップ、およそ %d 分", len(l.Steps), l.Minutes), state)
 	}
 	t.say("Start or continue a lesson with `minato tutorial LESSON%s`, by name or number.",
 		"`minato tutorial LESSON%s` で始めます(名前か番号)。途中からも続けられます。", t.NameFlag())
@@ -147,15 +147,15 @@ func (t *tutorialRun) list(ctx context.Context) error {
 }
 
 func (t *tutorialRun) progress(ctx context.Context, host *tutorialHost, l tutorial.Lesson) string {
-	begun, step, err := guide.Begun(ctx, host, l.Name)
+	begun, step, err := guide.LoadProgress(ctx, host, l.Name)
 	at := slices.IndexFunc(l.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
 	switch {
 	case err != nil || !begun:
 		return ""
 	case at == len(l.Steps):
-		return t.lang.Say("; done", "、完了")
+		return t.lang.Sprintf("; done", "、完了")
 	}
-	return t.lang.Say("; %d done", "、%d まで完了", at)
+	return t.lang.Sprintf("; %d done", "、%d まで完了", at)
 }
 
 // nodes returns the nodes of the running instance.
@@ -183,18 +183,18 @@ func (t *tutorialRun) fits(l tutorial.Lesson, nodes []controlsocket.Node) error 
 				"レッスンには `--ip-family ipv4` か `dual` で作ったクラスタが必要です(ノード %s に IPv4 アドレスがありません)", n.Name)
 		}
 	}
-	if len(nodes) < l.Nodes {
+	if len(nodes) < l.MinNodes {
 		if nodes[0].Netns != "" { // not --host
 			return t.fail("%s needs %d nodes, and this cluster has %d; add one with `sudo minato node add%s`",
 				"%s には %d ノード必要ですが、ここには %d しかありません。`sudo minato node add%s` で 1 つずつ追加してください",
-				l.Name, l.Nodes, len(nodes), t.NameFlag())
+				l.Name, l.MinNodes, len(nodes), t.NameFlag())
 		}
 		const lab = "sudo minato up --detach --name lab --node-cidr 172.31.0.0/24 --pod-cidr 10.245.0.0/16 --service-cidr 10.112.0.0/16"
 		return t.fail("%s needs %d nodes, and this cluster has %d; start a second cluster for the lesson:\n  %s\n  minato tutorial %s --name lab",
 			"ノードの多いクラスタを別に作り、そこで試してください(%s には %d ノード必要ですが、ここには %d しかありません):\n  %s\n  minato tutorial %s --name lab",
-			l.Name, l.Nodes, len(nodes), lab, l.Name)
+			l.Name, l.MinNodes, len(nodes), lab, l.Name)
 	}
-	for _, program := range l.Programs {
+	for _, program := range l.RequiredBinaries {
 		if _, err := exec.LookPath(program); err != nil {
 			return t.fail("the lesson uses %[1]s, which is not installed; install it with `sudo apt-get install %[1]s`",
 				"先に %[1]s を入れてください(sudo apt-get install %[1]s)。このレッスンで使います", program)
@@ -228,23 +228,23 @@ func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
 		return err
 	}
 	t.head(l, host)
-	paint := client.Painter(t.out)
-	g := &guide.Guide{Lesson: l, Lang: t.lang, Nodes: nodes, Host: host, Out: t.out, Live: client.IsTerminal(t.out),
-		Ask: !t.yes,
-		Paint: func(s guide.Style, text string) string {
-			if c := map[guide.Style]client.Colour{guide.Title: client.Bold, guide.Command: client.Cyan,
-				guide.Good: client.Green, guide.Bad: client.Red, guide.Dim: client.Dim}[s]; c != "" {
+	paint := client.Colorizer(t.out)
+	g := &guide.Guide{Lesson: l, Lang: t.lang, Nodes: nodes, Host: host, Out: t.out, IsTerminal: client.IsTerminal(t.out),
+		Interactive: !t.yes,
+		Colorize: func(s guide.Style, text string) string {
+			if c := map[guide.Style]client.Color{guide.StyleTitle: client.Bold, guide.StyleCommand: client.Cyan,
+				guide.StyleSuccess: client.Green, guide.StyleFailure: client.Red, guide.StyleDim: client.Dim}[s]; c != "" {
 				return paint(c, text)
 			}
 			return text
 		}}
-	return t.ended(l, g.Walk(ctx))
+	return t.ended(l, g.Run(ctx))
 }
 
 // head prints the title of a lesson, and how to follow it from another terminal.
 func (t *tutorialRun) head(l tutorial.Lesson, host *tutorialHost) {
-	t.say("%s\n%s\n", "%s\n%s\n", client.Painter(t.out)(client.Bold, l.Title),
-		t.lang.Say("%d steps, about %d minutes, in namespace %s; images: %s",
+	t.say("%s\n%s\n", "%s\n%s\n", client.Colorizer(t.out)(client.Bold, l.Title),
+		t.lang.Sprintf("%d steps, about %d minutes, in namespace %s; images: %s",
 			"%d ステップ、およそ %d 分。Namespace は %s、イメージは %s", len(l.Steps), l.Minutes, l.Name, strings.Join(l.Images, ", ")))
 	if !t.yes {
 		t.say("To type the commands yourself, open another terminal and begin there with\n",
@@ -257,12 +257,12 @@ func (t *tutorialRun) head(l tutorial.Lesson, host *tutorialHost) {
 func (t *tutorialRun) ended(l tutorial.Lesson, err error) error {
 	again := l.Name + t.NameFlag()
 	switch {
-	case errors.Is(err, guide.ErrLeft), errors.Is(err, context.Canceled):
+	case errors.Is(err, guide.ErrQuit), errors.Is(err, context.Canceled):
 		t.say(
 			"\nStopped; nothing was deleted. Continue here with `minato tutorial %[1]s`.\nAdd --clean to delete everything that the lesson has created.",
 			"\n中断しました。作ったものはそのままです。`minato tutorial %[1]s` で続きから、\n--clean を付けると片付けます。", again)
 		return nil
-	case errors.Is(err, guide.ErrNotAsExpected):
+	case errors.Is(err, guide.ErrCheckFailed):
 		return &client.ExitError{Code: client.ExitFailed,
 			Err: t.fail("the cluster is not in the state that the step expects; fix it, and continue with `minato tutorial %s`",
 				"直してから `minato tutorial %s` で続けてください", again)}
@@ -291,11 +291,11 @@ func (t *tutorialRun) clean(ctx context.Context, lessons []tutorial.Lesson) erro
 	}
 	removed := 0
 	for _, l := range lessons {
-		begun, _, err := guide.Begun(ctx, host, l.Name)
+		begun, _, err := guide.LoadProgress(ctx, host, l.Name)
 		if err == nil && begun {
 			removed++
 			t.say("deleting namespace %s with everything in it ...", "Namespace %s とその中身を消しています ...", l.Name)
-			err = guide.Clean(ctx, host, l, nodes)
+			err = guide.Cleanup(ctx, host, l, nodes)
 		}
 		if err != nil && len(lessons) == 1 {
 			return err

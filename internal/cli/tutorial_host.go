@@ -58,7 +58,8 @@ func (t *tutorialRun) host(ctx context.Context) (*tutorialHost, error) {
 		"kubectl": append([]string{self, "kubectl"}, flags...),
 		"minato":  append([]string{self}, flags...),
 	} {
-		if err := os.WriteFile(filepath.Join(h.programs(), name), []byte("#!/bin/sh\nexec "+tutorial.Quote(words...)+" \"$@\"\n"),
+		if err := os.WriteFile(filepath.Join(h.programs(), name),
+			[]byte("#!/bin/sh\nexec "+tutorial.ShellJoin(words...)+" \"$@\"\n"),
 			0o755); err != nil {
 			return nil, fmt.Errorf("write the program %s for lessons: %w", name, err)
 		}
@@ -75,15 +76,16 @@ func (h *tutorialHost) prepare(l tutorial.Lesson, values map[string]string) erro
 	if err := os.MkdirAll(h.dir, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the lesson: %w", err)
 	}
-	files := map[string]string{"env": "cd " + tutorial.Quote(h.dir) + "\nPATH=" + tutorial.Quote(h.programs()) + ":$PATH\n"}
+	files := map[string]string{"env": "cd " + tutorial.ShellJoin(h.dir) + "\nPATH=" +
+		tutorial.ShellJoin(h.programs()) + ":$PATH\n"}
 	for _, name := range l.Files {
-		text, err := examples.Files.ReadFile(l.Folder + "/" + name)
+		text, err := examples.Files.ReadFile(l.ExampleDir + "/" + name)
 		if err != nil {
-			return fmt.Errorf("example %s/%s: %w", l.Folder, name, err)
+			return fmt.Errorf("example %s/%s: %w", l.ExampleDir, name, err)
 		}
 		files[name] = string(text)
-		for _, a := range l.Adapt {
-			files[name] = strings.ReplaceAll(files[name], a.Old, tutorial.Fill(a.New, values))
+		for _, a := range l.Replacements {
+			files[name] = strings.ReplaceAll(files[name], a.Old, tutorial.Expand(a.New, values))
 		}
 	}
 	for name, text := range files {
@@ -135,17 +137,17 @@ func ended(ctx context.Context, err error) (int, error) {
 	return 0, nil
 }
 
-// Ask implements guide.Host.
-func (h *tutorialHost) Ask(ctx context.Context, command string) (tutorial.Answer, error) {
+// Capture implements guide.Host.
+func (h *tutorialHost) Capture(ctx context.Context, command string) (tutorial.CommandResult, error) {
 	cmd := h.shell(ctx, command)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	code, err := ended(ctx, cmd.Run())
-	return tutorial.Answer{Out: stdout.String(), Err: stderr.String(), Code: code}, err
+	return tutorial.CommandResult{Stdout: stdout.String(), Stderr: stderr.String(), ExitCode: code}, err
 }
 
-// Key implements guide.Host. It uses poll, because a blocked read would leave a goroutine behind.
-func (h *tutorialHost) Key(ctx context.Context, patience time.Duration) (string, bool, error) {
+// ReadLine implements guide.Host. It uses poll, because a blocked read would leave a goroutine behind.
+func (h *tutorialHost) ReadLine(ctx context.Context, patience time.Duration) (string, bool, error) {
 	if h.line == nil {
 		h.line = bufio.NewReader(h.keys)
 	}
@@ -166,7 +168,7 @@ func (h *tutorialHost) Key(ctx context.Context, patience time.Duration) (string,
 func answered(line string, err error) (string, bool, error) {
 	switch {
 	case errors.Is(err, io.EOF): // Ctrl-D
-		return "", false, guide.ErrLeft
+		return "", false, guide.ErrQuit
 	case err != nil:
 		return "", false, fmt.Errorf("read the terminal: %w", err)
 	}

@@ -44,7 +44,7 @@ type upFlags struct {
 func upCommand(o *options) *cobra.Command {
 	f := &upFlags{}
 	c := upCommandFlags(f)
-	c.RunE = client.CleansUp(func(c *cobra.Command, _ []string) error {
+	c.RunE = client.WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		args := os.Args[1:]
 		var file configFile
 		if f.file != "" {
@@ -61,10 +61,10 @@ func upCommand(o *options) *cobra.Command {
 		if err := needControl(inst); err != nil {
 			return err
 		}
-		if err := doctor.Kernel(c.Context()); err != nil {
+		if err := doctor.CheckKernel(c.Context()); err != nil {
 			return err
 		}
-		if container.IsFirst() {
+		if container.IsMainProcess() {
 			return asInit(c.Context(), inst, args)
 		}
 		cfg, err := f.awaitConfig(c, inst)
@@ -74,7 +74,7 @@ func upCommand(o *options) *cobra.Command {
 		_, detached := os.LookupEnv(progressFD)
 		if !detached { // the parent of a background process has already checked
 			f.explainSettings(c, cfg)
-			if err := teardown.MakeRoom(c.Context(), inst, doctor.LeastDisk, c.ErrOrStderr()); err != nil {
+			if err := teardown.FreeDiskSpace(c.Context(), inst, doctor.MinFreeDiskBytes, c.ErrOrStderr()); err != nil {
 				return err
 			}
 			if err := checkMachine(c.Context(), inst, cfg); err != nil {
@@ -98,7 +98,7 @@ func upCommand(o *options) *cobra.Command {
 		log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), logOptions))
 		opt := run.Options{Log: log, Owner: owner(), Replace: f.replace, FixedAPIPort: c.Flags().Changed("api-port")}
 		err = foreground(c.Context(), inst, cfg, opt, old, c.ErrOrStderr())
-		if errors.Is(err, machine.ErrMoved) {
+		if errors.Is(err, machine.ErrAddressChanged) {
 			log.Warn("restarting", "error", err)
 			return startAgain(inst, f.logLevel.String())
 		}
@@ -116,7 +116,7 @@ func (f *upFlags) explainSettings(c *cobra.Command, cfg instance.Config) {
 	if flags := remembered(cfg, given); f.existed && len(flags) > 0 {
 		fmt.Fprintln(c.ErrOrStderr(), "minato: remembered from earlier starts:", strings.Join(flags, " "))
 	}
-	warnOfRegistryHosts(c.ErrOrStderr(), cfg.RegistryHosts)
+	warnOfRegistryHosts(c.ErrOrStderr(), cfg.RegistryHostsDir)
 	if cfg.NodesChanged && (given("nodes") || given("node")) {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: --nodes and --node are ignored since `minato node add` or `remove`; "+
 			"the nodes are %s\n", strings.Join(cfg.NodeNames(), ", "))
@@ -137,7 +137,7 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 	}
 	fl := c.Flags()
 	fl.BoolVarP(&f.detach, "detach", "d", false, "start in the background, and return when the cluster is ready")
-	fl.Var(client.OneValue(&f.file, "", flagfile.Path), "config",
+	fl.Var(client.SingleValue(&f.file, "", flagfile.ExpandPath), "config",
 		"YAML file with more flags: each key is the name of a flag, and flags on the command line take precedence")
 	fl.BoolVar(&f.replace, "replace", false,
 		"replace the running minato process, for example after an upgrade; pods and connections continue")
@@ -145,11 +145,11 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"number of nodes, named node1, node2, ...")
 	fl.Var(client.RepeatedValue("stringArray", f.addNode), "node",
 		"add a node, as NAME or NAME=ADDRESS[,ADDRESS]; use this flag several times instead of --nodes")
-	fl.BoolVar(&f.cfg.Host, "host", false,
+	fl.BoolVar(&f.cfg.HostIsNode, "host", false,
 		"use this machine itself as the only node; everyone on its network can reach the Services")
-	fl.Var(client.ListValue(&f.cfg.LoadBalancer, model.ParseRange), "lb-range",
+	fl.Var(client.ListValue(&f.cfg.LoadBalancerRanges, model.ParseRange), "lb-range",
 		"IP range for Services of type LoadBalancer, as FIRST-LAST (default .200 to .250 of --node-cidr; none with --host)")
-	fl.Var(client.OneValue(&f.cfg.Families, "ipv4", instance.ParseFamilies), "ip-family",
+	fl.Var(client.SingleValue(&f.cfg.Families, "ipv4", instance.ParseFamilies), "ip-family",
 		"ipv4, ipv6 or dual (both, with IPv4 first)")
 	fl.Var(client.ListValue(&f.nodeCIDR, parsePrefix), "node-cidr",
 		"node CIDR, one for each IP family; the host gets the first address (default 172.30.0.0/24, fd00:172:30::/64)")
@@ -162,9 +162,9 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"port of the Kubernetes API (default 6443, or the next free one)")
 	fl.Var(client.ListValue(&f.cfg.UpstreamDNS, parseServer), "upstream-dns",
 		"DNS servers for names outside the cluster (default: the host's resolv.conf)")
-	fl.Var(client.ListValue(&f.cfg.NodePorts, parsePrefix), "nodeport-addresses",
+	fl.Var(client.ListValue(&f.cfg.NodePortAddresses, parsePrefix), "nodeport-addresses",
 		"serve NodePorts only on node IPs in these CIDRs (default: all)")
-	fl.BoolVar(&f.cfg.NoExternalIPs, "refuse-external-ips", false,
+	fl.BoolVar(&f.cfg.RefuseExternalIPs, "refuse-external-ips", false,
 		"ignore spec.externalIPs, with which any Service can claim any address")
 	fl.Var(client.RepeatedValue("stringSlice", f.cfg.AddTakeOverClasses), "take-over-class",
 		"also serve the Ingresses of these classes, such as nginx, whose controller has been removed")
@@ -182,12 +182,12 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"reject ExternalName Services as backends, in all IngressClasses")
 	fl.BoolVar(&f.cfg.SSLPassthrough, "ssl-passthrough", false,
 		"enable TLS passthrough for Ingresses with the ssl-passthrough annotation")
-	fl.Var(client.OneValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
+	fl.Var(client.SingleValue(&f.cfg.DefaultCertificate, "", model.ParseObjectName), "default-ssl-certificate",
 		"default TLS certificate for Ingress hosts without their own, as NAMESPACE/SECRET")
-	fl.Var(client.OneValue(&f.cfg.Ingress.AccessLog, "", route.ParseLogFormat), "access-log",
+	fl.Var(client.SingleValue(&f.cfg.Ingress.AccessLog, "", route.ParseLogFormat), "access-log",
 		"write the HTTP proxy's access log to standard output: json or combined (default: log only the classes taken over "+
 			"from ingress-nginx)")
-	fl.Var(client.OneValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
+	fl.Var(client.SingleValue(&f.cfg.Ingress.Engine, "", route.ParseEngine), "http-engine",
 		"HTTP implementation of the proxy: minato, or standard for Go's net/http (default: minato)")
 	fl.Var(client.ListValue(&f.cfg.Ingress.TrustedProxies, parsePrefix), "trusted-proxies",
 		"addresses of HTTP proxies whose X-Forwarded headers are trusted for the client IP (default: none)")
@@ -195,27 +195,27 @@ func upCommandFlags(f *upFlags) *cobra.Command {
 		"addresses of load balancers that send the PROXY protocol to Ingresses and Gateways (default: none)")
 	fl.BoolVar(&f.gatewayAPI, "gateway-api", true,
 		"install the CRDs of the Gateway API and the GatewayClass minato; --gateway-api=false leaves them out")
-	fl.Var(client.OneValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
+	fl.Var(client.SingleValue(&f.cfg.NetworkPolicy, "", netpol.ParseMode), "network-policy",
 		"NetworkPolicy mode: enforce, audit or off (default: enforce; audit if an earlier release has stored some)")
 	fl.BoolVar(&f.cfg.LANAccess, "lan-access", false,
 		"allow other machines to reach LoadBalancer IPs, NodePorts and the API through this machine")
 	fl.BoolVar(&f.cfg.Publish, "publish", false,
 		"serve the API, HTTP and HTTPS at this machine's addresses, for the published ports of a container")
-	fl.Var(client.OneValue(&f.cfg.LANZone, "", instance.ParseZone), "lan-zone",
+	fl.Var(client.SingleValue(&f.cfg.LANZone, "", instance.ParseZone), "lan-zone",
 		"answer the LAN's DNS queries for Ingresses, Gateways and load balancers in ZONE[:PORT], such as home.arpa")
 	fl.Var(client.NumberValue(&f.cfg.RegistryPort, 0, math.MaxUint16), "registry-port",
 		"serve an image registry at localhost:PORT, for docker push and development tools (default: none)")
-	fl.Var(client.OneValue(&f.cfg.RegistryHosts, "", parseFolder), "registry-hosts",
+	fl.Var(client.SingleValue(&f.cfg.RegistryHostsDir, "", parseFolder), "registry-hosts",
 		"directory with mirrors, private CAs and plain HTTP for registries, like /etc/containerd/certs.d (default: none)")
-	fl.Var(client.OneValue(&f.cfg.Kubeconfig, "", flagfile.FilePath), "kubeconfig",
+	fl.Var(client.SingleValue(&f.cfg.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
 		"add the cluster to this kubeconfig (default $KUBECONFIG or ~/.kube/config)")
-	fl.Var(client.OneValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
+	fl.Var(client.SingleValue(&f.cfg.CertificateLifetime, "", parseLifetime), "certificate-lifetime",
 		"lifetime of the cluster's certificates, such as 720h; they are renewed after half of it (default: two years)")
-	fl.Var(client.OneValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
+	fl.Var(client.SingleValue(&f.cfg.EventTTL, "", parseLifetime), "event-ttl",
 		"how long new Events are kept, such as 24h (default: one hour)")
-	fl.Var(client.OneValue(&f.cfg.ShutdownGrace, "", parseShutdownGrace), "shutdown-grace",
+	fl.Var(client.SingleValue(&f.cfg.ShutdownGracePeriod, "", parseShutdownGrace), "shutdown-grace",
 		"maximum grace period for each pod when systemd shuts the machine down, such as 5m (default: one minute)")
-	fl.Var(client.OneValue(&f.logLevel, "info", parseLevel), "log-level",
+	fl.Var(client.SingleValue(&f.logLevel, "info", parseLevel), "log-level",
 		"log level: debug, info, warn or error")
 	return c
 }
@@ -232,14 +232,14 @@ func (f *upFlags) awaitConfig(c *cobra.Command, inst instance.Instance) (instanc
 		ctx, cancel = context.WithTimeout(ctx, networkPatience)
 		defer cancel()
 	}
-	return machine.Await(ctx, inst, owner().UID, c.ErrOrStderr(),
+	return machine.AwaitNetwork(ctx, inst, owner().UID, c.ErrOrStderr(),
 		func() (instance.Config, error) { return f.config(c, inst) })
 }
 
 // config returns the configuration that the flags request. For an existing instance, flags that are not given keep
 // their values, and some settings can no longer change.
 func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Config, error) {
-	old, exists, err := inst.Load()
+	old, exists, err := inst.LoadConfig()
 	if err != nil {
 		return old, err
 	}
@@ -248,23 +248,23 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	if err := f.apply(&want, given); err != nil {
 		return want, client.UsageError(err)
 	}
-	if err := checkRegistryHosts(want.RegistryHosts, old.RegistryHosts); err != nil {
+	if err := checkRegistryHosts(want.RegistryHostsDir, old.RegistryHostsDir); err != nil {
 		return want, client.UsageError(err)
 	}
-	if exists && want.Host != old.Host {
+	if exists && want.HostIsNode != old.HostIsNode {
 		return want, changedError(inst, "--host")
 	}
 	var routers []netip.Addr
-	if want.Host {
+	if want.HostIsNode {
 		if given("node-cidr") || given("nodes") && f.numNodes != 1 {
 			return want, client.UsageError(
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
 
 		}
 		for i, n := range f.cfg.Nodes {
-			want.Nodes[i].Chosen = n.Addrs
+			want.Nodes[i].ExplicitAddrs = n.Addrs
 		}
-		if want, routers, err = machine.OnHost(want); err != nil {
+		if want, routers, err = machine.ConfigureHostNode(want); err != nil {
 			if n := f.cfg.Nodes; len(n) == 1 && len(n[0].Addrs) > 0 &&
 				(!exists || !slices.Contains(old.Nodes[0].Addrs, n[0].Addrs[0])) {
 				return want, client.UsageError(errors.New(err.Error())) // a new address is not worth a wait
@@ -275,7 +275,7 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	if err := f.complete(&want, old, routers); err != nil {
 		return want, client.UsageError(err)
 	}
-	if flag := old.Changed(want); exists && flag == "--nodes/--node" && !want.Host {
+	if flag := old.ChangedImmutableFlag(want); exists && flag == "--nodes/--node" && !want.HostIsNode {
 		return want, changedNodesError(inst, old)
 	} else if exists && flag != "" {
 		return want, changedError(inst, flag)
@@ -286,13 +286,13 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 // apply changes the settings whose flags are given.
 func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) error {
 	set((given("nodes") || given("node")) && !want.NodesChanged, &want.Nodes, f.cfg.Nodes)
-	set(given("host"), &want.Host, f.cfg.Host)
-	set(given("lb-range"), &want.LoadBalancer, f.cfg.LoadBalancer)
+	set(given("host"), &want.HostIsNode, f.cfg.HostIsNode)
+	set(given("lb-range"), &want.LoadBalancerRanges, f.cfg.LoadBalancerRanges)
 	set(given("cluster-domain"), &want.ClusterDomain, f.cfg.ClusterDomain)
 	set(given("api-port"), &want.APIPort, f.cfg.APIPort)
 	set(given("upstream-dns"), &want.UpstreamDNS, f.cfg.UpstreamDNS)
-	set(given("nodeport-addresses"), &want.NodePorts, f.cfg.NodePorts)
-	set(given("refuse-external-ips"), &want.NoExternalIPs, f.cfg.NoExternalIPs)
+	set(given("nodeport-addresses"), &want.NodePortAddresses, f.cfg.NodePortAddresses)
+	set(given("refuse-external-ips"), &want.RefuseExternalIPs, f.cfg.RefuseExternalIPs)
 	set(given("keep-dead-connections"), &want.KeepDeadConnections, f.cfg.KeepDeadConnections)
 	set(given("take-over-class"), &want.TakeOverClass, f.cfg.TakeOverClass)
 	set(given("take-over-configmap"), &want.TakeOverConfigMap, f.cfg.TakeOverConfigMap)
@@ -314,8 +314,8 @@ func (f *upFlags) apply(want *instance.Config, given func(flag string) bool) err
 	set(given("registry-port"), &want.RegistryPort, f.cfg.RegistryPort)
 	set(given("certificate-lifetime"), &want.CertificateLifetime, f.cfg.CertificateLifetime)
 	set(given("event-ttl"), &want.EventTTL, f.cfg.EventTTL)
-	set(given("shutdown-grace"), &want.ShutdownGrace, f.cfg.ShutdownGrace)
-	set(given("registry-hosts"), &want.RegistryHosts, f.cfg.RegistryHosts)
+	set(given("shutdown-grace"), &want.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
+	set(given("registry-hosts"), &want.RegistryHostsDir, f.cfg.RegistryHostsDir)
 	set(want.Kubeconfig == "" || given("kubeconfig"), &want.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
 	set(given("ip-family") || len(want.Families) == 0, &want.Families, f.cfg.Families)
 	want.Families = slices.Clone(want.Families)
@@ -339,16 +339,16 @@ func set[T any](given bool, field *T, value T) {
 func (f *upFlags) complete(want *instance.Config, old instance.Config, routers []netip.Addr) (err error) {
 	for _, n := range f.cfg.Nodes {
 		for _, a := range n.Addrs {
-			if want.Host && !slices.Contains(want.Nodes[0].Addrs, a) {
+			if want.HostIsNode && !slices.Contains(want.Nodes[0].Addrs, a) {
 				return fmt.Errorf("this machine does not have the address %s on an Ethernet or wireless interface; it has %s", a,
 					want.Nodes[0].Addrs[0])
 			}
 		}
 	}
-	if *want, err = want.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancer) == 0 {
+	if *want, err = want.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
 		return err
 	}
-	if want.Host && slices.Equal(want.LoadBalancer, old.LoadBalancer) {
+	if want.HostIsNode && slices.Equal(want.LoadBalancerRanges, old.LoadBalancerRanges) {
 		return nil // the machine may have moved since; status and Events say so
 	}
 	return want.CheckLoadBalancer(routers)

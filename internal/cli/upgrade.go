@@ -18,29 +18,29 @@ import (
 // upAfterBackup is run.Up, but first saves a cluster whose last start had another version of Kubernetes. A process that
 // is to be replaced serves the backup itself, and goes on if that fails.
 func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
-	o run.Options) (*run.Running, error) {
-	saved, exists, err := inst.Load()
+	o run.Options) (*run.RunningInstance, error) {
+	saved, exists, err := inst.LoadConfig()
 	if err != nil {
 		return nil, err
 	}
-	if exists && saved.Kubernetes != kubeversion.Minor && (o.Replace || !client.Running(inst)) {
+	if exists && saved.KubernetesVersion != kubeversion.Minor && (o.Replace || !client.IsRunning(inst)) {
 		if err := backUpOnce(ctx, inst, o.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
 		}
 	}
-	cfg.Kubernetes = kubeversion.Minor
+	cfg.KubernetesVersion = kubeversion.Minor
 	return run.Up(ctx, inst, cfg, o)
 }
 
 // backUpOnce keeps the backup of an earlier attempt, which may have damaged the cluster.
 func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
-	file := inst.UpgradeBackup(kubeversion.Minor)
+	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
 		_, head, err := checkBackup(file)
 		if err != nil {
 			return fmt.Errorf("%s: %w; delete it to get a new one", file, err)
 		}
-		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, head.Made.Format(time.RFC3339))
+		fmt.Fprintf(progress, "minato: keeping %s of %s\n", file, head.CreatedAt.Format(time.RFC3339))
 		return nil
 	}
 	fmt.Fprintf(progress, "minato: saving %s before the first start with Kubernetes %s\n", file, kubeversion.Minor)
@@ -59,13 +59,13 @@ type predecessor struct {
 
 // findPredecessor returns nil if the instance does not run, or could not be started again.
 func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
-	running := client.Running(inst) // first, because the number of a holder that has ended may be a stranger's
-	pid, err := inst.Holder()
+	running := client.IsRunning(inst) // first, because the number of a holder that has ended may be a stranger's
+	pid, err := inst.LockHolder()
 	if err != nil || !running {
 		return nil
 	}
 	p := &predecessor{inst: inst, pid: pid}
-	if p.saved, _, err = inst.Load(); err == nil {
+	if p.saved, _, err = inst.LoadConfig(); err == nil {
 		p.launch, err = readLaunch(pid)
 	}
 	if err == nil {
@@ -118,8 +118,8 @@ func (p *predecessor) restoreSettings() error {
 	}
 	if unlock, err := p.inst.Lock(); err == nil {
 		defer unlock()
-	} else if holder, _ := p.inst.Holder(); holder != p.pid {
+	} else if holder, _ := p.inst.LockHolder(); holder != p.pid {
 		return err
 	}
-	return p.inst.Save(p.saved)
+	return p.inst.SaveConfig(p.saved)
 }

@@ -6,23 +6,23 @@ import (
 	"net/netip"
 )
 
-// Answer says what View.Append has appended to the question, and what an upstream must still answer.
+// Answer says what View.AppendAnswer has appended to the question, and what an upstream must still answer.
 type Answer struct {
-	Foreign   bool   // not ours: nothing was appended, the question is for an upstream
-	Inside    bool   // Chase is in another domain of the cluster, so its server block decides who resolves it
-	Chase     string // the answer ends in a CNAME to this wire name, which an upstream must resolve; "" for none
-	Rcode     uint8
-	Truncated bool
+	NeedsUpstream   bool   // not ours: nothing was appended, the question is for an upstream
+	TargetInCluster bool   // Chase is in another domain of the cluster, so its server block decides who resolves it
+	CNAMETarget     string // the answer ends in a CNAME to this wire name, which an upstream must resolve; "" for none
+	Rcode           uint8
+	Truncated       bool
 
 	Answers, Authority, Extra uint16 // records in each section
 }
 
 const maxChain = 10 // CNAMEs followed inside the zone, as with CoreDNS
 
-// Append appends the answer to the question n of the given type to msg, which ends with the question at offset 12.
-// The message stays within limit bytes. turn picks which address comes first. It allocates only for the
-// names of endpoints.
-func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) ([]byte, Answer) {
+// AppendAnswer appends the answer to the question n of the given type to msg, which ends with the question at offset
+// 12. The message stays within limit bytes. turn picks which address comes first. It allocates only for the names of
+// endpoints.
+func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn uint32) ([]byte, Answer) {
 	front, further, own := v.tree.zone.own(n)
 	apex := headerLen + int(n.starts[front])
 	if further != "" {
@@ -37,7 +37,7 @@ func (v View) Append(msg []byte, n *Name, qtype uint16, limit int, turn uint32) 
 		return reverse.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
 	}
 	if !own {
-		return msg, Answer{Foreign: true}
+		return msg, Answer{NeedsUpstream: true}
 	}
 	e, alias := v.find(n), false
 	if e == nil && reverse == nil {
@@ -110,7 +110,7 @@ func (v View) reverse(n *Name) *address {
 // relocate corrects the additional records of a set for a question whose name is shorter by some bytes, because their
 // owners point to targets after the question.
 func relocate(records []byte, shorter uint16) {
-	for at := 0; at < len(records); at = NextRecord(records, at) {
+	for at := 0; at < len(records); at = NextRecordOffset(records, at) {
 		if p := binary.BigEndian.Uint16(records[at:]); p != questionPtr {
 			binary.BigEndian.PutUint16(records[at:], p-shorter)
 		}
@@ -239,7 +239,7 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		n.Parse(msg[target:])
 		front, domain, own := v.tree.zone.own(&n)
 		if !own || domain != further {
-			a.Chase, a.Inside = e.target(), own
+			a.CNAMETarget, a.TargetInCluster = e.target(), own
 			return msg, a
 		}
 		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
@@ -302,7 +302,7 @@ func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 	if s.qtype != TypeA && s.qtype != TypeAAAA {
 		out, answers, extra := append(msg, s.body[:min(room, len(s.body))]...), int(s.answers), int(s.extra)
 		if len(s.body) > room {
-			body, n := Fit(out[len(msg):], answers+extra, room)
+			body, n := TruncateRecords(out[len(msg):], answers+extra, room)
 			out, answers = out[:len(msg)+len(body)], min(answers, n)
 			extra = n - answers
 		}
@@ -328,12 +328,12 @@ func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 	return msg, Answer{Answers: uint16(fit), Truncated: fit < int(s.answers) || !s.whole}
 }
 
-// Fit returns the longest run of whole records at the start of body within room bytes, and how many records of the n
-// it holds.
-func Fit(body []byte, n, room int) (fit []byte, records int) {
+// TruncateRecords returns the longest run of whole records at the start of body within room bytes, and how many records
+// of the n it holds.
+func TruncateRecords(body []byte, n, room int) (fit []byte, records int) {
 	at := 0
 	for records < n {
-		next := NextRecord(body, at)
+		next := NextRecordOffset(body, at)
 		if next < 0 || next > room {
 			break
 		}
@@ -343,8 +343,8 @@ func Fit(body []byte, n, room int) (fit []byte, records int) {
 	return body[:at], records
 }
 
-// NextRecord is the offset behind the record at offset at, -1 when it is not whole.
-func NextRecord(b []byte, at int) int {
+// NextRecordOffset is the offset behind the record at offset at, -1 when it is not whole.
+func NextRecordOffset(b []byte, at int) int {
 	for at < len(b) && b[at] != 0 && b[at] < 0xC0 {
 		at += 1 + int(b[at])
 	}
@@ -365,7 +365,7 @@ func NextRecord(b []byte, at int) int {
 	return at
 }
 
-// TTLOffset is the offset of the TTL of the record at offset at, which NextRecord found whole.
+// TTLOffset is the offset of the TTL of the record at offset at, which NextRecordOffset found whole.
 func TTLOffset(b []byte, at int) int {
 	for b[at] != 0 && b[at] < 0xC0 {
 		at += 1 + int(b[at])

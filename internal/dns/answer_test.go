@@ -14,7 +14,7 @@ import (
 
 // cluster is the world of the tables below.
 func cluster() *model.Snapshot {
-	s := with(model.Empty(),
+	s := with(model.EmptySnapshot(),
 		service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53", "dns-tcp/tcp/53", "metrics/tcp/9153"}),
 		service("default/web", "10.96.1.1", []string{"http/tcp/80", "https/tcp/443"},
 			ready("10.244.1.5", "http/tcp/8080"), unready("10.244.1.6", "http/tcp/8080")),
@@ -39,7 +39,7 @@ func cluster() *model.Snapshot {
 		external("default/hop", "out.default.svc.cluster.local"),
 		external("default/address", "192.0.2.1"),
 	)
-	return s.With(func(e *model.Edit) { e.SetNamespace("bare", true) })
+	return s.Edit(func(e *model.Editor) { e.SetNamespace("bare", true) })
 }
 
 type asking struct{ name, qtype, want string }
@@ -157,13 +157,13 @@ func TestReverseNames(t *testing.T) {
 }
 
 func TestAReverseQueryAllocatesNothing(t *testing.T) {
-	v := tableOf(t, with(model.Empty(), numbered(0, 0))).View()
+	v := tableOf(t, with(model.EmptySnapshot(), numbered(0, 0))).View()
 	for _, addr := range []string{"10.96.0.1", "10.244.0.1"} {
 		q := slices.Grow(question(ReverseName(netip.MustParseAddr(addr)), TypePTR), 512)
 		var n Name
 		var a Answer
 		n.Parse(q[headerLen:])
-		allocs := testing.AllocsPerRun(10, func() { _, a = v.Append(q, &n, TypePTR, 512, 0) })
+		allocs := testing.AllocsPerRun(10, func() { _, a = v.AppendAnswer(q, &n, TypePTR, 512, 0) })
 		if allocs > 0 || a.Answers != 1 {
 			t.Errorf("%s: %v allocations for %d answers", addr, allocs, a.Answers)
 		}
@@ -173,7 +173,7 @@ func TestAReverseQueryAllocatesNothing(t *testing.T) {
 func TestAHostnameLikeTheAddressHasOnePTRRecord(t *testing.T) {
 	s := service("default/db", "None", nil, called("10-244-1-5", ready("10.244.1.5", "a/tcp/80")),
 		called("zebra", ready("10.244.1.5", "b/tcp/81")), ready("10.244.1.5", "c/tcp/82"))
-	v := tableOf(t, with(model.Empty(), s)).View()
+	v := tableOf(t, with(model.EmptySnapshot(), s)).View()
 	if m, _ := ask(t, v, reverseText("10.244.1.5"), mdns.TypePTR, 512, 0); len(m.Answer) != 2 {
 		t.Errorf("got %v, want the two names once", m.Answer)
 	}
@@ -188,10 +188,10 @@ func TestAHostnameLikeTheAddressHasOnePTRRecord(t *testing.T) {
 
 func TestAnEndpointWhoseNameIsTooLongHasOnlyItsAddress(t *testing.T) {
 	long, domain := strings.Repeat("l", 63), strings.Repeat("d", 55)+".test."
-	table, err := NewTable(Zone{Domain: domain, Options: Options{Domains: []string{"\x04test\x00"}}})
+	table, err := NewTable(Zone{Domain: domain, Options: Options{ExtraDomains: []string{"\x04test\x00"}}})
 	must(t, err)
 	s := service(long+"/"+long, "None", nil, called(long, ready("10.244.1.5", "a/tcp/80")))
-	must(t, table.Publish(t.Context(), with(model.Empty(), s), nil))
+	must(t, table.Publish(t.Context(), with(model.EmptySnapshot(), s), nil))
 	for _, domain := range []string{domain, "test."} {
 		for qtype, want := range map[uint16]int{mdns.TypeA: 1, mdns.TypeSRV: 0} {
 			if m, _ := ask(t, table.View(), long+"."+long+".svc."+domain, qtype, 4096, 0); len(m.Answer) != want {
@@ -284,7 +284,7 @@ func TestADotInsideALabelIsNotASeparator(t *testing.T) {
 }
 
 func TestBeforeTheFirstCompleteSnapshotNothingIsDenied(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(service("default/web", "10.96.1.1", []string{"http/tcp/80"}))
 	})
 	v := tableOf(t, s).View()
@@ -310,7 +310,7 @@ func many(n int) *model.Service {
 }
 
 func TestWhatDoesNotFitIsMarkedTruncated(t *testing.T) {
-	v := tableOf(t, with(model.Empty(), many(200))).View()
+	v := tableOf(t, with(model.EmptySnapshot(), many(200))).View()
 	for _, c := range []struct {
 		qtype     uint16
 		limit     int
@@ -330,7 +330,7 @@ func TestWhatDoesNotFitIsMarkedTruncated(t *testing.T) {
 }
 
 func TestAdditionalRecordsAreLeftOutBeforeAnswers(t *testing.T) {
-	v := tableOf(t, with(model.Empty(), many(1))).View()
+	v := tableOf(t, with(model.EmptySnapshot(), many(1))).View()
 	for limit := 512; ; limit-- {
 		m, a := ask(t, v, "many.default.svc.cluster.local.", mdns.TypeSRV, limit, 0)
 		if len(m.Answer) != 2 || a.Truncated {
@@ -345,7 +345,7 @@ func TestAdditionalRecordsAreLeftOutBeforeAnswers(t *testing.T) {
 
 // More endpoints than a message can name: the message is full and says that it is not everything.
 func TestAHugeHeadlessServiceFillsAMessage(t *testing.T) {
-	v := tableOf(t, with(model.Empty(), many(5000))).View()
+	v := tableOf(t, with(model.EmptySnapshot(), many(5000))).View()
 	for _, qtype := range []uint16{mdns.TypeA, mdns.TypeAAAA, mdns.TypeSRV} {
 		m, a := ask(t, v, "_http._tcp.many.default.svc.cluster.local.", qtype, 65535, 3)
 		if !a.Truncated || len(m.Answer) < 500 {
@@ -365,7 +365,7 @@ func TestAnAddressOfVeryManyServicesHasOneMessageOfNames(t *testing.T) {
 }
 
 func TestAddressesTakeTurns(t *testing.T) {
-	v := tableOf(t, with(model.Empty(), many(3))).View()
+	v := tableOf(t, with(model.EmptySnapshot(), many(3))).View()
 	first := map[string]int{}
 	for turn := range uint32(30) {
 		m, _ := ask(t, v, "many.default.svc.cluster.local.", mdns.TypeA, 512, turn)
@@ -388,7 +388,7 @@ func TestHeadlessNamesLeaveOutSilentNodes(t *testing.T) {
 		b.NodeName, b.Hostname = node, fmt.Sprint("db-", i)
 		svc.Slices[0].Backends = append(svc.Slices[0].Backends, b)
 	}
-	s := with(model.Empty(), svc)
+	s := with(model.EmptySnapshot(), svc)
 	for _, c := range []struct {
 		silent []string
 		name   string
@@ -396,7 +396,8 @@ func TestHeadlessNamesLeaveOutSilentNodes(t *testing.T) {
 	}{
 		{nil, "db", 3}, {[]string{"dead"}, "db", 1}, {[]string{"alive", "dead"}, "db", 3}, {[]string{"dead"}, "db-1.db", 1},
 	} {
-		m, _ := ask(t, tableOf(t, s.WithSilent(c.silent, model.Empty())).View(), c.name+".default.svc.cluster.local.",
+		m, _ := ask(t, tableOf(t, s.WithDeadNodes(c.silent, model.EmptySnapshot())).View(),
+			c.name+".default.svc.cluster.local.",
 			mdns.TypeA, 512, 0)
 		if len(m.Answer) != c.want {
 			t.Errorf("without heartbeats from %v, %s has %d addresses, want %d", c.silent, c.name, len(m.Answer), c.want)
@@ -412,8 +413,8 @@ func TestNearAddressesComeFirstAndTakeTurns(t *testing.T) {
 		b.Zone = zone
 		svc.Slices[0].Backends = append(svc.Slices[0].Backends, b)
 	}
-	s := with(model.Empty(), svc)
-	table := tableOf(t, s.On(&model.Node{Name: "n1", Zone: "b"}))
+	s := with(model.EmptySnapshot(), svc)
+	table := tableOf(t, s.ForNode(&model.Node{Name: "n1", Zone: "b"}))
 	order := func(turn uint32) (out []string) {
 		m, _ := ask(t, table.View(), "near.default.svc.cluster.local.", mdns.TypeA, 512, turn)
 		for _, rr := range m.Answer {
@@ -424,7 +425,7 @@ func TestNearAddressesComeFirstAndTakeTurns(t *testing.T) {
 	if got := fmt.Sprint(order(0), order(1)); got != "[2 4 1 3] [4 2 3 1]" {
 		t.Errorf("from zone b: %s", got)
 	}
-	if err := table.Publish(t.Context(), s.On(&model.Node{Name: "n1", Zone: "a"}), nil); err != nil {
+	if err := table.Publish(t.Context(), s.ForNode(&model.Node{Name: "n1", Zone: "a"}), nil); err != nil {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprint(order(0)); got != "[1 3 2 4]" {

@@ -17,7 +17,7 @@ func bigWorld(n int) *model.Snapshot {
 	for i := range services {
 		services[i] = numbered(i, 0)
 	}
-	return with(model.Empty(), services...)
+	return with(model.EmptySnapshot(), services...)
 }
 
 func numbered(i, generation int) *model.Service {
@@ -44,7 +44,7 @@ func BenchmarkLookup(b *testing.B) {
 		q := questions[i*7919%len(questions)]
 		i++
 		n.Parse(q[headerLen:])
-		msg, _ = v.Append(append(msg[:0], q...), &n, TypeA, 1232, 0)
+		msg, _ = v.AppendAnswer(append(msg[:0], q...), &n, TypeA, 1232, 0)
 	}
 }
 
@@ -63,7 +63,7 @@ func BenchmarkUpdate(b *testing.B) {
 
 // BenchmarkUpdateHuge changes one endpoint of a headless Service of 5,000.
 func BenchmarkUpdateHuge(b *testing.B) {
-	worlds := []*model.Snapshot{with(model.Empty(), many(2500))}
+	worlds := []*model.Snapshot{with(model.EmptySnapshot(), many(2500))}
 	worlds = append(worlds, with(worlds[0], many(2499)))
 	table := tableOf(b, worlds[0])
 	i := 0

@@ -18,7 +18,7 @@ func TestDocumentedExample(t *testing.T) {
 		t.Fatal("docs/reference/dns.md has no example")
 	}
 	var got strings.Builder
-	must(t, tableOf(t, with(model.Empty(),
+	must(t, tableOf(t, with(model.EmptySnapshot(),
 		service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53"}),
 		service("default/web", "10.96.1.10", []string{"http/tcp/80"}, ready("10.244.1.5", "http/tcp/8080")),
 	)).WriteText(&got))

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// DomainOf returns the longest domain of the cluster that contains a name, or Domain if none does.
-func (z Zone) DomainOf(name string) string {
+// MatchDomain returns the longest domain of the cluster that contains a name, or Domain if none does.
+func (z Zone) MatchDomain(name string) string {
 	wire, _ := ParseName(name)
 	if wz, err := newZone(z); err == nil {
 		if domain := wz.domainOf(wire); domain != wz.domain {
@@ -17,10 +17,10 @@ func (z Zone) DomainOf(name string) string {
 	return z.Domain
 }
 
-// Domains returns the Options.Domains that are in force.
-func (v View) Domains() []string { return v.tree.zone.options.Domains }
+// ExtraDomains returns the Options.ExtraDomains that are in force.
+func (v View) ExtraDomains() []string { return v.tree.zone.options.ExtraDomains }
 
-// domainOf is Zone.DomainOf for wire names.
+// domainOf is Zone.MatchDomain for wire names.
 func (z *zone) domainOf(wire string) string {
 	var n Name
 	n.Parse([]byte(wire))
@@ -40,7 +40,7 @@ func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, 
 	if a := v.reverse(n); a != nil {
 		return a.appendPTR(msg, v.tree.zone, cmp.Or(domain, v.tree.zone.domain), limit)
 	}
-	return v.Append(msg, n, TypePTR, limit, 0)
+	return v.AppendAnswer(msg, n, TypePTR, limit, 0)
 }
 
 // appendMoved appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
@@ -53,7 +53,7 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 	a, body, at := Answer{Truncated: !s.whole}, []byte(s.body), 0
 	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
 	for ; a.Answers < s.answers; a.Answers++ {
-		start, next := len(msg), NextRecord(body, at)
+		start, next := len(msg), NextRecordOffset(body, at)
 		msg = append(append(msg, body[at:next-len(v.tree.zone.domain)]...), domain...)
 		if len(msg)-start-target > maxName {
 			return msg[:question], Answer{Rcode: RcodeServFail}
@@ -65,7 +65,7 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 		at = next
 	}
 	for range s.extra {
-		next, owner := NextRecord(body, at), moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
+		next, owner := NextRecordOffset(body, at), moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
 		if owner < 1<<14 && len(msg)+next-at <= limit {
 			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), body[at+2:next]...)
 			a.Extra++

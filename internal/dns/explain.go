@@ -10,19 +10,19 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Reason says why a fully qualified name has no address, and which name may be meant.
-type Reason struct {
+// Explanation says why a fully qualified name has no address, and which name may be meant.
+type Explanation struct {
 	Text   string
 	Advice []string
-	// Missing is the Service that would have the name; zero if it exists, or if the name has another form.
-	Missing model.ServiceName
-	// Like has the Services that Advice suggests in place of Missing.
-	Like []*model.Service
+	// MissingService is the Service that would have the name; zero if it exists, or if the name has another form.
+	MissingService model.ServiceName
+	// SimilarServices has the Services that Advice suggests in place of Missing.
+	SimilarServices []*model.Service
 }
 
 // Explain says why a name has no address in s; ok is false when it has one, or when it is not in an own zone. It is
 // pure. It goes over all namespaces, so it is only for questions of users.
-func Explain(s *model.Snapshot, z Zone, name string) (r Reason, ok bool) {
+func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
 	wz, err := newZone(z)
 	if err != nil {
 		return r, false
@@ -30,10 +30,10 @@ func Explain(s *model.Snapshot, z Zone, name string) (r Reason, ok bool) {
 	return explain(s, wz, name, 0)
 }
 
-func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Reason, ok bool) {
+func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Explanation, ok bool) {
 	wire, valid := ParseName(name)
 	if !valid {
-		return Reason{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
+		return Explanation{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
 	}
 	name = strings.TrimSuffix(text(wire), ".")
 	domain := z.domainOf(wire)
@@ -63,7 +63,7 @@ type explaining struct {
 	wire    string   // moved to the cluster domain
 	labels  []string // below the domain
 	aliases int      // followed so far
-	r       Reason
+	r       Explanation
 }
 
 func (x *explaining) because(format string, v ...any) { x.r.Text = fmt.Sprintf(format, v...) }
@@ -116,13 +116,13 @@ func (x *explaining) noNamespace(ns string) {
 	}
 	x.because("there is no namespace %q", ns)
 	if n >= 3 {
-		x.r.Missing = model.ServiceName{Namespace: ns, Name: x.labels[n-3]}
+		x.r.MissingService = model.ServiceName{Namespace: ns, Name: x.labels[n-3]}
 	}
 	if n >= 3 && x.s.Service(model.ServiceName{Namespace: x.labels[n-3], Name: ns}) != nil {
 		x.advise("the Service comes first: %s", x.full(ns, x.labels[n-3], "svc"))
 	}
 	for other := range x.s.Namespaces() {
-		if typo.Similar(other, ns) {
+		if typo.IsSimilar(other, ns) {
 			x.advise("did you mean namespace %s?", other)
 		}
 	}
@@ -176,28 +176,28 @@ func (x *explaining) alias(n model.ServiceName, target string) {
 	}
 	if r, ok := explain(x.s, x.zone, target, x.aliases+1); ok {
 		x.because("Service %s is an alias of %s, and %s", n, target, r.Text)
-		x.r.Advice, x.r.Missing, x.r.Like = r.Advice, r.Missing, r.Like
+		x.r.Advice, x.r.MissingService, x.r.SimilarServices = r.Advice, r.MissingService, r.SimilarServices
 	}
 }
 
 func (x *explaining) noService(n model.ServiceName) {
 	x.because("there is no Service %s", n)
 	below := slices.Clip(x.labels[:len(x.labels)-3]) // such as the name of a pod
-	x.r.Missing = n
+	x.r.MissingService = n
 	for namespace := range x.s.Namespaces() {
 		s := x.s.Service(model.ServiceName{Namespace: namespace, Name: n.Name})
 		if s == nil {
 			continue
 		}
-		x.r.Like = append(x.r.Like, s)
+		x.r.SimilarServices = append(x.r.SimilarServices, s)
 		if len(x.r.Advice) == 0 {
 			x.because("Service %s exists in namespace %s, not in %s", n.Name, namespace, n.Namespace)
 		}
 		x.advise("ask for %s", x.full(append(below, n.Name, namespace, "svc")...))
 	}
-	for s := range x.s.ServicesIn(n.Namespace) {
-		if typo.Similar(s.Name.Name, n.Name) {
-			x.r.Like = append(x.r.Like, s)
+	for s := range x.s.ServicesInNamespace(n.Namespace) {
+		if typo.IsSimilar(s.Name.Name, n.Name) {
+			x.r.SimilarServices = append(x.r.SimilarServices, s)
 			x.advise("did you mean %s?", x.full(append(below, s.Name.Name, n.Namespace, "svc")...))
 		}
 	}
@@ -233,7 +233,7 @@ func (x *explaining) endpoint(s *model.Service, label string) {
 		}
 	}
 	for b := range s.AllBackends() {
-		if b.Ready && typo.Similar(b.Hostname, label) {
+		if b.Ready && typo.IsSimilar(b.Hostname, label) {
 			x.advise("did you mean %s?", b.Hostname)
 		}
 	}

@@ -88,11 +88,11 @@ func TestResolve(t *testing.T) {
 		"a..b":                             "{false false  []}",
 	} {
 		r := v.Resolve(name)
-		if got := fmt.Sprintf("{%t %t %s %v}", r.Exists, r.Outside, r.CNAME, r.Addrs); got != want {
+		if got := fmt.Sprintf("{%t %t %s %v}", r.Exists, r.NeedsUpstream, r.CNAME, r.Addrs); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 	}
-	if got := tableOf(t, model.Empty()).View().Resolve("web.default.svc.cluster.local"); got.Exists {
+	if got := tableOf(t, model.EmptySnapshot()).View().Resolve("web.default.svc.cluster.local"); got.Exists {
 		t.Errorf("before anything was read: %v", got)
 	}
 }

@@ -20,20 +20,20 @@ type Options struct {
 	// PodExists reports for PodsVerified whether a pod of the namespace has the address, given as text. It is called
 	// at any time and from any goroutine. Nil: no pod has.
 	PodExists func(namespace, addr string) bool
-	// PodsKnown reports whether PodExists knows the pods yet; nil: it does. Before, names of pods that it does not
+	// PodsSynced reports whether PodExists knows the pods yet; nil: it does. Before, names of pods that it does not
 	// find get SERVFAIL.
-	PodsKnown          func() bool
+	PodsSynced         func() bool
 	TTL                int      // seconds; 0: 5, negative: 0
 	EndpointPodNames   bool     // endpoints without a hostname are called as their pods are
 	NoEndpoints        bool     // no names of endpoints, and so none of headless Services
 	IgnoreEmptyService bool     // a Service without ready endpoints does not exist
 	Namespaces         []string // those whose names exist; empty: all
-	// Reverse are wire names of reverse zones that are ours, like "\x07in-addr\x04arpa\x00". They count beside
-	// the ranges of Zone.Reverse, which minato-agent does not know.
-	Reverse []string
-	// Domains are wire names of further domains that have the same names as Zone.Domain. They have no records of their
-	// own: a query is looked up in Zone.Domain.
-	Domains []string
+	// ReverseZones are wire names of reverse zones that are ours, like "\x07in-addr\x04arpa\x00". They count beside
+	// the ranges of Zone.ReverseCIDRs, which minato-agent does not know.
+	ReverseZones []string
+	// ExtraDomains are wire names of further domains that have the same names as Zone.Domain. They have no records of
+	// their own: a query is looked up in Zone.Domain.
+	ExtraDomains []string
 }
 
 const (
@@ -58,7 +58,7 @@ func (o *Options) exposed(namespace string) bool {
 
 // podsRead reports whether all pods were read.
 func (o *Options) podsRead() bool {
-	return o.Pods != PodsVerified || o.PodsKnown == nil || o.PodsKnown()
+	return o.Pods != PodsVerified || o.PodsSynced == nil || o.PodsSynced()
 }
 
 // podName reports whether the address is answered as a pod's name, in a namespace that exists.

@@ -12,8 +12,8 @@ import (
 
 func optionsWorld() *model.Snapshot {
 	pod := called("", ready("10.244.1.5", "http/tcp/8080"))
-	pod.Target = "default/web-0"
-	return with(model.Empty(),
+	pod.Pod = "default/web-0"
+	return with(model.EmptySnapshot(),
 		service("default/web", "10.96.1.10", []string{"http/tcp/80"}, pod),
 		service("default/idle", "10.96.1.11", []string{"http/tcp/80"}, unready("10.244.1.6", "http/tcp/8080")),
 		service("other/peers", "None", []string{"http/tcp/80"}, ready("10.244.1.7", "http/tcp/8080")))
@@ -36,11 +36,11 @@ func TestOptions(t *testing.T) {
 			"10-1-2-3.default.pod.cluster.local.", "10-1-2-3.default.pod.cluster.local. 5 A 10.1.2.3"},
 		{"pods verified, one that is not", Options{Pods: PodsVerified}, "10-1-2-3.default.pod.cluster.local.",
 			"NXDOMAIN of cluster.local."},
-		{"pods verified, and not read yet", Options{Pods: PodsVerified, PodsKnown: func() bool { return false }},
+		{"pods verified, and not read yet", Options{Pods: PodsVerified, PodsSynced: func() bool { return false }},
 			"10-1-2-3.default.pod.cluster.local.", "SERVFAIL"},
-		{"no pod's name, and pods not read yet", Options{Pods: PodsVerified, PodsKnown: func() bool { return false }},
+		{"no pod's name, and pods not read yet", Options{Pods: PodsVerified, PodsSynced: func() bool { return false }},
 			"x.default.pod.cluster.local.", "NXDOMAIN of cluster.local."},
-		{"pods not read, and not looked at", Options{PodsKnown: func() bool { return false }},
+		{"pods not read, and not looked at", Options{PodsSynced: func() bool { return false }},
 			"10-1-2-3.default.pod.cluster.local.", "10-1-2-3.default.pod.cluster.local. 5 A 10.1.2.3"},
 		{"endpoints called as their pods", Options{EndpointPodNames: true}, "web-0.web.default.svc.cluster.local.",
 			"web-0.web.default.svc.cluster.local. 5 A 10.244.1.5"},
@@ -62,7 +62,7 @@ func TestOptions(t *testing.T) {
 
 func TestReverseZonesOfTheOptionsAreOursWhereTheRangesAreUnknown(t *testing.T) {
 	z := testZone
-	z.Reverse = nil
+	z.ReverseCIDRs = nil
 	table, err := NewTable(z)
 	if err != nil {
 		t.Fatal(err)
@@ -71,12 +71,12 @@ func TestReverseZonesOfTheOptionsAreOursWhereTheRangesAreUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, reverse := range [][]string{nil, {"\x0210\x07in-addr\x04arpa\x00"}} {
-		table.SetOptions(Options{Reverse: reverse})
+		table.SetOptions(Options{ReverseZones: reverse})
 		for name, foreign := range map[string]bool{
 			"10.1.96.10.in-addr.arpa.": false, "9.9.9.10.in-addr.arpa.": reverse == nil, "9.9.9.11.in-addr.arpa.": true,
 		} {
-			if _, a := ask(t, table.View(), name, mdns.TypePTR, 512, 0); a.Foreign != foreign {
-				t.Errorf("reverse zones %q: %s is forwarded: %t", reverse, name, a.Foreign)
+			if _, a := ask(t, table.View(), name, mdns.TypePTR, 512, 0); a.NeedsUpstream != foreign {
+				t.Errorf("reverse zones %q: %s is forwarded: %t", reverse, name, a.NeedsUpstream)
 			}
 		}
 	}

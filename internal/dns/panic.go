@@ -2,8 +2,8 @@ package dns
 
 import "minato/internal/model"
 
-// Try computes and renders the records of a Service, and changes nothing. It serves to find a plan that panics.
-func (t *Table) Try(s *model.Service, n *model.Node) {
+// DryRun computes and renders the records of a Service, and changes nothing. It serves to find a plan that panics.
+func (t *Table) DryRun(s *model.Service, n *model.Node) {
 	z := t.tree.Load().zone
 	r := z.recordsOf(s, n)
 	for _, name := range r.names {

@@ -9,7 +9,8 @@ import (
 
 func TestAfterAPanicResetMakesTheTableMatchItsRecords(t *testing.T) {
 	ports := []string{"http/tcp/80"}
-	first := with(model.Empty(), service("default/a", "10.96.0.1", ports), service("default/b", "10.96.0.2", ports))
+	first := with(model.EmptySnapshot(), service("default/a", "10.96.0.1", ports),
+		service("default/b", "10.96.0.2", ports))
 	table := tableOf(t, first)
 	next := with(without(first, "default/a"), service("default/b", "10.96.0.3", ports))
 	if err := table.Withdraw(t.Context(), next); err != nil {

@@ -89,8 +89,8 @@ type world struct {
 
 func (w *world) Current() *model.Snapshot             { return w.now.Load() }
 func (w *world) Subscribe() (<-chan struct{}, func()) { return w.changed, func() {} }
-func (w *world) become(edit func(*model.Edit)) {
-	w.now.Store(w.now.Load().With(edit))
+func (w *world) become(edit func(*model.Editor)) {
+	w.now.Store(w.now.Load().Edit(edit))
 	select {
 	case w.changed <- struct{}{}:
 	default:
@@ -116,15 +116,16 @@ func startPhases(t *testing.T) *phases {
 	p := &phases{t: t, dataplane: slowDataplane{let: make(chan struct{}), fail: map[model.ServiceName]bool{},
 		has: map[model.ServiceName][]netip.Addr{}}}
 	p.world.changed = make(chan struct{}, 1)
-	p.world.now.Store(model.Empty())
+	p.world.now.Store(model.EmptySnapshot())
 	var err error
 	if p.table, err = dns.NewTable(dns.Zone{Domain: "cluster.local"}); err != nil {
 		t.Fatal(err)
 	}
 	loop := apply.New(apply.Config{
 		Source: &p.world, Node: model.Node{Name: "node1"}, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
-		Programmers: []apply.Programmer{&p.dataplane}, Publishers: []apply.Publisher{p.table}, RetryMin: time.Millisecond,
-		RetryMax: time.Millisecond,
+		Programmers: []apply.Programmer{&p.dataplane}, Publishers: []apply.Publisher{p.table},
+		MinRetryDelay: time.Millisecond,
+		MaxRetryDelay: time.Millisecond,
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -163,7 +164,7 @@ func (p *phases) await(name, want string) {
 
 func TestANameIsThereWhenALateDataplaneHasItsAddress(t *testing.T) {
 	p := startPhases(t)
-	p.world.become(func(e *model.Edit) { e.SetService(clusterIP("web", "10.96.0.1")); e.SetComplete() })
+	p.world.become(func(e *model.Editor) { e.SetService(clusterIP("web", "10.96.0.1")); e.SetComplete() })
 	for range 20 { // nothing is let
 		if got := p.resolve("web"); got != "[]" {
 			t.Fatalf("resolves to %s before anything is programmed", got)
@@ -171,19 +172,19 @@ func TestANameIsThereWhenALateDataplaneHasItsAddress(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	p.await("web", "[10.96.0.1]")
-	p.world.become(func(e *model.Edit) { e.SetService(clusterIP("web", "10.96.0.2")) })
+	p.world.become(func(e *model.Editor) { e.SetService(clusterIP("web", "10.96.0.2")) })
 	p.await("web", "[10.96.0.2]")
-	p.world.become(func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
+	p.world.become(func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
 	p.await("web", "[]")
 }
 
 func TestAServiceThatCannotBeProgrammedKeepsItsNameAndTheOthersGoOn(t *testing.T) {
 	p := startPhases(t)
 	web := model.ServiceName{Namespace: "default", Name: "web"}
-	p.world.become(func(e *model.Edit) { e.SetService(clusterIP("web", "10.96.0.1")); e.SetComplete() })
+	p.world.become(func(e *model.Editor) { e.SetService(clusterIP("web", "10.96.0.1")); e.SetComplete() })
 	p.await("web", "[10.96.0.1]")
 	p.dataplane.failing(web, true)
-	p.world.become(func(e *model.Edit) {
+	p.world.become(func(e *model.Editor) {
 		e.SetService(clusterIP("web", "10.96.0.9"))
 		e.SetService(clusterIP("new", "10.96.0.3"))
 	})

@@ -185,7 +185,7 @@ func (g *gathering) endpoints(s *model.Service, n *model.Node) {
 		backends += len(slice.Backends)
 	}
 	g.pointers = slices.Grow(g.pointers, backends)
-	unheard := s.Unheard(nil, s.AllBackends())
+	unheard := s.DeadNodeFilter(nil, s.AllBackends())
 	for b := range s.AllBackends() {
 		if !b.Ready {
 			continue
@@ -213,7 +213,7 @@ func (g *gathering) endpoint(b *model.Backend) (name string, dashed bool) {
 	if b.Hostname != "" {
 		return join(g.base, b.Hostname), false
 	}
-	if _, pod, ok := strings.Cut(b.Target, "/"); ok && g.podNames && len(pod) <= 63 {
+	if _, pod, ok := strings.Cut(b.Pod, "/"); ok && g.podNames && len(pod) <= 63 {
 		return join(g.base, pod), false
 	}
 	return join(g.base, dashes(b.Addr.Addr())), true

@@ -23,7 +23,7 @@ const (
 	TypeANY   = 255
 
 	RcodeSuccess  = 0
-	RcodeFormat   = 1
+	RcodeFormErr  = 1
 	RcodeServFail = 2
 	RcodeNXDomain = 3
 	RcodeNotImp   = 4

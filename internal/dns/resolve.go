@@ -9,19 +9,20 @@ import (
 
 // Resolution is what a client learns when it asks for the addresses of a name.
 type Resolution struct {
-	Exists  bool         // NOERROR, perhaps without an address
-	Outside bool         // the name, or where its CNAME leads, is for an upstream to answer
-	CNAME   string       // the last alias followed, without its final dot; empty when there was none
-	Addrs   []netip.Addr // of both families
+	Exists        bool         // NOERROR, perhaps without an address
+	NeedsUpstream bool         // the name, or where its CNAME leads, is for an upstream to answer
+	CNAME         string       // the last alias followed, without its final dot; empty when there was none
+	Addrs         []netip.Addr // of both families
 
 	// What a Corefile has done.
-	Rewritten string           // the name that was looked up instead
-	By        string           // the directive that has answered: hosts, template or acl; forward if none takes the name
-	Servers   []netip.AddrPort // the upstreams for a name outside; none: those of the machine
+	RewrittenName string // the name that was looked up instead
+	// the directive that has answered: hosts, template or acl; forward if none takes the name
+	AnsweredBy string
+	Upstreams  []netip.AddrPort // the upstreams for a name outside; none: those of the machine
 }
 
-// Add takes the address or the alias of a record.
-func (r *Resolution) Add(rr mdns.RR) {
+// AddRecord takes the address or the alias of a record.
+func (r *Resolution) AddRecord(rr mdns.RR) {
 	switch rr := rr.(type) {
 	case *mdns.A:
 		r.Addrs = append(r.Addrs, netip.AddrFrom4([4]byte(rr.A.To4())))
@@ -42,11 +43,11 @@ func (v View) Resolve(name string) (r Resolution) {
 		q := question(wire, qtype)
 		var n Name
 		n.Parse(q[headerLen:])
-		msg, a := v.Append(q, &n, qtype, maxMessage, 0)
-		r.Exists = r.Exists || !a.Foreign && a.Rcode == RcodeSuccess
-		r.Outside = r.Outside || a.Foreign || a.Chase != ""
+		msg, a := v.AppendAnswer(q, &n, qtype, maxMessage, 0)
+		r.Exists = r.Exists || !a.NeedsUpstream && a.Rcode == RcodeSuccess
+		r.NeedsUpstream = r.NeedsUpstream || a.NeedsUpstream || a.CNAMETarget != ""
 		for _, rr := range unpack(msg[:len(q)], a.Answers, msg[len(q):]) {
-			r.Add(rr)
+			r.AddRecord(rr)
 		}
 	}
 	return r

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// ErrSaved means that Restore got something else than Append has appended for this zone.
-var ErrSaved = errors.New("not a saved table of this cluster domain")
+// ErrInvalidState means that Restore got something else than Append has appended for this zone.
+var ErrInvalidState = errors.New("not a saved table of this cluster domain")
 
 // Restore fills an empty table with what Append appended in another process: everything, and then what was new, in that
 // order. It is served until the first complete snapshot is published; then a Service that is held keeps the records
@@ -27,10 +27,10 @@ func (t *Table) Restore(saved ...[]byte) error {
 		}
 	}
 	if len(saved) == 0 {
-		return ErrSaved
+		return ErrInvalidState
 	}
 	e := t.bare()
-	t.base = model.Empty().With(func(edit *model.Edit) {
+	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
 		for ns := range s.namespaces {
 			edit.SetNamespace(ns, true)
 			t.refer(e, ns, 1)
@@ -56,7 +56,7 @@ type sum struct {
 // add reads what one call of Append appended.
 func (s *sum) add(d *decoder) error {
 	if d.text() != savedForm || d.text() != d.zone.domain {
-		return ErrSaved
+		return ErrInvalidState
 	}
 	s.revision = d.number()
 	for ns := d.text(); ns != ""; ns = d.text() {
@@ -95,7 +95,7 @@ type decoder struct {
 	err  error
 }
 
-func (d *decoder) fail() { d.b, d.err = nil, ErrSaved }
+func (d *decoder) fail() { d.b, d.err = nil, ErrInvalidState }
 
 func (d *decoder) number() uint64 {
 	v, n := binary.Uvarint(d.b)

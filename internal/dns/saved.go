@@ -29,13 +29,13 @@ func (t *Table) State() *State {
 	return &State{zone: t.zone, base: t.base, overrides: maps.Clone(t.overrides)}
 }
 
-// Append appends what is new since an older state of the same table, in the form that Restore reads, and nothing when
-// nothing is. With nil it appends everything. It costs what has changed in between; when options, or the zone of the
-// node, did, it goes over all Services.
-func (s *State) Append(b []byte, since *State) []byte {
+// AppendChanges appends what is new since an older state of the same table, in the form that Restore reads, and nothing
+// when nothing is. With nil it appends everything. It costs what has changed in between; when options, or the zone of
+// the node, did, it goes over all Services.
+func (s *State) AppendChanges(b []byte, since *State) []byte {
 	was := since
 	if was == nil {
-		was = &State{zone: s.zone, base: model.Empty().On(s.base.Node)}
+		was = &State{zone: s.zone, base: model.EmptySnapshot().ForNode(s.base.Node)}
 	}
 	start := len(b)
 	b = appendText(appendText(b, savedForm), s.zone.domain)

@@ -14,7 +14,7 @@ import (
 
 func saved(t testing.TB, table *Table) []byte {
 	t.Helper()
-	return state(t, table).Append(nil, nil)
+	return state(t, table).AppendChanges(nil, nil)
 }
 
 func state(t testing.TB, table *Table) *State {
@@ -37,7 +37,7 @@ func restored(t testing.TB, b ...[]byte) *Table {
 
 func TestARestoredTableIsTheOneThatWasSavedAndGoesOnToTheNext(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
-		first := drawWorld(r, drawWorld(r, model.Empty()))
+		first := drawWorld(r, drawWorld(r, model.EmptySnapshot()))
 		table := tableOf(t, first)
 		held := model.ServiceName{Namespace: "a", Name: "x"}
 		if rapid.Bool().Draw(r, "held") {
@@ -63,17 +63,17 @@ func TestARestoredTableIsTheOneThatWasSavedAndGoesOnToTheNext(t *testing.T) {
 func TestARestoredTableIsTheOneWhoseChangesWereSaved(t *testing.T) {
 	options := []Options{{}, {NoEndpoints: true}, {Namespaces: []string{"a"}}, {TTL: 30}}
 	rapid.Check(t, func(r *rapid.T) {
-		world := drawWorld(r, model.Empty())
+		world := drawWorld(r, model.EmptySnapshot())
 		table := tableOf(t, world)
 		last := state(t, table)
-		parts, option := [][]byte{last.Append(nil, nil)}, Options{}
+		parts, option := [][]byte{last.AppendChanges(nil, nil)}, Options{}
 		for range rapid.IntRange(1, 5).Draw(r, "changes") {
 			switch rapid.IntRange(0, 4).Draw(r, "what") {
 			case 0:
 				option = rapid.SampledFrom(options).Draw(r, "options")
 				table.SetOptions(option)
 			case 1:
-				world = world.On(&model.Node{Name: rapid.SampledFrom([]string{"n1", "n2"}).Draw(r, "node"),
+				world = world.ForNode(&model.Node{Name: rapid.SampledFrom([]string{"n1", "n2"}).Draw(r, "node"),
 					Zone: rapid.SampledFrom([]string{"z1", "z2"}).Draw(r, "zone")})
 			default:
 				world = drawWorld(r, world)
@@ -84,7 +84,7 @@ func TestARestoredTableIsTheOneWhoseChangesWereSaved(t *testing.T) {
 				table.Publish(context.Background(), world, func(n model.ServiceName) bool { return n.String() == held })
 			}
 			now := state(t, table)
-			if b := now.Append(nil, last); len(b) > 0 {
+			if b := now.AppendChanges(nil, last); len(b) > 0 {
 				parts = append(parts, b)
 			}
 			last = now
@@ -102,13 +102,14 @@ func TestWhatIsSavedOfANodeThatMovedIsTheOrderOfAnswers(t *testing.T) {
 	a.Zone, b.Zone = "z1", "z2"
 	s := service("default/db", "None", nil, a, b)
 	s.PreferSameZone = true
-	world := with(model.Empty(), s, service("default/web", "10.96.0.1", []string{"http/tcp/80"}))
-	table := tableOf(t, world.On(&model.Node{Name: "n", Zone: "z1"}))
+	world := with(model.EmptySnapshot(), s, service("default/web", "10.96.0.1", []string{"http/tcp/80"}))
+	table := tableOf(t, world.ForNode(&model.Node{Name: "n", Zone: "z1"}))
 	before := state(t, table)
-	if err := table.Publish(context.Background(), with(world).On(&model.Node{Name: "n", Zone: "z2"}), nil); err != nil {
+	if err := table.Publish(context.Background(), with(world).ForNode(&model.Node{Name: "n", Zone: "z2"}),
+		nil); err != nil {
 		t.Fatal(err)
 	}
-	again := restored(t, before.Append(nil, nil), state(t, table).Append(nil, before))
+	again := restored(t, before.AppendChanges(nil, nil), state(t, table).AppendChanges(nil, before))
 	if diff := cmp.Diff(dump(table.View()), dump(again.View())); diff != "" {
 		t.Error(diff)
 	}
@@ -123,12 +124,12 @@ func TestWhatIsSavedOfAChangeIsAsMuchAsChanged(t *testing.T) {
 			table.Publish(context.Background(), w, nil)); err != nil {
 			t.Fatal(err)
 		}
-		return state(t, table).Append(nil, before)
+		return state(t, table).AppendChanges(nil, before)
 	}
 	if b := publish(with(world)); len(b) > 0 {
 		t.Errorf("%d bytes of nothing", len(b))
 	}
-	all, one := len(before.Append(nil, nil)), len(publish(with(world, numbered(7, 1))))
+	all, one := len(before.AppendChanges(nil, nil)), len(publish(with(world, numbered(7, 1))))
 	if one == 0 || one*1000 > all {
 		t.Errorf("one Service of 2000 has %d bytes of %d", one, all)
 	}
@@ -138,7 +139,7 @@ func TestWhatIsSavedOfAChangeIsAsMuchAsChanged(t *testing.T) {
 }
 
 func TestARestoredTableIsServedUntilTheFirstCompleteSnapshot(t *testing.T) {
-	old := with(model.Empty(), service("default/web", "10.96.0.1", []string{"http/tcp/80"}),
+	old := with(model.EmptySnapshot(), service("default/web", "10.96.0.1", []string{"http/tcp/80"}),
 		service("default/gone", "10.96.0.2", []string{"http/tcp/80"}))
 	table := restored(t, saved(t, tableOf(t, old)))
 	look := func(name string) string {
@@ -146,7 +147,7 @@ func TestARestoredTableIsServedUntilTheFirstCompleteSnapshot(t *testing.T) {
 	}
 	const web, gone, missing = "web.default.svc.cluster.local. 5 A 10.96.0.1", "gone.default.svc.cluster.local. 5 A 10.96.0.2", "NXDOMAIN of cluster.local."
 	for when, next := range map[string]*model.Snapshot{"nothing was read": nil,
-		"a part was read": model.Empty().With(func(e *model.Edit) {
+		"a part was read": model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetService(service("default/new", "10.96.0.3", []string{"http/tcp/80"}))
 		})} {
 		if next != nil {
@@ -159,7 +160,7 @@ func TestARestoredTableIsServedUntilTheFirstCompleteSnapshot(t *testing.T) {
 			t.Errorf("%s: %q", when, got)
 		}
 	}
-	next := with(model.Empty(), service("default/web", "10.96.0.9", []string{"http/tcp/80"}))
+	next := with(model.EmptySnapshot(), service("default/web", "10.96.0.9", []string{"http/tcp/80"}))
 	if err := table.Withdraw(context.Background(), next); err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +179,8 @@ func TestARestoredTableIsServedUntilTheFirstCompleteSnapshot(t *testing.T) {
 
 func TestTheNameServerIsRestored(t *testing.T) {
 	table := restored(t,
-		saved(t, tableOf(t, with(model.Empty(), service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53"})))))
+		saved(t, tableOf(t, with(model.EmptySnapshot(),
+			service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53"})))))
 	if got, want := brief(ask(t, table.View(), "cluster.local.", mdns.TypeNS, maxMessage,
 		0)),
 		"cluster.local. 5 NS kube-dns.kube-system.svc.cluster.local.\n+ kube-dns.kube-system.svc.cluster.local. 5 A 10.96.0.10"; got != want {
@@ -188,11 +190,11 @@ func TestTheNameServerIsRestored(t *testing.T) {
 
 func TestWhatIsNoTableIsNotRestored(t *testing.T) {
 	good := saved(t,
-		tableOf(t, with(model.Empty(), service("default/web", "10.96.0.1", []string{"http/tcp/80"},
+		tableOf(t, with(model.EmptySnapshot(), service("default/web", "10.96.0.1", []string{"http/tcp/80"},
 			ready("10.244.0.1", "http/tcp/80")))))
 	for n := range good {
 		table := newTable(t)
-		if err := table.Restore(good[:n]); !errors.Is(err, ErrSaved) {
+		if err := table.Restore(good[:n]); !errors.Is(err, ErrInvalidState) {
 			t.Fatalf("cut to %d of %d bytes: %v", n, len(good), err)
 		}
 		if ok, _ := table.Ready(); ok {
@@ -203,13 +205,13 @@ func TestWhatIsNoTableIsNotRestored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := other.Restore(good); !errors.Is(err, ErrSaved) {
+	if err := other.Restore(good); !errors.Is(err, ErrInvalidState) {
 		t.Errorf("of another domain: %v", err)
 	}
-	if err := tableOf(t, model.Empty().With(func(e *model.Edit) { e.SetComplete() })).Restore(good); err == nil {
+	if err := tableOf(t, model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetComplete() })).Restore(good); err == nil {
 		t.Error("a table in use was overwritten")
 	}
-	if err := newTable(t).Restore(); !errors.Is(err, ErrSaved) {
+	if err := newTable(t).Restore(); !errors.Is(err, ErrInvalidState) {
 		t.Errorf("nothing: %v", err)
 	}
 	if newTable(t).State() != nil {
@@ -218,7 +220,7 @@ func TestWhatIsNoTableIsNotRestored(t *testing.T) {
 }
 
 func FuzzRestore(f *testing.F) {
-	world := with(model.Empty(), service("default/web", "10.96.0.1", []string{"http/tcp/80"},
+	world := with(model.EmptySnapshot(), service("default/web", "10.96.0.1", []string{"http/tcp/80"},
 		called("h", ready("10.244.0.1", "http/tcp/80"))), external("a/x", "example.com"))
 	table := tableOf(f, world)
 	all := state(f, table)
@@ -226,7 +228,7 @@ func FuzzRestore(f *testing.F) {
 		without(with(world, service("default/web", "None", nil, ready("10.244.0.2", ""))), "a/x"), nil); err != nil {
 		f.Fatal(err)
 	}
-	f.Add(all.Append(nil, nil), state(f, table).Append(nil, all))
+	f.Add(all.AppendChanges(nil, nil), state(f, table).AppendChanges(nil, all))
 	f.Fuzz(func(t *testing.T, all, change []byte) {
 		table := newTable(t)
 		if table.Restore(all, change) == nil {

@@ -39,7 +39,7 @@ func drawWorld(t *rapid.T, s *model.Snapshot) *model.Snapshot {
 		return model.ServiceName{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "namespace"),
 			Name: rapid.SampledFrom([]string{"x", "y", "z"}).Draw(t, "name")}
 	}
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for range rapid.IntRange(0, 3).Draw(t, "changes") {
 			switch n := name(); rapid.IntRange(0, 5).Draw(t, "change") {
@@ -80,12 +80,12 @@ func drawService(t *rapid.T, n model.ServiceName) *model.Service {
 func TestUpdatesEqualAFreshTable(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		table := newTable(t)
-		world := model.Empty().On(&model.Node{Name: "n", Zone: "z1"})
+		world := model.EmptySnapshot().ForNode(&model.Node{Name: "n", Zone: "z1"})
 		ctx := context.Background()
 		for range rapid.IntRange(1, 8).Draw(rt, "steps") {
 			world = drawWorld(rt, world)
 			if rapid.IntRange(0, 9).Draw(rt, "move") == 0 {
-				world = world.On(&model.Node{Name: "n", Zone: "z2"})
+				world = world.ForNode(&model.Node{Name: "n", Zone: "z2"})
 			}
 			if rapid.Bool().Draw(rt, "withdraw") {
 				must(t, table.Withdraw(ctx, world))
@@ -117,7 +117,7 @@ func TestEmptyAgainAfterEverythingIsGone(t *testing.T) {
 	for s := range cluster().Services() {
 		gone = without(gone, s.Name.String())
 	}
-	gone = gone.With(func(e *model.Edit) {
+	gone = gone.Edit(func(e *model.Editor) {
 		for n := range cluster().Namespaces() {
 			e.SetNamespace(n, false)
 		}
@@ -133,7 +133,7 @@ func TestEmptyAgainAfterEverythingIsGone(t *testing.T) {
 func phases(t *testing.T, name string, qtype uint16, from, to *model.Service, held bool) (before, withdrawn,
 	published string) {
 	t.Helper()
-	s := with(model.Empty(), service("default/other", "10.96.9.9", []string{"/tcp/1"}))
+	s := with(model.EmptySnapshot(), service("default/other", "10.96.9.9", []string{"/tcp/1"}))
 	if from != nil {
 		s = with(s, from)
 	}
@@ -192,7 +192,7 @@ func TestPhases(t *testing.T) {
 }
 
 func TestAHeldServiceIsTakenUpWhenItIsNoLongerHeld(t *testing.T) {
-	s := with(model.Empty(), service("default/web", "10.96.0.1", []string{"/tcp/80"}))
+	s := with(model.EmptySnapshot(), service("default/web", "10.96.0.1", []string{"/tcp/80"}))
 	table := newTable(t)
 	must(t, table.Publish(t.Context(), s, func(model.ServiceName) bool { return true }))
 	if got := table.View().Resolve("web.default.svc.cluster.local").Addrs; got != nil {
@@ -208,7 +208,7 @@ func TestAHeldServiceIsTakenUpWhenItIsNoLongerHeld(t *testing.T) {
 func TestNothingIsWithdrawnForAnIncompleteSnapshot(t *testing.T) {
 	table := tableOf(t, cluster())
 	before := dump(table.View())
-	must(t, table.Withdraw(t.Context(), model.Empty()))
+	must(t, table.Withdraw(t.Context(), model.EmptySnapshot()))
 	if d := cmp.Diff(before, dump(table.View())); d != "" {
 		t.Error(d)
 	}
@@ -232,7 +232,8 @@ func TestPhasesEndWithTheirContext(t *testing.T) {
 func TestAViewIsNeverAMixOfTwoSnapshots(t *testing.T) {
 	world := func(i int) *model.Snapshot {
 		a := fmt.Sprintf("10.96.%d.%d", i/250, i%250+1)
-		return with(model.Empty(), service("default/a", a, []string{"/tcp/80"}), service("other/b", a, []string{"/tcp/80"}),
+		return with(model.EmptySnapshot(), service("default/a", a, []string{"/tcp/80"}),
+			service("other/b", a, []string{"/tcp/80"}),
 			many(20+i%3))
 	}
 	table := tableOf(t, world(0))
@@ -271,7 +272,7 @@ func TestAZoneMustBeADomainName(t *testing.T) {
 
 func TestText(t *testing.T) {
 	var b strings.Builder
-	must(t, tableOf(t, with(model.Empty(),
+	must(t, tableOf(t, with(model.EmptySnapshot(),
 		service("kube-system/kube-dns", "10.96.0.10", []string{"dns/udp/53", "dns-tcp/tcp/53"}),
 		service("default/db", "None", []string{"sql/tcp/3306"}, called("db-0", ready("10.244.1.7", "sql/tcp/3306"))),
 		external("default/out", "www.example.com"),

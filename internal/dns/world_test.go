@@ -16,7 +16,7 @@ import (
 
 var testZone = Zone{
 	Domain: "cluster.local",
-	Reverse: []netip.Prefix{
+	ReverseCIDRs: []netip.Prefix{
 		netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10::/108"),
 	},
 	Addrs:   []netip.Addr{netip.MustParseAddr("10.96.0.10")},
@@ -78,7 +78,7 @@ func external(name, target string) *model.Service {
 
 // with is the next complete snapshot, in which the Services stand in the place of those of their names.
 func with(s *model.Snapshot, services ...*model.Service) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		for _, svc := range services {
 			e.SetService(svc)
 			e.SetNamespace(svc.Name.Namespace, true)
@@ -88,7 +88,7 @@ func with(s *model.Snapshot, services ...*model.Service) *model.Snapshot {
 }
 
 func without(s *model.Snapshot, names ...string) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		for _, n := range names {
 			e.DeleteService(serviceName(n))
 		}
@@ -124,7 +124,7 @@ func ask(t testing.TB, v View, name string, qtype uint16, limit int, turn uint32
 	if length, ok := n.Parse(wire[headerLen:]); !ok || length != len(wire)-headerLen-4 {
 		t.Fatalf("%q was not read back", name)
 	}
-	wire, a := v.Append(wire, &n, qtype, limit, turn)
+	wire, a := v.AppendAnswer(wire, &n, qtype, limit, turn)
 	for i, c := range []uint16{a.Answers, a.Authority, a.Extra} {
 		binary.BigEndian.PutUint16(wire[6+2*i:], c)
 	}
@@ -144,7 +144,7 @@ func ask(t testing.TB, v View, name string, qtype uint16, limit int, turn uint32
 // marked with a plus.
 func brief(m *mdns.Msg, a Answer) string {
 	switch {
-	case a.Foreign:
+	case a.NeedsUpstream:
 		return "FOREIGN"
 	case m.Rcode == mdns.RcodeServerFailure:
 		return "SERVFAIL"
@@ -158,8 +158,8 @@ func brief(m *mdns.Msg, a Answer) string {
 	}
 	add("", m.Answer)
 	add("+ ", m.Extra)
-	if a.Chase != "" {
-		out = append(out, "chase "+text(a.Chase))
+	if a.CNAMETarget != "" {
+		out = append(out, "chase "+text(a.CNAMETarget))
 	}
 	if len(out) > 0 {
 		return strings.Join(out, "\n")

@@ -39,11 +39,12 @@ import (
 
 // Zone says which part of the name space is the cluster's own. It is never forwarded.
 type Zone struct {
-	Domain  string         // cluster domain, "cluster.local"
-	Reverse []netip.Prefix // service and pod ranges, whose reverse zones are the cluster's own too; see Options.Reverse
-	Addrs   []netip.Addr   // addresses of the DNS service, for ns.dns.DOMAIN
-	Service model.ServiceName
-	Options Options
+	Domain string // cluster domain, "cluster.local"
+	// service and pod ranges, whose reverse zones are the cluster's own too; see Options.ReverseZones
+	ReverseCIDRs []netip.Prefix
+	Addrs        []netip.Addr // addresses of the DNS service, for ns.dns.DOMAIN
+	Service      model.ServiceName
+	Options      Options
 }
 
 // zone is Zone in wire form.
@@ -63,14 +64,14 @@ func newZone(z Zone) (*zone, error) {
 	if !ok || domain == "\x00" {
 		return nil, fmt.Errorf("cluster domain %q is not a domain name", z.Domain)
 	}
-	out := &zone{domain: domain, reverse: z.Reverse, addrs: z.Addrs, service: z.Service, labels: labels(domain)}
+	out := &zone{domain: domain, reverse: z.ReverseCIDRs, addrs: z.Addrs, service: z.Service, labels: labels(domain)}
 	out.setOptions(z.Options)
 	return out, nil
 }
 
 func (z *zone) setOptions(o Options) {
 	z.options, z.ttl = o, o.ttl()
-	z.nested = slices.ContainsFunc(o.Domains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
+	z.nested = slices.ContainsFunc(o.ExtraDomains, func(d string) bool { return strings.HasSuffix(d, z.domain) })
 }
 
 // labels counts the labels of a wire name without the root.
@@ -133,13 +134,13 @@ const (
 )
 
 // own finds the longest zone of ours that holds the name. front is the number of labels in front of its apex. further
-// is the apex if it is one of Options.Domains.
+// is the apex if it is one of Options.ExtraDomains.
 func (z *zone) own(n *Name) (front int, further string, ok bool) {
 	front = n.labels - z.labels
 	if ok = front >= 0 && string(n.from(front)) == z.domain; ok && !z.nested {
 		return front, "", true
 	}
-	for _, apex := range z.options.Domains {
+	for _, apex := range z.options.ExtraDomains {
 		if i := n.labels - labels(apex); i >= 0 && (!ok || i < front) && string(n.from(i)) == apex {
 			front, further, ok = i, apex, true
 		}
@@ -152,7 +153,7 @@ func (z *zone) own(n *Name) (front int, further string, ok bool) {
 			return front, "", true
 		}
 	}
-	for _, apex := range z.options.Reverse {
+	for _, apex := range z.options.ReverseZones {
 		if front = n.labels - labels(apex); front >= 0 && string(n.from(front)) == apex {
 			return front, "", true
 		}

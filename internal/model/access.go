@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// Clients returns the address ranges from which node n admits clients to a frontend, sorted and without overlaps. An
-// empty list admits every client. spec.loadBalancerSourceRanges applies to load balancer addresses only, and a range
-// that covers everything is the same as none. If a range contains the node itself, the frontend's own address is
-// admitted too: the node uses that address as its source if it has it.
-func (s *Service) Clients(f Frontend, n *Node) []netip.Prefix {
+// AllowedSourceRanges returns the address ranges from which node n admits clients to a frontend, sorted and without
+// overlaps. An empty list admits every client. spec.loadBalancerSourceRanges applies to load balancer addresses only,
+// and a range that covers everything is the same as none. If a range contains the node itself, the frontend's own
+// address is admitted too: the node uses that address as its source if it has it.
+func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 	if f.Kind != LoadBalancer {
 		return nil
 	}
@@ -28,18 +28,18 @@ func (s *Service) Clients(f Frontend, n *Node) []netip.Prefix {
 	if self {
 		out = append(out, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
 	}
-	return Disjoint(out)
+	return DisjointPrefixes(out)
 }
 
 // IngressService is the Service in front of the Ingress proxies.
 var IngressService = ServiceName{Namespace: "kube-system", Name: "minato-ingress"}
 
-// FrontAdmits reports whether the Ingress proxies behind a Service take a connection from a client. They listen on the
-// nodes' addresses, so they apply its source ranges themselves. Nodes and pods are always admitted, because the ranges
-// are not for the ClusterIP, and masqueraded connections come from a node.
-func (s *Snapshot) FrontAdmits(front ServiceName, client netip.Addr) bool {
+// ProxyServiceAdmits reports whether the Ingress proxies behind a Service take a connection from a client. They listen
+// on the nodes' addresses, so they apply its source ranges themselves. Nodes and pods are always admitted, because the
+// ranges are not for the ClusterIP, and masqueraded connections come from a node.
+func (s *Snapshot) ProxyServiceAdmits(front ServiceName, client netip.Addr) bool {
 	svc := s.Service(front)
-	if svc == nil || len(svc.SourceRanges) == 0 || Within(svc.SourceRanges, client) ||
+	if svc == nil || len(svc.SourceRanges) == 0 || PrefixesContain(svc.SourceRanges, client) ||
 		slices.Contains(svc.LoadBalancerAddrs, client) || slices.Contains(svc.ClusterIPs, client) { // see Clients
 		return true
 	}
@@ -54,15 +54,15 @@ func (s *Snapshot) FrontAdmits(front ServiceName, client netip.Addr) bool {
 // IsNodeOrPod reports whether a client has the address of a node, or one in a node's range for pods.
 func (s *Snapshot) IsNodeOrPod(client netip.Addr) bool {
 	for n := range s.Nodes() {
-		if slices.Contains(n.Addrs, client) || Within(n.PodCIDRs, client) {
+		if slices.Contains(n.Addrs, client) || PrefixesContain(n.PodCIDRs, client) {
 			return true
 		}
 	}
 	return false
 }
 
-// Disjoint sorts prefixes and drops those that lie within another one.
-func Disjoint(in []netip.Prefix) []netip.Prefix {
+// DisjointPrefixes sorts prefixes and drops those that lie within another one.
+func DisjointPrefixes(in []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(in, netip.Prefix.Compare)
 	var out []netip.Prefix
 	for _, p := range in {
@@ -73,13 +73,13 @@ func Disjoint(in []netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// Within reports whether an address lies in one of the ranges.
-func Within(ranges []netip.Prefix, a netip.Addr) bool {
+// PrefixesContain reports whether an address lies in one of the ranges.
+func PrefixesContain(ranges []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Covers reports whether each of the inner ranges lies in one of the outer ranges.
-func Covers(outer, inner []netip.Prefix) bool {
+// PrefixesCover reports whether each of the inner ranges lies in one of the outer ranges.
+func PrefixesCover(outer, inner []netip.Prefix) bool {
 	return !slices.ContainsFunc(inner, func(i netip.Prefix) bool {
 		return !slices.ContainsFunc(outer, func(o netip.Prefix) bool { return o.Bits() <= i.Bits() && o.Contains(i.Addr()) })
 	})

@@ -22,8 +22,8 @@ func (r AddressRule) String() string {
 	return verb + who
 }
 
-// Denies reports whether rules keep a client out. An address that is not valid passes no "deny".
-func Denies(rules []AddressRule, client netip.Addr) bool {
+// DeniesAddress reports whether rules keep a client out. An address that is not valid passes no "deny".
+func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 	for _, r := range rules {
 		if !r.Range.IsValid() || r.Range.Contains(client) || !client.IsValid() && !r.Allow {
 			return !r.Allow
@@ -32,13 +32,13 @@ func Denies(rules []AddressRule, client netip.Addr) bool {
 	return false
 }
 
-// WithAddresses returns a copy of a, which may be nil, with rules behind its own lists. As in nginx, they have no
+// WithAddressRules returns a copy of a, which may be nil, with rules behind its own lists. As in nginx, they have no
 // effect behind a list of allowed addresses.
-func (a *Access) WithAddresses(rules []AddressRule) *Access {
+func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	if len(rules) == 0 || a != nil && len(a.Allow) > 0 {
 		return a
 	}
-	var out Access
+	var out AccessControl
 	if a != nil {
 		out = *a
 	}
@@ -53,7 +53,7 @@ func (a *Access) WithAddresses(rules []AddressRule) *Access {
 		case r.Range.IsValid():
 			out.Deny = appendWithout(out.Deny, r.Range, allowed)
 			continue
-		case r.Allow && out.Any:
+		case r.Allow && out.SatisfyAny:
 			out.Allow = everybody
 		case r.Allow:
 		case len(allowed) == 0:

@@ -16,9 +16,9 @@ func TestListsAdmitTheSameAsTheRulesTheyAreMadeOf(t *testing.T) {
 				rules[i].Range = netip.PrefixFrom(addr(random.IntN(16)), 28+random.IntN(5)).Masked()
 			}
 		}
-		access := (*Access)(nil).WithAddresses(rules)
+		access := (*AccessControl)(nil).WithAddressRules(rules)
 		for n := range 17 {
-			if got := access == nil || access.Admits(addr(n)); got == Denies(rules, addr(n)) {
+			if got := access == nil || access.Admits(addr(n)); got == DeniesAddress(rules, addr(n)) {
 				t.Fatalf("%v: %s is admitted: %t", rules, addr(n), got)
 			}
 		}

@@ -30,7 +30,7 @@ func (k agentKey) compare(o agentKey) int {
 }
 
 // SetAgent records whether a node has a live agent.
-func (e *Edit) SetAgent(node string, live bool) {
+func (e *Editor) SetAgent(node string, live bool) {
 	if live {
 		e.s.agents = e.s.agents.Set(agentOn(node), true)
 	} else {
@@ -48,9 +48,9 @@ func (s *Snapshot) LacksAgent(node string) bool {
 	return s.AgentsKnown() && !live
 }
 
-// StandsForElection reports whether the agent of a node is one of the few that may become the leader. All agents come
+// IsLeaderCandidate reports whether the agent of a node is one of the few that may become the leader. All agents come
 // to the same result. If the live agents are not known, every agent stands. The cost does not grow with the cluster.
-func (s *Snapshot) StandsForElection(node string) bool {
+func (s *Snapshot) IsLeaderCandidate(node string) bool {
 	before := 0
 	for k := range s.agents.All() {
 		if k.node == node || before == electionCandidates {

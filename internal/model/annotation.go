@@ -5,9 +5,9 @@ const (
 	// DrainAnnotation of a Service limits how long connections stay with a backend that gets no new ones.
 	DrainAnnotation = "minato.io/drain-timeout"
 
-	// DirectAnnotation of a LoadBalancer Service asks for direct server return: the node that announces its address
+	// DSRAnnotation of a LoadBalancer Service asks for direct server return: the node that announces its address
 	// spreads the TCP connections over the nodes with endpoints, which reply directly.
-	DirectAnnotation = "minato.io/direct-server-return"
+	DSRAnnotation = "minato.io/direct-server-return"
 
 	// LastAddressAnnotation is "true" on a Service that wants the last free address of a pool. People request the first
 	// ones by loadBalancerIP, so a Service that minato creates itself must not use them up.

@@ -6,23 +6,24 @@ import (
 	"slices"
 )
 
-// SetAside is an API object whose newest version is not in force: it is too large, or reading or planning it panicked.
-type SetAside struct {
-	Object  ConfigObject // its UID may be unknown; zero if no single object is the cause
-	Failure string       // the cause, worded for the user
-	Instead string       // what is in force instead
+// QuarantinedObject is an API object whose newest version is not in force: it is too large, or reading or planning it
+// panicked.
+type QuarantinedObject struct {
+	Object   ConfigObject // its UID may be unknown; zero if no single object is the cause
+	Failure  string       // the cause, worded for the user
+	Fallback string       // what is in force instead
 }
 
-func (a SetAside) String() string {
+func (a QuarantinedObject) String() string {
 	if a.Object.Kind == "" {
-		return fmt.Sprintf("%s, because %s", a.Instead, a.Failure)
+		return fmt.Sprintf("%s, because %s", a.Fallback, a.Failure)
 	}
 	name := a.Object.Name.String()
 	if a.Object.Name.Namespace == "" {
 		name = a.Object.Name.Name
 	}
 	return fmt.Sprintf("%s %s is set aside, because %s; until it is changed, %s", a.Object.Kind, name, a.Failure,
-		a.Instead)
+		a.Fallback)
 }
 
 // Planner plans a snapshot without applying it, and returns the Planner that starts from this snapshot. It is pure, and
@@ -42,35 +43,41 @@ const (
 	GatewayPart // a Gateway with its ListenerSets, or a route
 )
 
-// Part is the smallest piece of a snapshot that can stay at an earlier version while the others change.
-type Part struct {
-	Kind PartKind
-	Name ObjectName // zero for the kinds of which there is only one
-	Of   string     // the kind of the object, only with GatewayPart
+// SnapshotPart is the smallest piece of a snapshot that can stay at an earlier version while the others change.
+type SnapshotPart struct {
+	Kind       PartKind
+	Name       ObjectName // zero for the kinds of which there is only one
+	ObjectKind string     // the kind of the object, only with GatewayPart
 }
 
 // ChangedParts lists the parts in which two snapshots differ, in the order of their kinds and names.
-func ChangedParts(old, new *Snapshot) (all []Part) {
-	new.nodes.Diff(old.nodes, func(n string, _, _ *Node) { all = append(all, Part{NodePart, ObjectName{Name: n}, ""}) })
+func ChangedParts(old, new *Snapshot) (all []SnapshotPart) {
+	new.nodes.Diff(old.nodes, func(n string, _, _ *Node) {
+		all = append(all, SnapshotPart{NodePart, ObjectName{Name: n}, ""})
+	})
 	if old.LoadBalancing != new.LoadBalancing {
-		all = append(all, Part{Kind: LoadBalancingPart})
+		all = append(all, SnapshotPart{Kind: LoadBalancingPart})
 	}
-	new.services.Diff(old.services, func(n ServiceName, _, _ *Service) { all = append(all, Part{ServicePart, n, ""}) })
-	new.ingresses.Diff(old.ingresses, func(n IngressName, _, _ *Ingress) { all = append(all, Part{IngressPart, n, ""}) })
+	new.services.Diff(old.services, func(n ServiceName, _, _ *Service) {
+		all = append(all, SnapshotPart{ServicePart, n, ""})
+	})
+	new.ingresses.Diff(old.ingresses, func(n IngressName, _, _ *Ingress) {
+		all = append(all, SnapshotPart{IngressPart, n, ""})
+	})
 	if old.DNS != new.DNS {
-		all = append(all, Part{Kind: DNSPart})
+		all = append(all, SnapshotPart{Kind: DNSPart})
 	}
 	new.GatewayAPI.Gateways.Diff(old.GatewayAPI.Gateways, func(n ObjectName, _, _ *Gateway) {
-		all = append(all, Part{GatewayPart, n, KindGateway})
+		all = append(all, SnapshotPart{GatewayPart, n, KindGateway})
 	})
 	new.GatewayAPI.Routes.Diff(old.GatewayAPI.Routes, func(r ObjectRef, _, _ *Route) {
-		all = append(all, Part{GatewayPart, r.ObjectName, r.Kind})
+		all = append(all, SnapshotPart{GatewayPart, r.ObjectName, r.Kind})
 	})
 	return all
 }
 
-// Copy gives the parts the versions that they have in another snapshot, and deletes those that it does not have.
-func (e *Edit) Copy(from *Snapshot, parts ...Part) {
+// CopyParts gives the parts the versions that they have in another snapshot, and deletes those that it does not have.
+func (e *Editor) CopyParts(from *Snapshot, parts ...SnapshotPart) {
 	for _, p := range parts {
 		switch p.Kind {
 		case NodePart:
@@ -82,26 +89,26 @@ func (e *Edit) Copy(from *Snapshot, parts ...Part) {
 		case IngressPart:
 			e.s.ingresses = copyValue(e.s.ingresses, from.ingresses, p.Name)
 		case DNSPart:
-			e.s.DNS, e.s.DNSKnown = from.DNS, from.DNSKnown
+			e.s.DNS, e.s.DNSSynced = from.DNS, from.DNSSynced
 		case GatewayPart:
-			if api := &e.s.GatewayAPI; p.Of == KindGateway {
+			if api := &e.s.GatewayAPI; p.ObjectKind == KindGateway {
 				api.Gateways = copyValue(api.Gateways, from.GatewayAPI.Gateways, p.Name)
 			} else {
-				api.Routes = copyValue(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.Of, p.Name})
+				api.Routes = copyValue(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.ObjectKind, p.Name})
 			}
 		}
 	}
 }
 
-func copyValue[K, V comparable](to, from Ordered[K, V], key K) Ordered[K, V] {
+func copyValue[K, V comparable](to, from OrderedMap[K, V], key K) OrderedMap[K, V] {
 	if v, ok := from.Get(key); ok {
 		return to.Set(key, v)
 	}
 	return to.Delete(key)
 }
 
-// WithoutSilent undoes WithSilent.
-func (s *Snapshot) WithoutSilent() *Snapshot {
+// WithoutDeadNodes undoes WithDeadNodes.
+func (s *Snapshot) WithoutDeadNodes() *Snapshot {
 	if len(s.silent) == 0 {
 		return s
 	}
@@ -110,11 +117,11 @@ func (s *Snapshot) WithoutSilent() *Snapshot {
 	return &cp
 }
 
-// SetAsides replaces the list of the objects that are set aside.
-func (e *Edit) SetAsides(all []SetAside) {
-	slices.SortFunc(all, func(a, b SetAside) int {
+// SetQuarantined replaces the list of the objects that are set aside.
+func (e *Editor) SetQuarantined(all []QuarantinedObject) {
+	slices.SortFunc(all, func(a, b QuarantinedObject) int {
 		return cmp.Or(a.Object.Name.Compare(b.Object.Name), cmp.Compare(a.Object.Kind, b.Object.Kind),
-			cmp.Compare(a.Failure, b.Failure), cmp.Compare(a.Instead, b.Instead))
+			cmp.Compare(a.Failure, b.Failure), cmp.Compare(a.Fallback, b.Fallback))
 	})
-	e.s.SetAside = slices.Compact(all)
+	e.s.Quarantined = slices.Compact(all)
 }

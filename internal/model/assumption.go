@@ -3,12 +3,12 @@ package model
 // Assumption is what a reader has taken for granted about an object of the Gateway API, because it cannot see the whole
 // cluster, or does not know the object's controller.
 type Assumption struct {
-	MadeUp    bool     // the object was not read, and stands for one that is likely to exist
-	Unchecked []string // worded for the user
+	Synthesized bool     // the object was not read, and stands for one that is likely to exist
+	Unchecked   []string // worded for the user
 }
 
-// ListenerSubject returns the key of the assumptions about one listener.
-func ListenerSubject(l ListenerRef) ObjectRef {
+// ListenerAssumptionKey returns the key of the assumptions about one listener.
+func ListenerAssumptionKey(l ListenerRef) ObjectRef {
 	l.Owner.Name += "/" + l.Name
 	return l.Owner
 }

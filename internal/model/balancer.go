@@ -17,10 +17,10 @@ type StatusAuthor uint8
 
 // The authors of a status.
 const (
-	ByMinato  StatusAuthor = iota // also of an empty status
-	ByMetalLB                     // minato takes its place
-	ByCloud                       // a cloud controller, or any program with machines of its own in front of the nodes
-	ByUnknown
+	AuthorMinato  StatusAuthor = iota // also of an empty status
+	AuthorMetalLB                     // minato takes its place
+	AuthorCloud                       // a cloud controller, or any program with machines of its own in front of the nodes
+	AuthorUnknown
 )
 
 // Serves reports whether a Service asks for a load balancer of minato's class. l may be nil.
@@ -34,27 +34,27 @@ func (l *LoadBalancing) Serves(s *Service) bool {
 	return s.LoadBalancer.Class == "" || s.LoadBalancer.Class == LoadBalancerClass
 }
 
-// Foreign reports whether the status of a Service belongs to another load balancer. minato neither changes such a
-// status nor announces its addresses, or the two programs would undo each other's work for ever.
-func (l *LoadBalancing) Foreign(s *Service) bool {
-	pooled := func(a netip.Addr) bool { return l.Pool(a) != nil }
-	switch author := s.LoadBalancer.Author; {
-	case l == nil || author == ByMinato:
+// HasForeignStatus reports whether the status of a Service belongs to another load balancer. minato neither changes
+// such a status nor announces its addresses, or the two programs would undo each other's work for ever.
+func (l *LoadBalancing) HasForeignStatus(s *Service) bool {
+	pooled := func(a netip.Addr) bool { return l.PoolByAddr(a) != nil }
+	switch author := s.LoadBalancer.StatusAuthor; {
+	case l == nil || author == AuthorMinato:
 		return false
 	case len(l.Pools) == 0:
-		return l.Problem == "" || author != ByMetalLB // its pool may be the one with the error
+		return l.Problem == "" || author != AuthorMetalLB // its pool may be the one with the error
 	case s.LoadBalancer.Class != "": // it names minato
 		return false
-	case author == ByCloud:
+	case author == AuthorCloud:
 		return true
-	case author == ByMetalLB && !l.PoolsElsewhere:
+	case author == AuthorMetalLB && !l.PoolsElsewhere:
 		return false
 	}
 	return !slices.ContainsFunc(s.LoadBalancerAddrs, pooled)
 }
 
-// NodeLinks are the networks of one node's links.
-type NodeLinks struct {
+// NodeNetworks are the networks of one node's links.
+type NodeNetworks struct {
 	Node     string         `json:"Node"`
 	Networks []netip.Prefix `json:"Networks"`
 }

@@ -15,8 +15,8 @@ type BGPPeer struct {
 	Nodes   Selectors    `json:"Nodes"` // that have a session with it
 	Session BGPSession   `json:"Session"`
 	BFD     *BFDProfile  `json:"BFD"` // nil: no BFD
-	// OneFamily is spec.disableMP. It only says what an old MetalLB sends to this peer.
-	OneFamily bool `json:"-"`
+	// DisableMP is spec.disableMP. It only says what an old MetalLB sends to this peer.
+	DisableMP bool `json:"-"`
 }
 
 // BGPSession has the settings of a session with a peer.
@@ -53,11 +53,11 @@ func (s BGPSession) Negotiated() BGPSession {
 	return s
 }
 
-// Internal reports whether the session is iBGP.
-func (s *BGPSession) Internal() bool { return s.PeerASN == s.LocalASN }
+// IsIBGP reports whether the session is iBGP.
+func (s *BGPSession) IsIBGP() bool { return s.PeerASN == s.LocalASN }
 
-// Carries reports whether the session carries routes of an IP family.
-func (s *BGPSession) Carries(ipv6 bool) bool {
+// CarriesFamily reports whether the session carries routes of an IP family.
+func (s *BGPSession) CarriesFamily(ipv6 bool) bool {
 	return s.DualStack || s.Interface != "" || s.Addr.Is6() == ipv6
 }
 
@@ -93,8 +93,8 @@ type BGPAdvertisement struct {
 	LargeCommunities [][3]uint32 `json:"LargeCommunities"`
 }
 
-// For reports whether the advertisement is meant for a peer.
-func (a *BGPAdvertisement) For(peer string) bool {
+// AppliesToPeer reports whether the advertisement is meant for a peer.
+func (a *BGPAdvertisement) AppliesToPeer(peer string) bool {
 	return len(a.Peers) == 0 || slices.Contains(a.Peers, peer)
 }
 
@@ -111,12 +111,12 @@ func (l *LoadBalancing) BGPNotes() (all []string) {
 	return all
 }
 
-// Prefix returns the route for an address of the pool: an aggregate of that length, or the largest one that lies in
-// the address's range. A wider route would attract the traffic of other machines.
-func (p *Pool) Prefix(a netip.Addr, length int) netip.Prefix {
+// AggregatePrefix returns the route for an address of the pool: an aggregate of that length, or the largest one that
+// lies in the address's range. A wider route would attract the traffic of other machines.
+func (p *Pool) AggregatePrefix(a netip.Addr, length int) netip.Prefix {
 	for ; length < a.BitLen(); length++ {
 		prefix := netip.PrefixFrom(a, length).Masked()
-		all := RangeOf(prefix)
+		all := RangeFromPrefix(prefix)
 		if slices.ContainsFunc(p.Ranges, func(r AddrRange) bool { return r.Contains(all.First) && r.Contains(all.Last) }) {
 			return prefix
 		}

@@ -16,11 +16,11 @@ type Call struct {
 	Scheme string // may be empty
 	Host   string
 	Port   uint16 // 0 if it is not known
-	// Guess says that nothing but its form makes the text an address. It may be anything, and so it counts only if it
+	// Guessed says that nothing but its form makes the text an address. It may be anything, and so it counts only if it
 	// names something in the cluster.
-	Guess bool
-	// At is where the host is written. PortAt differs if the port has a setting of its own.
-	At, PortAt Setting
+	Guessed bool
+	// HostSetting is where the host is written. PortSetting differs if the port has a setting of its own.
+	HostSetting, PortSetting Setting
 }
 
 // Setting is a place in the configuration of a pod.
@@ -48,8 +48,8 @@ func (c Call) String() string {
 	return c.Scheme + "://" + c.Address()
 }
 
-// SchemePort returns the port that a URL has by default; 0 if its scheme is not known.
-func SchemePort(scheme string) uint16 {
+// DefaultPort returns the port that a URL has by default; 0 if its scheme is not known.
+func DefaultPort(scheme string) uint16 {
 	return schemePorts[scheme]
 }
 

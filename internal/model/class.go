@@ -10,45 +10,48 @@ import (
 	"time"
 )
 
-// Placement says at which address a class is served that was taken over.
-type Placement uint8
+// ClassPlacement says at which address a class is served that was taken over.
+type ClassPlacement uint8
 
 // The placements.
 const (
-	AtSharedAddress Placement = iota // that of the process, where it also serves other classes
-	AtOnlyAddress                    // that of the process, which serves no other class
-	AtOwnAddress                     // that of the Service which ClassService names
+	AtSharedAddress    ClassPlacement = iota // that of the process, where it also serves other classes
+	AtExclusiveAddress                       // that of the process, which serves no other class
+	AtDedicatedAddress                       // that of the Service which ClassService names
 )
 
-// ServedAt reports whether the class is served at the own address of a class, or at the shared one if that is empty.
-func (c *Controller) ServedAt(class string) bool {
-	return c.Class == class || class == "" && c.Placement != AtOwnAddress
+// IsServedAt reports whether the class is served at the own address of a class, or at the shared one if that is empty.
+func (c *ProxyConfig) IsServedAt(class string) bool {
+	return c.Class == class || class == "" && c.Placement != AtDedicatedAddress
 }
 
-// Connections has the settings of a class for the connections of clients. A zero time stands for the proxy's default.
-type Connections struct {
-	Idle        time.Duration // between requests
-	Head        time.Duration // for the whole head of a request
-	Body        time.Duration // in which a client sends nothing of a body
-	ProxyHeader time.Duration // for the header of the PROXY protocol
-	NoHTTP2     bool
+// ClientTimeouts has the settings of a class for the connections of clients. A zero time stands for the proxy's
+// default.
+type ClientTimeouts struct {
+	Idle         time.Duration // between requests
+	Header       time.Duration // for the whole head of a request
+	Body         time.Duration // in which a client sends nothing of a body
+	ProxyHeader  time.Duration // for the header of the PROXY protocol
+	DisableHTTP2 bool
 }
 
 // The defaults of Connections, which are those of ingress-nginx.
 const (
-	DefaultIdle    = 75 * time.Second
-	DefaultSilence = time.Minute // for Head and Body
+	DefaultIdleTimeout = 75 * time.Second
+	DefaultReadTimeout = time.Minute // for Head and Body
 )
 
 // The ports at which the proxies of nodes listen for classes with their own addresses. As with Gateways, the socket of
 // a connection says whose it is, and the Service in front is the only record of its ports.
 const (
-	FirstClassTarget = 23800
-	LastClassTarget  = 23999
+	FirstClassTargetPort = 23800
+	LastClassTargetPort  = 23999
 )
 
-// IsClassTarget reports whether a port is one of those that are reserved for classes.
-func IsClassTarget(port int) bool { return FirstClassTarget <= port && port <= LastClassTarget }
+// IsClassTargetPort reports whether a port is one of those that are reserved for classes.
+func IsClassTargetPort(port int) bool {
+	return FirstClassTargetPort <= port && port <= LastClassTargetPort
+}
 
 var (
 	shortLabel = regexp.MustCompile(`^[a-z0-9-]{0,47}[a-z0-9]$`)
@@ -71,8 +74,8 @@ func isClassService(n ServiceName) bool {
 	return n.Namespace == IngressService.Namespace && strings.HasPrefix(n.Name, IngressService.Name+"-")
 }
 
-// IsOwnAddress reports whether the Service is the address of a Gateway or of a further class.
-func (s *Service) IsOwnAddress() bool { return s.GatewayUID != "" || isClassService(s.Name) }
+// IsDedicatedProxyService reports whether the Service is the address of a Gateway or of a further class.
+func (s *Service) IsDedicatedProxyService() bool { return s.GatewayUID != "" || isClassService(s.Name) }
 
 // ClassServices iterates over the Services with a name like those of ClassService, also of classes that are no longer
 // taken over.
@@ -87,13 +90,13 @@ func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 	}
 }
 
-// ClassTarget returns the target port that the Service of a class has for port 80 or 443. It is 0 if there is none in
-// the reserved range, or if another port has it too: that would lead the clients of one class to another.
-func (s *Snapshot) ClassTarget(class string, port uint16) (target uint16) {
+// ClassTargetPort returns the target port that the Service of a class has for port 80 or 443. It is 0 if there is none
+// in the reserved range, or if another port has it too: that would lead the clients of one class to another.
+func (s *Snapshot) ClassTargetPort(class string, port uint16) (target uint16) {
 	own, uses := ClassService(class), map[uint16]int{}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
-			if number, _ := strconv.Atoi(p.TargetPort); p.Protocol == TCP && IsClassTarget(number) {
+			if number, _ := strconv.Atoi(p.TargetPort); p.Protocol == TCP && IsClassTargetPort(number) {
 				if uses[uint16(number)]++; svc.Name == own && p.Port == port {
 					target = uint16(number)
 				}
@@ -106,10 +109,10 @@ func (s *Snapshot) ClassTarget(class string, port uint16) (target uint16) {
 	return target
 }
 
-// ClassBehind returns the class whose own address a Service is; empty if there is none.
-func (s *Snapshot) ClassBehind(n ServiceName) string {
-	for _, c := range s.Controllers {
-		if c.Placement == AtOwnAddress && ClassService(c.Class) == n {
+// ClassOfService returns the class whose own address a Service is; empty if there is none.
+func (s *Snapshot) ClassOfService(n ServiceName) string {
+	for _, c := range s.TakenOverConfigs {
+		if c.Placement == AtDedicatedAddress && ClassService(c.Class) == n {
 			return c.Class
 		}
 	}

@@ -23,7 +23,7 @@ func TestEachCodeHasOneRowInTheTable(t *testing.T) {
 		declared = append(declared, string(m[1]))
 	}
 	for _, g := range CodeTable() {
-		for _, row := range g.Rows {
+		for _, row := range g.Codes {
 			described = append(described, string(row.Code))
 		}
 	}
@@ -41,7 +41,7 @@ func TestTheReferenceListsAllCodes(t *testing.T) {
 	want, _, _ := strings.Cut(string(page), "\n## ")
 	for _, g := range CodeTable() {
 		want += fmt.Sprintf("\n## %s\n\n| Code | Meaning |\n|---|---|\n", g.Title)
-		for _, row := range g.Rows {
+		for _, row := range g.Codes {
 			want += fmt.Sprintf("| `%s` | %s |\n", row.Code, row.Meaning)
 		}
 	}

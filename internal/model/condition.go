@@ -43,24 +43,24 @@ func (all Conditions) Get(kind string) (c Condition, ok bool) {
 	return c, false
 }
 
-// Is reports whether the condition of a type exists and is true.
-func (all Conditions) Is(kind string) bool {
+// IsTrue reports whether the condition of a type exists and is true.
+func (all Conditions) IsTrue(kind string) bool {
 	c, _ := all.Get(kind)
 	return c.True
 }
 
-// Reported is the status that an object of the Gateway API has, whoever has written it. No plan reads it: the status
-// writer compares it with what it should be, and explain quotes it for other controllers.
-type Reported struct {
+// ReportedStatus is the status that an object of the Gateway API has, whoever has written it. No plan reads it: the
+// status writer compares it with what it should be, and explain quotes it for other controllers.
+type ReportedStatus struct {
 	APIVersion string // in which the object was read
 	Conditions Conditions
 	Parents    []ReportedParent // of a route, or the ancestors of a policy
 	Listeners  []ReportedListener
 
-	Addresses    []string // of a Gateway
-	AttachedSets int      // the same
-	Features     []string // of a class
-	Finalizer    bool     // a class has the finalizer for its Gateways
+	Addresses            []string // of a Gateway
+	AttachedListenerSets int      // the same
+	Features             []string // of a class
+	HasFinalizer         bool     // a class has the finalizer for its Gateways
 }
 
 // ReportedParent is the entry of one controller for one parent.
@@ -72,8 +72,8 @@ type ReportedParent struct {
 
 // ReportedListener is the status of a listener.
 type ReportedListener struct {
-	Name       string
-	Kinds      []string
-	Attached   int
-	Conditions Conditions
+	Name           string
+	Kinds          []string
+	AttachedRoutes int
+	Conditions     Conditions
 }

@@ -21,60 +21,60 @@ type Connection struct {
 	ID uint32 // in conntrack, or in the HTTP proxy
 
 	// The connections of the HTTP proxy lack these.
-	Via                      Frontend
-	Client, Frontend, SeenAs netip.AddrPort
-	Answered                 bool // it is one of TCP, and its backend has answered the SYN
-	Inherited                bool // Drains.PredatesService has said so, maybe in an earlier process
+	Via                                Frontend
+	Client, Frontend, TranslatedClient netip.AddrPort
+	Established                        bool // it is one of TCP, and its backend has answered the SYN
+	Inherited                          bool // Drains.PredatesService has said so, maybe in an earlier process
 }
 
-// EndReason says why minato ends a connection. The values are those of a label of metrics.
-type EndReason string
+// CloseReason says why minato ends a connection. The values are those of a label of metrics.
+type CloseReason string
 
 // The reasons.
 const (
-	DrainTimeout EndReason = "drain_timeout"
-	DeadNode     EndReason = "dead_node"
+	CloseDrainTimeout CloseReason = "drain_timeout"
+	CloseDeadNode     CloseReason = "dead_node"
 )
 
-// Because completes a sentence about the end of a connection.
-func (r EndReason) Because() string {
-	if r == DeadNode {
+// Description completes a sentence about the end of a connection.
+func (r CloseReason) Description() string {
+	if r == CloseDeadNode {
 		return "because the backend's node is dead"
 	}
 	return "because of " + DrainAnnotation
 }
 
-// Ending says when and why the connections to a backend end. The zero value leaves them open.
-type Ending struct {
-	Reason EndReason
+// ScheduledClose says when and why the connections to a backend end. The zero value leaves them open.
+type ScheduledClose struct {
+	Reason CloseReason
 	At     time.Time
 	Pod    string // "namespace/name" of the backend; empty if it is unknown
 }
 
-// Due reports whether the time of the Ending has passed.
-func (e Ending) Due(now time.Time) bool { return e.Reason != "" && e.At.Before(now) }
+// IsDue reports whether the time of the Ending has passed.
+func (e ScheduledClose) IsDue(now time.Time) bool { return e.Reason != "" && e.At.Before(now) }
 
 // or returns the earlier Ending.
-func (e Ending) or(o Ending) Ending {
+func (e ScheduledClose) or(o ScheduledClose) ScheduledClose {
 	if e.Reason == "" || o.Reason != "" && o.At.Before(e.At) {
 		return o
 	}
 	return e
 }
 
-// OldBackend counts a node's connections to a backend that gets no new ones.
-type OldBackend struct {
+// DrainingBackend counts a node's connections to a backend that gets no new ones.
+type DrainingBackend struct {
 	Addr   netip.AddrPort `json:"Addr"`
 	Pod    string         `json:"Pod"`
 	Open   int            `json:"Open"`
 	Ended  int            `json:"Ended"`
-	Reason EndReason      `json:"Reason"` // empty: the open ones stay
+	Reason CloseReason    `json:"Reason"` // empty: the open ones stay
 	Left   time.Duration  `json:"Left"`   // until the open ones end
 }
 
-// BackendsInUse returns the backends that get new connections from node n, or would without topology and traffic
+// ActiveBackends returns the backends that get new connections from node n, or would without topology and traffic
 // policies.
-func (s *Service) BackendsInUse(n *Node) map[BackendKey]*Backend {
+func (s *Service) ActiveBackends(n *Node) map[BackendKey]*Backend {
 	type pool struct {
 		port   string
 		ipv6   bool
@@ -82,7 +82,7 @@ func (s *Service) BackendsInUse(n *Node) map[BackendKey]*Backend {
 	}
 	used, asked := map[BackendKey]*Backend{}, map[pool]bool{}
 	add := func(f Frontend, n *Node, scope Scope) {
-		if p := (pool{f.PortName, f.Addr.Addr().Is6(), s.Policy(f, scope)}); !asked[p] {
+		if p := (pool{f.PortName, f.Addr.Addr().Is6(), s.EffectiveTrafficPolicy(f, scope)}); !asked[p] {
 			asked[p] = true
 			for _, b := range Select(s, f, n, scope).Backends {
 				used[b.Key()] = b

@@ -5,51 +5,52 @@ import (
 	"regexp"
 )
 
-// Controller has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
+// ProxyConfig has the settings of the ingress-nginx whose class was taken over, as far as they are not part of an
 // Ingress's Policy. All Ingresses of the class share it. It also carries the Parameters of minato's own classes and
 // Gateways. It is immutable.
-type Controller struct {
+type ProxyConfig struct {
 	Class     string
 	ConfigMap ObjectName // zero: it has none
 	Flags     ControllerFlags
 
 	Parameters *Parameters // nil: the class was taken over
 
-	Placement   Placement
-	Connections Connections
+	Placement      ClassPlacement
+	ClientTimeouts ClientTimeouts
 
-	// Maps are the ConfigMaps that its keys and flags name.
-	Maps []ObjectName
+	// ReferencedConfigMaps are the ConfigMaps that its keys and flags name.
+	ReferencedConfigMaps []ObjectName
 	// DefaultCertificate is that of Flags.DefaultCertificate; nil if there is none, or if it cannot be used.
 	DefaultCertificate *Certificate
 
-	Edge    Edge
-	Headers ClassHeaders
-	// RateStatus and ConnectionsStatus answer the requests beyond the Limits of an Ingress.
-	RateStatus, ConnectionsStatus int
+	TrustedProxies TrustedProxies
+	Headers        ClassHeaders
+	// RateLimitStatus and ConnLimitStatus answer the requests beyond the Limits of an Ingress.
+	RateLimitStatus, ConnLimitStatus int
 
-	Log *AccessLog // nil: it has none
+	AccessLog *AccessLog // nil: it has none
 
 	TLS ControllerTLS
 
 	Snippets ControllerSnippets
 
-	Block  []netip.Prefix // these clients get error 403
-	Blocks []HeaderBlock
-	// Unprotected has the settings for whose protection all requests get error 503.
-	Unprotected []string
-	// NoAuth and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
-	NoAuth, NoRedirect []string
-	RedirectStatus     int          // see RedirectCode
-	Compression        *Compression // nil: none
+	BlockedCIDRs   []netip.Prefix // these clients get error 403
+	BlockedHeaders []HeaderDenyRule
+	// FailClosedSettings has the settings for whose protection all requests get error 503.
+	FailClosedSettings []string
+	// NoAuthPrefixes and NoRedirect are beginnings of paths whose rules get no authentication, and no redirect to HTTPS.
+	NoAuthPrefixes, NoRedirectPrefixes []string
+	RedirectStatus                     int          // see RedirectCode
+	Compression                        *Compression // nil: none
 
 	Streams        []Stream // of tcp-services and udp-services, in the order of Stream.Compare
 	StreamSettings StreamSettings
 
-	Protecting []string // keys of the ConfigMap that keep requests out
-	Forwarding []string // keys by which a proxy in front says who the client is
-	Ignored    []string // keys that change nothing for requests: they tune nginx, or ingress-nginx does not know them
-	Findings   Findings // keys and flags that do not work as they are written, worded for the administrator
+	AccessControlKeys []string // keys of the ConfigMap that keep requests out
+	ClientIPKeys      []string // keys by which a proxy in front says who the client is
+	// keys that change nothing for requests: they tune nginx, or ingress-nginx does not know them
+	IgnoredKeys []string
+	Findings    Findings // keys and flags that do not work as they are written, worded for the administrator
 }
 
 // ControllerFlags are the flags of ingress-nginx that have an effect.
@@ -59,13 +60,13 @@ type ControllerFlags struct {
 	TCPServices, UDPServices ObjectName  // ConfigMaps
 	SSLPassthrough           bool
 	NoExternalNames          bool        // Services of type ExternalName are no backends
-	NoValidation             bool        // it accepts any characters in annotations
-	PublishService           ServiceName // see Controller.Front
+	NoAnnotationValidation   bool        // it accepts any characters in annotations
+	PublishService           ServiceName // see Controller.PublishService
 	PublishAddresses         []string
 	HealthPath               string // empty: /healthz
 
-	WithoutClass      bool   // it also serves the Ingresses that have no class
-	Namespace         string // the only one that it serves; empty: all
+	WatchWithoutClass bool   // it also serves the Ingresses that have no class
+	WatchNamespace    string // the only one that it serves; empty: all
 	NoCatchAll        bool   // it serves no Ingress that is for every host
 	AnnotationsPrefix string // with the slash; empty: the flag is not given
 
@@ -81,9 +82,9 @@ type ControllerMetrics struct {
 	Excluded                                []string
 }
 
-// Controller returns the settings of a class that is taken over; nil for other classes.
-func (s *Snapshot) Controller(class string) *Controller {
-	for _, c := range s.Controllers {
+// TakenOverConfig returns the settings of a class that is taken over; nil for other classes.
+func (s *Snapshot) TakenOverConfig(class string) *ProxyConfig {
+	for _, c := range s.TakenOverConfigs {
 		if c.Class == class {
 			return c
 		}
@@ -91,20 +92,21 @@ func (s *Snapshot) Controller(class string) *Controller {
 	return nil
 }
 
-// SetControllers sets Snapshot.Controllers. The caller must not change them afterwards.
-func (e *Edit) SetControllers(all []*Controller) { e.s.Controllers = all }
+// SetTakenOverConfigs sets Snapshot.TakenOverConfigs. The caller must not change them afterwards.
+func (e *Editor) SetTakenOverConfigs(all []*ProxyConfig) { e.s.TakenOverConfigs = all }
 
-// ACMEChallenge begins the paths at which a certificate authority checks a host. It uses plain HTTP, and no password.
-const ACMEChallenge = "/.well-known/acme-challenge"
+// ACMEChallengePath begins the paths at which a certificate authority checks a host. It uses plain HTTP, and no
+// password.
+const ACMEChallengePath = "/.well-known/acme-challenge"
 
-// HeaderBlock refuses the requests in which a header matches a pattern.
-type HeaderBlock struct {
+// HeaderDenyRule refuses the requests in which a header matches a pattern.
+type HeaderDenyRule struct {
 	Variable string // with the name that it has in a Text, such as "http_user_agent"
 	Pattern  *regexp.Regexp
 }
 
-// Overrides are the annotations of an Ingress that matter only beside the settings of a Controller.
-type Overrides struct {
+// IngressOverrides are the annotations of an Ingress that matter only beside the settings of a Controller.
+type IngressOverrides struct {
 	NoGlobalAuth  bool
 	NoModSecurity bool
 	SatisfyAny    bool

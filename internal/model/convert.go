@@ -1,13 +1,15 @@
 package model
 
-// Named is any API object.
-type Named interface {
+// NamedObject is any API object.
+type NamedObject interface {
 	GetNamespace() string
 	GetName() string
 }
 
 // NameOf returns the name of an API object.
-func NameOf(o Named) ObjectName { return ObjectName{Namespace: o.GetNamespace(), Name: o.GetName()} }
+func NameOf(o NamedObject) ObjectName {
+	return ObjectName{Namespace: o.GetNamespace(), Name: o.GetName()}
+}
 
 // PortNumber converts a port of the API, and reports whether it is valid.
 func PortNumber(n int32) (uint16, bool) { return uint16(n), n >= 1 && n <= 65535 }

@@ -5,18 +5,18 @@ import "slices"
 // maxDirectPorts bounds the time for which one Service delays others, because each port has its own buckets.
 const maxDirectPorts = 64
 
-// DirectObstacle says why the Service's own settings rule out direct server return. It is zero if they allow it.
-func (s *Service) DirectObstacle() Finding {
+// DSRBlocker says why the Service's own settings rule out direct server return. It is zero if they allow it.
+func (s *Service) DSRBlocker() Finding {
 	switch {
 	case s.Type != TypeLoadBalancer || !s.Proxied:
 		return SettingIgnored.Findingf("it is only for a Service of type LoadBalancer that minato proxies")
 	case s.ExternalTrafficPolicy != Local && s.GatewayUID != "": // the policy follows from the listeners
-		return SettingIgnored.With("the Gateway has only TCP and UDP listeners, which use the pods of all nodes anyway",
+		return SettingIgnored.Finding("the Gateway has only TCP and UDP listeners, which use the pods of all nodes anyway",
 			"remove it from spec.infrastructure.annotations")
 	case s.ExternalTrafficPolicy != Local:
-		return SettingIgnored.With("externalTrafficPolicy is Cluster", "set it to Local")
+		return SettingIgnored.Finding("externalTrafficPolicy is Cluster", "set it to Local")
 	case s.SessionAffinity > 0:
-		return SettingIgnored.With("session affinity needs all connections of a client on one node",
+		return SettingIgnored.Finding("session affinity needs all connections of a client on one node",
 			"remove the annotation or the affinity")
 	case len(s.Ports) > maxDirectPorts:
 		return SettingIgnored.Findingf("it is only for Services with up to %d ports", maxDirectPorts)
@@ -26,10 +26,12 @@ func (s *Service) DirectObstacle() Finding {
 	return Finding{}
 }
 
-// DirectPort reports whether direct server return can apply to the port of a frontend.
-func (s *Service) DirectPort(f Frontend) bool { return f.Protocol == TCP && !s.HasShares(f.PortName) }
+// PortSupportsDSR reports whether direct server return can apply to the port of a frontend.
+func (s *Service) PortSupportsDSR(f Frontend) bool {
+	return f.Protocol == TCP && !s.HasShares(f.PortName)
+}
 
-// SpreadsAllPorts reports whether the Service uses direct server return, and needs no pod on the announcing node.
-func (s *Service) SpreadsAllPorts() bool {
-	return s.DirectReturn && !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol != TCP })
+// AllPortsUseDSR reports whether the Service uses direct server return, and needs no pod on the announcing node.
+func (s *Service) AllPortsUseDSR() bool {
+	return s.DSR && !slices.ContainsFunc(s.Ports, func(p Port) bool { return p.Protocol != TCP })
 }

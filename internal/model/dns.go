@@ -10,9 +10,9 @@ import (
 
 // DNSConfig is the user's DNS configuration, as written. Package corefile parses it.
 type DNSConfig struct {
-	Corefile string            `json:"Corefile"`
-	Custom   map[string]string `json:"Custom"` // further files by name
-	Maps     map[string]string `json:"Maps"`   // the ConfigMap that contains each of these files
+	Corefile   string            `json:"Corefile"`
+	Custom     map[string]string `json:"Custom"` // further files by name
+	ConfigMaps map[string]string `json:"Maps"`   // the ConfigMap that contains each of these files
 }
 
 // DNSProblem is a part of a DNSConfig that is not in force.
@@ -32,7 +32,7 @@ func (p DNSProblem) String() string { return strings.TrimSuffix(p.Text+"; "+p.Ad
 // Equal reports whether both have the same content; either may be nil.
 func (c *DNSConfig) Equal(o *DNSConfig) bool {
 	return c == o || c != nil && o != nil && c.Corefile == o.Corefile && maps.Equal(c.Custom, o.Custom) &&
-		maps.Equal(c.Maps, o.Maps)
+		maps.Equal(c.ConfigMaps, o.ConfigMaps)
 }
 
 func (c *DNSConfig) writeText(w io.Writer) {
@@ -41,8 +41,8 @@ func (c *DNSConfig) writeText(w io.Writer) {
 
 // SetDNS records the DNS configuration, unless it is unchanged; nil means that there is none. The caller must not use c
 // afterwards.
-func (e *Edit) SetDNS(c *DNSConfig) {
-	e.s.DNSKnown = true
+func (e *Editor) SetDNS(c *DNSConfig) {
+	e.s.DNSSynced = true
 	if !c.Equal(e.s.DNS) {
 		e.s.DNS = c
 	}

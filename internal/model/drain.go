@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// Drains decides when open connections end, for the kernel and for the HTTP proxy. There are three rules:
+// Timers decides when open connections end, for the kernel and for the HTTP proxy. There are three rules:
 //
 //   - With DrainAnnotation, connections end when their backend has not been in use for that time.
 //   - TCP connections end when their backend is not serving, and two witnesses say that its node is dead.
-//   - UDP and SCTP flows end when their backend's node has been silent for StallGrace, and another backend is ready.
+//   - UDP and SCTP flows end when their backend's node has been silent for StallGracePeriod, and another backend is ready.
 //
 // Every timer starts when Drains first sees its cause, so a restart of the process never shortens one. The caller
 // provides the time, and must not use Drains from two goroutines at once.
-type Drains struct {
+type Timers struct {
 	keepDead bool
 	seen     *Snapshot
 	nodes    suspects
 	services map[ServiceName]*drain // those with the annotation, or with a backend that is down or stalled
 	sharing  map[ServiceName]bool   // the Services with shares
-	next     Ending                 // none that has yet to be swept is earlier
+	next     ScheduledClose         // none that has yet to be swept is earlier
 }
 
 // drain is the state of one Service.
@@ -46,17 +46,17 @@ type departure struct {
 	removed   bool
 }
 
-// NewDrains returns Drains without Services. keepDead turns off the rules for dead and silent nodes.
-func NewDrains(keepDead bool) *Drains {
-	return &Drains{keepDead: keepDead, seen: Empty(), nodes: suspects{}, services: map[ServiceName]*drain{},
+// NewTimers returns Drains without Services. keepDead turns off the rules for dead and silent nodes.
+func NewTimers(keepDead bool) *Timers {
+	return &Timers{keepDead: keepDead, seen: EmptySnapshot(), nodes: suspects{}, services: map[ServiceName]*drain{},
 		sharing: map[ServiceName]bool{}}
 }
 
 // Snapshot returns that of the last Update.
-func (all *Drains) Snapshot() *Snapshot { return all.seen }
+func (all *Timers) Snapshot() *Snapshot { return all.seen }
 
 // Update starts and stops the timers for a complete snapshot.
-func (all *Drains) Update(next *Snapshot, now time.Time) {
+func (all *Timers) Update(next *Snapshot, now time.Time) {
 	changes := Diff(all.seen, next)
 	witnessed := all.nodes.update(all.seen, next, changes.NodeChanges, now)
 	for _, c := range changes.Services {
@@ -100,7 +100,7 @@ func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
 		switch {
 		case starting:
 			d.unknownAt = append(d.unknownAt, f)
-		case f.Kind.External():
+		case f.Kind.IsExternal():
 		case !isNew:
 			d.unknownAt = append(d.unknownAt, f)
 		case f.Protocol == TCP:
@@ -117,10 +117,10 @@ func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
 	case d.timeout == nil || *d.timeout != *s.DrainTimeout:
 		d.retimed = now
 	}
-	used := s.BackendsInUse(n)
+	used := s.ActiveBackends(n)
 	for key, b := range d.used {
 		if used[key] == nil {
-			d.unused[key] = departure{since: now, pod: b.Target}
+			d.unused[key] = departure{since: now, pod: b.Pod}
 		}
 	}
 	for key := range used {
@@ -142,7 +142,7 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 		if d.down == nil {
 			d.down = map[BackendKey]departure{}
 		}
-		gone := departure{now, b.Target, b.NodeName, removed}
+		gone := departure{now, b.Pod, b.NodeName, removed}
 		if old := d.down[b.Key()]; old.node == gone.node {
 			gone.since = old.since
 		}
@@ -171,18 +171,18 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 // clients never notice that by themselves.
 func (d *drain) updateStalled(s *Service, n *Node, now time.Time) {
 	before := d.stalled
-	d.stalled, d.grace = nil, s.StallGrace()
-	if len(s.Silent) == 0 {
+	d.stalled, d.grace = nil, s.StallGracePeriod()
+	if len(s.DeadNodes) == 0 {
 		return
 	}
 
 	d.stalled = map[BackendKey]departure{}
-	unheard := s.Unheard(n, s.AllBackends())
+	unheard := s.DeadNodeFilter(n, s.AllBackends())
 	for b := range s.AllBackends() {
 		if b.Protocol == TCP || !unheard(b) {
 			continue
 		}
-		gone := departure{since: now, pod: b.Target, node: b.NodeName}
+		gone := departure{since: now, pod: b.Pod, node: b.NodeName}
 		if old := before[b.Key()]; old.node == gone.node {
 			gone.since = old.since
 		}
@@ -191,11 +191,11 @@ func (d *drain) updateStalled(s *Service, n *Node, now time.Time) {
 }
 
 // schedule forgets what no longer matters about a Service, and makes sure that Next is not after its first Ending.
-func (all *Drains) schedule(name ServiceName, d *drain) {
-	maps.DeleteFunc(d.unused, func(_ BackendKey, gone departure) bool { return d.timedOut(gone).Due(d.swept) })
+func (all *Timers) schedule(name ServiceName, d *drain) {
+	maps.DeleteFunc(d.unused, func(_ BackendKey, gone departure) bool { return d.timedOut(gone).IsDue(d.swept) })
 	maps.DeleteFunc(d.down, func(_ BackendKey, gone departure) bool {
 		_, suspect := all.nodes[gone.node]
-		return gone.removed && (!suspect || all.died(gone).Due(d.swept))
+		return gone.removed && (!suspect || all.died(gone).IsDue(d.swept))
 	})
 	if d.timeout == nil && len(d.down) == 0 && len(d.stalled) == 0 {
 		delete(all.services, name)
@@ -204,41 +204,41 @@ func (all *Drains) schedule(name ServiceName, d *drain) {
 	all.services[name], all.next = d, all.next.or(all.first(d))
 }
 
-func (all *Drains) scheduleAll() {
-	all.next = Ending{}
+func (all *Timers) scheduleAll() {
+	all.next = ScheduledClose{}
 	for name, d := range all.services {
 		all.schedule(name, d)
 	}
 }
 
-func (d *drain) timedOut(gone departure) Ending {
-	return Ending{DrainTimeout, later(gone.since.Add(*d.timeout), d.retimed), gone.pod}
+func (d *drain) timedOut(gone departure) ScheduledClose {
+	return ScheduledClose{CloseDrainTimeout, later(gone.since.Add(*d.timeout), d.retimed), gone.pod}
 }
 
-func (all *Drains) died(gone departure) Ending {
+func (all *Timers) died(gone departure) ScheduledClose {
 	if at, dead := all.nodes[gone.node].deadSince(); dead {
-		return Ending{DeadNode, later(at, gone.since), gone.pod}
+		return ScheduledClose{CloseDeadNode, later(at, gone.since), gone.pod}
 	}
-	return Ending{}
+	return ScheduledClose{}
 }
 
 // stalledOut returns the Ending of a stalled backend.
-func (all *Drains) stalledOut(d *drain, gone departure) Ending {
+func (all *Timers) stalledOut(d *drain, gone departure) ScheduledClose {
 	silent := all.nodes[gone.node].silent
 	if silent.IsZero() {
-		return Ending{}
+		return ScheduledClose{}
 	}
 	at := later(silent.Add(d.grace), gone.since)
-	if d.grace < StallGrace {
+	if d.grace < StallGracePeriod {
 		at = later(at, d.retimed)
 	}
-	return Ending{DeadNode, at, gone.pod}
+	return ScheduledClose{CloseDeadNode, at, gone.pod}
 }
 
 // first returns the earliest Ending of a Service that has yet to be swept.
-func (all *Drains) first(d *drain) (first Ending) {
-	add := func(e Ending) {
-		if !e.Due(d.swept) {
+func (all *Timers) first(d *drain) (first ScheduledClose) {
+	add := func(e ScheduledClose) {
+		if !e.IsDue(d.swept) {
 			first = first.or(e)
 		}
 	}
@@ -246,7 +246,7 @@ func (all *Drains) first(d *drain) (first Ending) {
 		add(d.timedOut(departure{since: d.annotated}))
 	}
 	if len(d.newAt) > 0 {
-		add(Ending{Reason: DrainTimeout, At: d.annotated}) // this sweep only looks for inherited connections
+		add(ScheduledClose{Reason: CloseDrainTimeout, At: d.annotated}) // this sweep only looks for inherited connections
 	}
 	for _, gone := range d.stalled {
 		add(all.stalledOut(d, gone))
@@ -260,19 +260,19 @@ func (all *Drains) first(d *drain) (first Ending) {
 	return first
 }
 
-// Next returns the time after which Due may have Services. It is zero if no timer runs.
-func (all *Drains) Next() time.Time { return all.next.At }
+// NextDeadline returns the time after which Due may have Services. It is zero if no timer runs.
+func (all *Timers) NextDeadline() time.Time { return all.next.At }
 
-// Due returns the Services that may have connections to end. It leaves out those that are not programmed yet, because
-// their clients would connect to the same backends again.
+// DueServices returns the Services that may have connections to end. It leaves out those that are not programmed yet,
+// because their clients would connect to the same backends again.
 //
 // admit is asked for the namespace of each Service whose own timer has expired, and may postpone it. The Services of
 // TCPRoutes and UDPRoutes follow their backends' Services without that question.
-func (all *Drains) Due(now time.Time, held func(ServiceName) bool,
+func (all *Timers) DueServices(now time.Time, held func(ServiceName) bool,
 	admit func(namespace string) bool) map[ServiceName]*Service {
 	due := map[ServiceName]*Service{}
 	for name, d := range all.services {
-		if all.first(d).Due(now) && !held(name) && admit(name.Namespace) {
+		if all.first(d).IsDue(now) && !held(name) && admit(name.Namespace) {
 			due[name] = all.seen.Service(name)
 		}
 	}
@@ -287,8 +287,8 @@ func (all *Drains) Due(now time.Time, held func(ServiceName) bool,
 	return due
 }
 
-// Swept records that the connections of some Services have ended, as far as they were due at a time.
-func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
+// MarkSwept records that the connections of some Services have ended, as far as they were due at a time.
+func (all *Timers) MarkSwept(services map[ServiceName]*Service, at time.Time) {
 	for name := range services {
 		d := all.services[name]
 		if d == nil {
@@ -302,8 +302,8 @@ func (all *Drains) Swept(services map[ServiceName]*Service, at time.Time) {
 	all.scheduleAll()
 }
 
-// Ending returns when a connection ends, if nothing changes.
-func (all *Drains) Ending(c Connection) Ending {
+// ScheduledClose returns when a connection ends, if nothing changes.
+func (all *Timers) ScheduledClose(c Connection) ScheduledClose {
 	e := all.known(c.Service, c.BackendKey)
 	if d := all.services[c.Service]; d.isUnknown(c.BackendKey) && !c.Inherited {
 		if c.Via == (Frontend{}) || slices.Contains(d.unknownAt, c.Via) {
@@ -328,7 +328,7 @@ func (d *drain) isUnknown(key BackendKey) bool {
 // PredatesService reports whether a connection is certain to be older than the Service that has its ClusterIP now:
 // Drains has seen the Service get the address, and every backend since then, and the connection leads to none of them.
 // This proof needs no clock, but it is possible only until the Service's first sweep.
-func (all *Drains) PredatesService(c Connection) bool {
+func (all *Timers) PredatesService(c Connection) bool {
 	d := all.services[c.Service]
 	if !d.isUnknown(c.BackendKey) || all.sharing[c.Service] {
 		return false
@@ -337,7 +337,7 @@ func (all *Drains) PredatesService(c Connection) bool {
 }
 
 // known returns the Ending of a backend whose departure from a Service was seen.
-func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
+func (all *Timers) known(service ServiceName, key BackendKey) (e ScheduledClose) {
 	if d := all.services[service]; d != nil {
 		e = all.died(d.down[key])
 		if gone, ok := d.unused[key]; ok {
@@ -350,7 +350,7 @@ func (all *Drains) known(service ServiceName, key BackendKey) (e Ending) {
 
 // ofShares lets the connection of a TCPRoute or UDPRoute follow the Services that the route names. Conntrack does not
 // say which of them it has gone through, so it stays if one of them keeps the backend.
-func (all *Drains) ofShares(c Connection) (e Ending) {
+func (all *Timers) ofShares(c Connection) (e ScheduledClose) {
 	var keeping []ServiceShare
 	for _, share := range all.seen.Service(c.Service).Shares[c.Via.PortName] {
 		switch own := all.known(share.Service, c.BackendKey); {
@@ -364,15 +364,15 @@ func (all *Drains) ofShares(c Connection) (e Ending) {
 	for i := 0; i < len(keeping) && e.Reason != ""; i++ {
 		for b := range keeping[i].Target.Backends(keeping[i].PortName, c.Protocol) {
 			if b.Addr == c.Backend {
-				return Ending{}
+				return ScheduledClose{}
 			}
 		}
 	}
 	return e
 }
 
-// Draining counts the backends whose drain timeout is running.
-func (all *Drains) Draining() (n int) {
+// DrainingCount counts the backends whose drain timeout is running.
+func (all *Timers) DrainingCount() (n int) {
 	for _, d := range all.services {
 		n += len(d.unused)
 	}

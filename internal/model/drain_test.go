@@ -14,7 +14,7 @@ type drainWorld struct {
 	base, view *Snapshot
 	service    Service
 	peers      []Peer
-	drains     *Drains
+	drains     *Timers
 	held       bool
 	protocol   Protocol // of the backends
 	via        Frontend // of the connections
@@ -25,9 +25,11 @@ func drainBackend(name string) netip.AddrPort {
 }
 
 func newDrainWorld() *drainWorld {
-	w := &drainWorld{base: Empty(), view: Empty(), drains: NewDrains(false), protocol: TCP, service: Service{
-		Name: ServiceName{"shop", "db"}, Frontends: []Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: TCP}},
-		Slices: []*BackendSlice{{}}}}
+	w := &drainWorld{base: EmptySnapshot(), view: EmptySnapshot(), drains: NewTimers(false),
+		protocol: TCP, service: Service{
+			Name:      ServiceName{"shop", "db"},
+			Frontends: []Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: TCP}},
+			Slices:    []*BackendSlice{{}}}}
 	for _, node := range []string{"a", "b", "c"} {
 		w.do(node + ":Ready")
 	}
@@ -48,16 +50,16 @@ func (w *drainWorld) do(word string) {
 	case word == "local":
 		w.service.InternalTrafficPolicy = Local
 	case word == "restart", word == "keep":
-		w.drains = NewDrains(word == "keep")
+		w.drains = NewTimers(word == "keep")
 	case word == "held", word == "programmed":
 		w.held = word == "held"
 	case word[1:] == ":deleted":
-		w.base = w.base.With(func(e *Edit) { e.DeleteNode(name) })
+		w.base = w.base.Edit(func(e *Editor) { e.DeleteNode(name) })
 		w.peers = slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name })
 	case word[1] == ':':
-		w.base = w.base.With(func(e *Edit) { e.SetNode(&Node{Name: name, Unknown: state == "Unknown"}) })
+		w.base = w.base.Edit(func(e *Editor) { e.SetNode(&Node{Name: name, Unknown: state == "Unknown"}) })
 	case word[1] == '~':
-		states := map[string]PeerState{"silent": PeerSilent, "stopped": PeerStopped, "cut": PeerCutOff}
+		states := map[string]PeerState{"silent": PeerDead, "stopped": PeerStopped, "cut": PeerPartitioned}
 		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name }),
 			Peer{NodeName: name, State: states[state]})
 	case word[1] == '=':
@@ -96,20 +98,20 @@ func (w *drainWorld) play(script string, through ServiceName) (ended string, swe
 			open = slices.Clone(w.service.Slices[0].Backends)
 		}
 		now = now.Add(time.Millisecond)
-		if next := w.drains.Next(); next.IsZero() || next.After(now) {
+		if next := w.drains.NextDeadline(); next.IsZero() || next.After(now) {
 			continue
 		}
-		due := w.drains.Due(now, func(ServiceName) bool { return w.held }, admitAll)
+		due := w.drains.DueServices(now, func(ServiceName) bool { return w.held }, admitAll)
 		sweeps += min(len(due), 1)
 		open = slices.DeleteFunc(open, func(b Backend) bool {
-			e := w.drains.Ending(Connection{Service: through, Via: w.via, BackendKey: b.Key()})
-			if due[through] == nil || !e.Due(now) {
+			e := w.drains.ScheduledClose(Connection{Service: through, Via: w.via, BackendKey: b.Key()})
+			if due[through] == nil || !e.IsDue(now) {
 				return false
 			}
 			ended += fmt.Sprintf(" %s at %d: %s", b.NodeName, second, e.Reason)
 			return true
 		})
-		w.drains.Swept(due, now)
+		w.drains.MarkSwept(due, now)
 	}
 	return strings.TrimSpace(ended), sweeps
 }
@@ -120,14 +122,14 @@ func (w *drainWorld) publish(now time.Time) {
 	other := &Service{Name: ServiceName{"shop", "other"}, Slices: []*BackendSlice{{Backends: []Backend{
 		{Addr: drainBackend("a"), Protocol: TCP, Ready: true, Serving: true}}}}}
 	shares := []ServiceShare{{Share: Share{Service: s.Name}, Target: &s}, {Share: Share{Service: other.Name}, Target: other}}
-	w.base = w.base.With(func(e *Edit) {
+	w.base = w.base.Edit(func(e *Editor) {
 		e.SetService(&s)
 		e.SetService(other)
 		e.SetService(&Service{Name: ServiceName{"gateways", "one"}, Shares: map[string][]ServiceShare{"": shares[:1]}})
 		e.SetService(&Service{Name: ServiceName{"gateways", "both"}, Shares: map[string][]ServiceShare{"": shares}})
 	})
-	w.view = w.base.WithPeers(w.peers).WithSilent(SilentNodes("c", w.peers), w.view)
-	w.drains.Update(w.view.On(&Node{Name: "c"}), now)
+	w.view = w.base.WithPeers(w.peers).WithDeadNodes(DeadNodes("c", w.peers), w.view)
+	w.drains.Update(w.view.ForNode(&Node{Name: "c"}), now)
 }
 
 func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
@@ -192,8 +194,8 @@ func TestTheDrainTimeout(t *testing.T) {
 		if got, _ := w.play(c.script, w.service.Name); strings.TrimSuffix(got, ": drain_timeout") != c.want {
 			t.Errorf("%s: ended %q, want %q", c.name, got, c.want)
 		}
-		if n := w.drains.Draining(); n > 0 || !w.drains.Next().IsZero() {
-			t.Errorf("%s: %d backends are left, and a timer for %s", c.name, n, w.drains.Next())
+		if n := w.drains.DrainingCount(); n > 0 || !w.drains.NextDeadline().IsZero() {
+			t.Errorf("%s: %d backends are left, and a timer for %s", c.name, n, w.drains.NextDeadline())
 		}
 	}
 }
@@ -292,9 +294,9 @@ func TestOnlyAWitnessOfAServicesCreationKnowsWhatPredatesIt(t *testing.T) {
 		}
 
 		now = now.Add(time.Millisecond)
-		due := w.drains.Due(now, func(ServiceName) bool { return false }, admitAll)
+		due := w.drains.DueServices(now, func(ServiceName) bool { return false }, admitAll)
 		if c.swept {
-			w.drains.Swept(due, now)
+			w.drains.MarkSwept(due, now)
 		}
 		got := ""
 		for _, name := range []string{"a", "b", "c"} {

@@ -5,20 +5,21 @@ import (
 	"time"
 )
 
-// MayReach reports whether the proxies connect to an address that an Ingress or a Service has chosen by a name. They do
-// not if only the machine itself may reach it: its loopback, its link, and the metadata service of its cloud.
-func MayReach(a netip.Addr) bool {
+// IsAllowedUpstreamAddr reports whether the proxies connect to an address that an Ingress or a Service has chosen by a
+// name. They do not if only the machine itself may reach it: its loopback, its link, and the metadata service of its
+// cloud.
+func IsAllowedUpstreamAddr(a netip.Addr) bool {
 	if !a.IsValid() || a.Zone() != "" {
 		return false
 	}
 	b := a.As16()
 	switch a = a.Unmap(); {
-	case !a.IsGlobalUnicast(), Within(onlyForTheMachine, a):
+	case !a.IsGlobalUnicast(), PrefixesContain(onlyForTheMachine, a):
 		return false
-	case Within(translatedToIPv4, a):
-		return MayReach(netip.AddrFrom4([4]byte(b[12:])))
-	case Within(sixToFour, a):
-		return MayReach(netip.AddrFrom4([4]byte(b[2:6])))
+	case PrefixesContain(translatedToIPv4, a):
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[12:])))
+	case PrefixesContain(sixToFour, a):
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(b[2:6])))
 	}
 	return true
 }
@@ -38,21 +39,21 @@ func mustParseRanges(texts ...string) (all []netip.Prefix) {
 
 // AuthCache says for how long the answers of the server of auth-url are used again, and for which requests.
 type AuthCache struct {
-	Key   Text // requests for the same host and rule get the same answer if this is the same
-	Times []CacheTime
+	Key  Template // requests for the same host and rule get the same answer if this is the same
+	TTLs []StatusTTL
 }
 
-// CacheTime is how long an answer with a status stays valid.
-type CacheTime struct {
+// StatusTTL is how long an answer with a status stays valid.
+type StatusTTL struct {
 	Status int // 0: any
-	Time   time.Duration
+	TTL    time.Duration
 }
 
-// Time returns how long an answer stays valid unless it says so itself; 0 if it is not kept.
-func (c *AuthCache) Time(status int) time.Duration {
-	for _, t := range c.Times {
+// TTL returns how long an answer stays valid unless it says so itself; 0 if it is not kept.
+func (c *AuthCache) TTL(status int) time.Duration {
+	for _, t := range c.TTLs {
 		if t.Status == status || t.Status == 0 {
-			return t.Time
+			return t.TTL
 		}
 	}
 	return 0

@@ -15,7 +15,7 @@ func TestMayReach(t *testing.T) {
 		"0.0.0.0 0.0.0.1 :: ::ffff:0.0.0.0 224.0.0.1 239.1.1.1 ff02::1 255.255.255.255 fd00:ec2::1":             false,
 	} {
 		for a := range strings.FieldsSeq(addrs) {
-			if got := MayReach(netip.MustParseAddr(a)); got != want {
+			if got := IsAllowedUpstreamAddr(netip.MustParseAddr(a)); got != want {
 				t.Errorf("%s: %t", a, got)
 			}
 		}

@@ -28,8 +28,8 @@ func (c Code) Findingf(format string, v ...any) Finding {
 	return Finding{Code: c, Text: FormatText(format, v...)}
 }
 
-// With returns a Finding with this code, a text and a fix. It is the zero value if the text is empty.
-func (c Code) With(text, fix string) Finding {
+// Finding returns a Finding with this code, a text and a fix. It is the zero value if the text is empty.
+func (c Code) Finding(text, fix string) Finding {
 	if text == "" {
 		return Finding{}
 	}
@@ -41,8 +41,8 @@ func (c Code) Sharedf(format string, v ...any) Finding {
 	return c.Findingf(format, v...).SharedIf(true)
 }
 
-// Each returns a Finding with this code for each text.
-func (c Code) Each(texts ...string) (all Findings) {
+// Findings returns a Finding with this code for each text.
+func (c Code) Findings(texts ...string) (all Findings) {
 	for _, text := range texts {
 		all = append(all, c.Findingf("%s", text))
 	}
@@ -79,7 +79,7 @@ func (f *Finding) OrZero() Finding {
 }
 
 // String says what happened, and then what to do.
-func (f Finding) String() string { return f.Text + Prefixed("; ", f.Fix) }
+func (f Finding) String() string { return f.Text + PrefixIfNotEmpty("; ", f.Fix) }
 
 // MarshalText leaves only the sentence, because the released JSON has lists of sentences.
 func (f Finding) MarshalText() ([]byte, error) { return []byte(f.String()), nil }

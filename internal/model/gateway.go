@@ -53,13 +53,13 @@ func (r ObjectRef) Compare(o ObjectRef) int {
 	return cmp.Or(r.ObjectName.Compare(o.ObjectName), strings.Compare(r.Kind, o.Kind))
 }
 
-// Object has what all objects of the Gateway API share.
-type Object struct {
-	Ref        ObjectRef
-	UID        string
-	Created    time.Time
-	Generation int64
-	Ignored    *IgnoredAnnotations // nil: none
+// ObjectMeta has what all objects of the Gateway API share.
+type ObjectMeta struct {
+	Ref                ObjectRef
+	UID                string
+	Created            time.Time
+	Generation         int64
+	IgnoredAnnotations *IgnoredAnnotations // nil: none
 }
 
 // IgnoredAnnotations has the mistakes in minato's own annotations of an Object.
@@ -69,7 +69,7 @@ type IgnoredAnnotations struct {
 }
 
 // CompareAge orders objects as the Gateway API settles conflicts: the oldest first, then by "namespace/name".
-func (o *Object) CompareAge(other *Object) int {
+func (o *ObjectMeta) CompareAge(other *ObjectMeta) int {
 	if c := o.Created.Compare(other.Created); c != 0 || o.Ref == other.Ref {
 		return c
 	}
@@ -83,34 +83,35 @@ func (o *Object) CompareAge(other *Object) int {
 // GatewayAPI has the objects of the Gateway API, of all controllers. Its values are immutable, and an unchanged one is
 // the same pointer in the next snapshot. Use Ordered.Diff to follow changes.
 type GatewayAPI struct {
-	// Known says that all kinds and what they refer to have been read at least once, or that the API lacks them.
-	Known    bool
-	Classes  Ordered[string, *GatewayClass]
-	Gateways Ordered[ObjectName, *Gateway]
-	Routes   Ordered[ObjectRef, *Route]
-	Policies Ordered[ObjectName, *BackendPolicy]
-	// Attached counts the accepted routes of each listener. It is apart, so that a new route changes no Gateway.
-	Attached   Ordered[ListenerRef, int]
-	ConfigMaps Ordered[ObjectName, bool] // with CAs or parameters that served objects name; watched one by one
+	// Synced says that all kinds and what they refer to have been read at least once, or that the API lacks them.
+	Synced             bool
+	Classes            OrderedMap[string, *GatewayClass]
+	Gateways           OrderedMap[ObjectName, *Gateway]
+	Routes             OrderedMap[ObjectRef, *Route]
+	BackendTLSPolicies OrderedMap[ObjectName, *BackendTLSPolicy]
+	// AttachedRoutes counts the accepted routes of each listener. It is apart, so that a new route changes no Gateway.
+	AttachedRoutes OrderedMap[ListenerRef, int]
+	ConfigMaps     OrderedMap[ObjectName, bool] // with CAs or parameters that served objects name; watched one by one
 	// Reported has the status that each object has in the API. It is apart, so that writing it changes no plan.
-	Reported Ordered[ObjectRef, *Reported]
+	Reported OrderedMap[ObjectRef, *ReportedStatus]
 }
 
 func newGatewayAPI() GatewayAPI {
 	return GatewayAPI{
-		Classes:    NewOrdered[string, *GatewayClass](strings.Compare),
-		Gateways:   NewOrdered[ObjectName, *Gateway](ObjectName.Compare),
-		Routes:     NewOrdered[ObjectRef, *Route](ObjectRef.Compare),
-		Policies:   NewOrdered[ObjectName, *BackendPolicy](ObjectName.Compare),
-		Attached:   NewOrdered[ListenerRef, int](ListenerRef.Compare),
-		ConfigMaps: NewOrdered[ObjectName, bool](ObjectName.Compare),
-		Reported:   NewOrdered[ObjectRef, *Reported](ObjectRef.Compare),
+		Classes:            NewOrderedMap[string, *GatewayClass](strings.Compare),
+		Gateways:           NewOrderedMap[ObjectName, *Gateway](ObjectName.Compare),
+		Routes:             NewOrderedMap[ObjectRef, *Route](ObjectRef.Compare),
+		BackendTLSPolicies: NewOrderedMap[ObjectName, *BackendTLSPolicy](ObjectName.Compare),
+		AttachedRoutes:     NewOrderedMap[ListenerRef, int](ListenerRef.Compare),
+		ConfigMaps:         NewOrderedMap[ObjectName, bool](ObjectName.Compare),
+		Reported:           NewOrderedMap[ObjectRef, *ReportedStatus](ObjectRef.Compare),
 	}
 }
 
 func (g *GatewayAPI) same(o *GatewayAPI) bool {
-	return g.Known == o.Known && g.Classes.root == o.Classes.root && g.Gateways.root == o.Gateways.root &&
-		g.Routes.root == o.Routes.root && g.Policies.root == o.Policies.root && g.Attached.root == o.Attached.root &&
+	return g.Synced == o.Synced && g.Classes.root == o.Classes.root && g.Gateways.root == o.Gateways.root &&
+		g.Routes.root == o.Routes.root && g.BackendTLSPolicies.root == o.BackendTLSPolicies.root &&
+		g.AttachedRoutes.root == o.AttachedRoutes.root &&
 		g.ConfigMaps.root == o.ConfigMaps.root && g.Reported.root == o.Reported.root
 }
 
@@ -127,20 +128,20 @@ func (g *GatewayAPI) Route(r ObjectRef) *Route {
 }
 
 // GatewayAPI returns the objects of the Gateway API, to change them.
-func (e *Edit) GatewayAPI() *GatewayAPI { return &e.s.GatewayAPI }
+func (e *Editor) GatewayAPI() *GatewayAPI { return &e.s.GatewayAPI }
 
 // GatewayClass is a class of any controller.
 type GatewayClass struct {
-	Object
+	ObjectMeta
 	Controller string
 	Served     bool       // by this process
-	Used       bool       // some Gateway names it, so it needs its finalizer
+	InUse      bool       // some Gateway names it, so it needs its finalizer
 	Conditions Conditions // only if Served
 }
 
 // Gateway is a Gateway of any class. Unless it is Served, it has only the fields up to that one.
 type Gateway struct {
-	Object
+	ObjectMeta
 	Class      string
 	Controller string // of the class; empty if there is no such class
 	Served     bool   // by this process
@@ -149,31 +150,33 @@ type Gateway struct {
 	// conditions of listeners and ListenerSets.
 	Conditions   Conditions
 	Listeners    []*Listener    // its own, in their order
-	Sets         []*ListenerSet // all that name it, also those that are not accepted; the oldest first
+	ListenerSets []*ListenerSet // all that name it, also those that are not accepted; the oldest first
 	Ports        []GatewayPort  // of the listeners that are Valid or Uncertified, sorted
 	Addresses    []netip.Addr   // that it asks for
 	SourceRanges []netip.Prefix // of its clients, for the Service in front; none: that Service decides
 	// Labels and Annotations are spec.infrastructure, for the objects that are made for it.
 	Labels, Annotations map[string]string
 	ClientCertificate   *Certificate // that backends with TLS get to see; nil: none
-	Parameters          *Controller  // its own over those of its class; nil if neither has any
+	Parameters          *ProxyConfig // its own over those of its class; nil if neither has any
 }
 
-// Delegated reports whether other pods of minato serve the Gateway, and write the status that concerns it. g may be
+// IsDelegated reports whether other pods of minato serve the Gateway, and write the status that concerns it. g may be
 // nil.
-func (g *Gateway) Delegated() bool { return g != nil && !g.Served && g.Controller == GatewayController }
+func (g *Gateway) IsDelegated() bool {
+	return g != nil && !g.Served && g.Controller == GatewayController
+}
 
 // AllListeners returns the listeners of the Gateway, then those of its ListenerSets.
 func (g *Gateway) AllListeners() []*Listener {
 	all := slices.Clip(g.Listeners)
-	for _, s := range g.Sets {
+	for _, s := range g.ListenerSets {
 		all = append(all, s.Listeners...)
 	}
 	return all
 }
 
-// ForwardedBy returns the route that gets the connections of a TCP or UDP listener; zero if there is none.
-func (g *Gateway) ForwardedBy(l *Listener) ObjectRef {
+// ForwardingRoute returns the route that gets the connections of a TCP or UDP listener; zero if there is none.
+func (g *Gateway) ForwardingRoute(l *Listener) ObjectRef {
 	for _, p := range g.Ports {
 		if l.Valid && p.Number == l.Port && p.Protocol == l.Protocol.Transport() {
 			return p.Route
@@ -182,8 +185,9 @@ func (g *Gateway) ForwardedBy(l *Listener) ObjectRef {
 	return ObjectRef{}
 }
 
-// FrontOf returns the name of the Service in front of a Gateway. The hash keeps long names and names with dots apart.
-func FrontOf(gateway ObjectName) ServiceName {
+// GatewayService returns the name of the Service in front of a Gateway. The hash keeps long names and names with dots
+// apart.
+func GatewayService(gateway ObjectName) ServiceName {
 	name := strings.ReplaceAll(gateway.Name[:min(len(gateway.Name), 40)], ".", "-")
 	sum := crc32.ChecksumIEEE([]byte(gateway.Name))
 	return ServiceName{gateway.Namespace, fmt.Sprintf("gateway-%s-%08x", name, sum)}
@@ -192,40 +196,42 @@ func FrontOf(gateway ObjectName) ServiceName {
 // The ports at which proxies listen for Gateways. Each port of a Gateway has one of its own, so the socket of a
 // connection says whose it is, whichever program has translated the address.
 const (
-	FirstTargetPort = 28000
-	LastTargetPort  = 29999
+	FirstGatewayTargetPort = 28000
+	LastGatewayTargetPort  = 29999
 )
 
-// IsTargetPort reports whether a port is one of those that are reserved for Gateways.
-func IsTargetPort(port int) bool { return FirstTargetPort <= port && port <= LastTargetPort }
+// IsGatewayTargetPort reports whether a port is one of those that are reserved for Gateways.
+func IsGatewayTargetPort(port int) bool {
+	return FirstGatewayTargetPort <= port && port <= LastGatewayTargetPort
+}
 
 // GatewayPort is a port at the address of a Gateway, and of the Service in front of it.
 type GatewayPort struct {
 	Number   uint16
 	Protocol Protocol
 	Proxied  bool // it has HTTP, HTTPS or TLS listeners; otherwise the kernel forwards it
-	// Target is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in front.
-	// It is 0 while that Service has none in the reserved range, or has lost it to another port.
-	Target uint16
-	HTTP3  bool      // the same Number and Target are also served over UDP
-	Route  ObjectRef // that gets the connections, unless the port is Proxied: the oldest one
-	Shares []Share   // of Route
+	// TargetPort is where the proxies listen for a Proxied port. Its only record is the targetPort of the Service in
+	// front. It is 0 while that Service has none in the reserved range, or has lost it to another port.
+	TargetPort uint16
+	HTTP3      bool      // the same Number and Target are also served over UDP
+	Route      ObjectRef // that gets the connections, unless the port is Proxied: the oldest one
+	Shares     []Share   // of Route
 }
 
 // Name returns the name that the port has in the Service, such as "tcp-80".
 func (p GatewayPort) Name() string { return fmt.Sprintf("%s-%d", p.Protocol, p.Number) }
 
-// WithUDP returns the port, and then its twin for UDP if it has HTTP/3.
-func (p GatewayPort) WithUDP() []GatewayPort {
+// WithHTTP3Port returns the port, and then its twin for UDP if it has HTTP/3.
+func (p GatewayPort) WithHTTP3Port() []GatewayPort {
 	if !p.HTTP3 {
 		return []GatewayPort{p}
 	}
-	return []GatewayPort{p, {Number: p.Number, Protocol: UDP, Proxied: true, Target: p.Target}}
+	return []GatewayPort{p, {Number: p.Number, Protocol: UDP, Proxied: true, TargetPort: p.TargetPort}}
 }
 
 // ListenerSet adds listeners to a Gateway.
 type ListenerSet struct {
-	Object
+	ObjectMeta
 	Conditions Conditions
 	Listeners  []*Listener // none if the Gateway does not allow the set
 }
@@ -263,8 +269,8 @@ func (p ListenerProtocol) Transport() Protocol {
 	return TCP
 }
 
-// Proxied reports whether the HTTP proxy takes the connections, and not the kernel.
-func (p ListenerProtocol) Proxied() bool {
+// IsProxied reports whether the HTTP proxy takes the connections, and not the kernel.
+func (p ListenerProtocol) IsProxied() bool {
 	return p == ListenHTTP || p == ListenHTTPS || p == ListenTLS
 }
 
@@ -281,19 +287,20 @@ func (p ListenerProtocol) RouteKinds() []string {
 
 // Listener is a listener of a Gateway or of a ListenerSet.
 type Listener struct {
-	Ref          ListenerRef
-	Port         uint16
-	Protocol     ListenerProtocol
-	Hostname     string // a name, a wildcard for one or more labels, or empty for every name
-	Passthrough  bool   // only with ListenTLS: backends terminate TLS
-	Certificates []*Certificate
-	Clients      *ClientValidation // only with ListenHTTPS; nil: clients need no certificate
-	Handshake    Handshake         // from the parameters of its Gateway
-	Kinds        []string          // of the routes that it takes
-	Valid        bool              // it serves its routes
-	// Uncertified says that it only lacks a certificate. It keeps a port that it had, so that open connections go on.
-	Uncertified bool
-	Conditions  Conditions
+	Ref              ListenerRef
+	Port             uint16
+	Protocol         ListenerProtocol
+	Hostname         string // a name, a wildcard for one or more labels, or empty for every name
+	Passthrough      bool   // only with ListenTLS: backends terminate TLS
+	Certificates     []*Certificate
+	ClientValidation *ClientValidation // only with ListenHTTPS; nil: clients need no certificate
+	TLSOptions       TLSOptions        // from the parameters of its Gateway
+	RouteKinds       []string          // of the routes that it takes
+	Valid            bool              // it serves its routes
+	// MissingCertificate says that it only lacks a certificate. It keeps a port that it had, so that open connections go
+	// on.
+	MissingCertificate bool
+	Conditions         Conditions
 }
 
 // ClientValidation says which certificates clients must show.

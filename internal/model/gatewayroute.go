@@ -10,14 +10,14 @@ import (
 // Route is an HTTPRoute, GRPCRoute, TLSRoute, TCPRoute or UDPRoute. Its references are looked up only if one of its
 // parents is served.
 type Route struct {
-	Object
+	ObjectMeta
 	Hostnames []string
 	Parents   []RouteParent // one for each parentRef; routes with equal ones may share them
 	Rules     []RouteRule
 }
 
-// Served reports whether this process serves one of the route's parents.
-func (r *Route) Served() bool {
+// IsServed reports whether this process serves one of the route's parents.
+func (r *Route) IsServed() bool {
 	return slices.ContainsFunc(r.Parents, func(p RouteParent) bool { return p.Served })
 }
 
@@ -28,7 +28,7 @@ func (r *Route) Listeners() (all []ListenerRef) {
 	}
 	for _, p := range r.Parents {
 		for _, a := range p.Attachments {
-			if p.Conditions.Is(Accepted) {
+			if p.Conditions.IsTrue(Accepted) {
 				all = append(all, a.Listener)
 			}
 		}
@@ -61,9 +61,9 @@ type RouteParent struct {
 	Ref     ParentRef
 	Gateway ObjectName // the parent, or that of the ListenerSet; zero if there is none
 	Served  bool       // by this process, which then writes Conditions into the status
-	// Unserved says why the parent is not Served, worded for the user.
-	Unserved   string
-	Conditions Conditions
+	// UnservedReason says why the parent is not Served, worded for the user.
+	UnservedReason string
+	Conditions     Conditions
 	// NamespaceRefused says that a listener would take the route, if it allowed the route's namespace.
 	NamespaceRefused bool
 	// Attachments may exist although the route is not accepted: if none of its rules can be applied, their requests get
@@ -100,10 +100,10 @@ type RouteRule struct {
 
 // AuthFilter is the filter ExternalAuth.
 type AuthFilter struct {
-	Prefix  string   // of the path for the server
-	Headers []string // that the server gets
-	MaxBody int64    // the server gets the body, and a larger one is refused; 0: it gets none
-	Late    bool     // it comes after the filter that changes the headers of the request
+	Prefix            string   // of the path for the server
+	Headers           []string // that the server gets
+	MaxBody           int64    // the server gets the body, and a larger one is refused; 0: it gets none
+	AfterHeaderFilter bool     // it comes after the filter that changes the headers of the request
 }
 
 // RouteMatch selects requests. A GRPCRoute's method is a path here.
@@ -146,31 +146,31 @@ type Redirect struct {
 	Status       int
 	Scheme, Host string
 	Port         uint16 // 0: the usual one of Scheme, or without Scheme that of the listener
-	Path         *PathChange
+	Path         *PathModifier
 }
 
-// PathChange replaces a path, or only the prefix that its rule has matched.
-type PathChange struct {
+// PathModifier replaces a path, or only the prefix that its rule has matched.
+type PathModifier struct {
 	Prefix bool
 	Value  string // as written
 }
 
-// Retry says when a request is sent again, beside when no connection came about.
-type Retry struct {
+// RetryPolicy says when a request is sent again, beside when no connection came about.
+type RetryPolicy struct {
 	Attempts int   // after the first one
 	Codes    []int // of responses
 	Backoff  time.Duration
 
-	// Nginx follows proxy-next-upstream, which the remaining fields describe, in place of the Gateway API.
-	Nginx                bool
+	// NginxSemantics follows proxy-next-upstream, which the remaining fields describe, in place of the Gateway API.
+	NginxSemantics       bool
 	AnyMethod            bool          // POST, PATCH and LOCK are also sent a second time
 	NoErrors, NoTimeouts bool          // these failures end the request
-	Within               time.Duration // after which no attempt begins; 0: no limit
+	Timeout              time.Duration // after which no attempt begins; 0: no limit
 }
 
-// BackendPolicy is a BackendTLSPolicy.
-type BackendPolicy struct {
-	Object
+// BackendTLSPolicy is a BackendTLSPolicy.
+type BackendTLSPolicy struct {
+	ObjectMeta
 	Targets    []PolicyTarget
 	Ancestors  []ObjectName // the Gateways served here whose routes use a Service that it names, sorted
 	Conditions Conditions   // the same for all of them
@@ -191,6 +191,6 @@ type BackendTrust struct {
 	Pinned          bool // a backend must show one of CAs itself; its names and dates do not count
 }
 
-// PinOption is the option of a BackendTLSPolicy for BackendTrust.Pinned. It is for devices with a self-signed
-// certificate, which often has no valid name.
-const PinOption = "minato.io/pin-certificate"
+// PinCertificateOption is the option of a BackendTLSPolicy for BackendTrust.Pinned. It is for devices with a
+// self-signed certificate, which often has no valid name.
+const PinCertificateOption = "minato.io/pin-certificate"

@@ -8,22 +8,22 @@ import (
 // writeText prints what the objects come to. It leaves out the messages of conditions, and the reported status.
 func (g *GatewayAPI) writeText(b *strings.Builder) {
 	for c := range g.Classes.Values() {
-		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.Used, c.Conditions.summary())
+		fmt.Fprintf(b, "%s controller=%s used=%t%s\n", c.Ref, c.Controller, c.InUse, c.Conditions.summary())
 	}
 	for gateway := range g.Gateways.Values() {
 		fmt.Fprintf(b, "%s class=%s served=%t%s%s\n", gateway.Ref, gateway.Class, gateway.Served,
-			gateway.Conditions.summary(), gateway.Parameters.KeysText())
+			gateway.Conditions.summary(), gateway.Parameters.ParameterSummary())
 		for _, p := range gateway.Ports {
 			if p.Proxied {
-				for _, p := range p.WithUDP() {
-					fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.Target)
+				for _, p := range p.WithHTTP3Port() {
+					fmt.Fprintf(b, "  port %s target=%d\n", p.Name(), p.TargetPort)
 				}
 			} else {
 				fmt.Fprintf(b, "  port %s shares=%v\n", p.Name(), p.Shares)
 			}
 		}
 		g.writeListeners(b, gateway.Listeners)
-		for _, s := range gateway.Sets {
+		for _, s := range gateway.ListenerSets {
 			fmt.Fprintf(b, "%s%s\n", s.Ref, s.Conditions.summary())
 			g.writeListeners(b, s.Listeners)
 		}
@@ -31,15 +31,15 @@ func (g *GatewayAPI) writeText(b *strings.Builder) {
 	for r := range g.Routes.Values() {
 		r.writeText(b)
 	}
-	for p := range g.Policies.Values() {
+	for p := range g.BackendTLSPolicies.Values() {
 		fmt.Fprintf(b, "%s ancestors=%v%s\n", p.Ref, p.Ancestors, p.Conditions.summary())
 	}
 }
 
 func (g *GatewayAPI) writeListeners(b *strings.Builder, all []*Listener) {
 	for _, l := range all {
-		routes, _ := g.Attached.Get(l.Ref)
-		fmt.Fprintf(b, "  listener %s kinds=%v routes=%d%s\n", l.Ref.Name, l.Kinds, routes, l.Conditions.summary())
+		routes, _ := g.AttachedRoutes.Get(l.Ref)
+		fmt.Fprintf(b, "  listener %s kinds=%v routes=%d%s\n", l.Ref.Name, l.RouteKinds, routes, l.Conditions.summary())
 	}
 }
 
@@ -47,7 +47,7 @@ func (r *Route) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "%s\n", r.Ref)
 	for _, p := range r.Parents {
 		if !p.Served {
-			fmt.Fprintf(b, "  unserved: %s\n", p.Unserved)
+			fmt.Fprintf(b, "  unserved: %s\n", p.UnservedReason)
 			continue
 		}
 		var listeners []string
@@ -63,7 +63,7 @@ func (r *Route) writeText(b *strings.Builder) {
 		}
 		for _, to := range rule.Backends {
 			fmt.Fprintln(b, strings.TrimRight(fmt.Sprintf("  rule %d -> %s:%d %s%s", i, to.Service, to.Port, to.Upstream,
-				Prefixed("invalid: ", to.Problem.OrZero().Text)), " "))
+				PrefixIfNotEmpty("invalid: ", to.Problem.OrZero().Text)), " "))
 		}
 	}
 }

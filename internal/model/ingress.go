@@ -18,46 +18,47 @@ type Ingress struct {
 	UID     string    // of the API object, for Events about it
 	Created time.Time // if two Ingresses claim the same host and path, the older one gets it
 	Class   string    // from the annotation or the field; empty if neither is set
-	// OtherClass is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.
-	OtherClass string
-	// OwnAddress is its class if that has an address of its own; empty at the address that classes share.
-	OwnAddress string
-	Controller *Controller // nil unless it is Adopted
-	Parameters *Controller // of one of minato's own classes; nil if that has none
+	// SpecClassName is spec.ingressClassName, if the annotation names another class. For ingress-nginx, the field counts.
+	SpecClassName string
+	// DedicatedClass is its class if that has an address of its own; empty at the address that classes share.
+	DedicatedClass  string
+	TakenOverConfig *ProxyConfig // nil unless it is Adopted
+	Parameters      *ProxyConfig // of one of minato's own classes; nil if that has none
 
-	Default   *IngressBackend // for requests to its hosts that match no path; without Rules, for all other hosts
-	Rules     []IngressRule
-	TLS       []IngressTLS
-	Addrs     []netip.Addr // status.loadBalancer.ingress
-	Hostnames []string     // the host names in it
-	Findings  Findings     // parts that package source could not use, worded for the user
-	// Written is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
-	Written *WrittenIngress
-	// Ignored has the annotations of ingress-nginx if the class has another controller. Only package inventory sets it.
-	Ignored []string
+	DefaultBackend *IngressBackend // for requests to its hosts that match no path; without Rules, for all other hosts
+	Rules          []IngressRule
+	TLS            []IngressTLS
+	Addrs          []netip.Addr // status.loadBalancer.ingress
+	Hostnames      []string     // the host names in it
+	Findings       Findings     // parts that package source could not use, worded for the user
+	// Raw is kept because annotations mean something else in a class that is taken over. It is nil in a fallback.
+	Raw *RawIngress
+	// IgnoredAnnotations has the annotations of ingress-nginx if the class has another controller. Only package inventory
+	// sets it.
+	IgnoredAnnotations []string
 
-	policy     *RoutePolicy // nil: the default
-	protection *Protection  // nil: none
-	Canary     *Canary      // it asks for a share of another Ingress's requests, and has no routes of its own
+	policy     *RoutePolicy           // nil: the default
+	protection *UnsupportedProtection // nil: none
+	Canary     *Canary                // it asks for a share of another Ingress's requests, and has no routes of its own
 	Server     ServerSettings
-	Overrides  Overrides
-	// Regex says that its paths are regular expressions. ingress-nginx then reads all paths of its hosts as such.
-	Regex bool
+	Overrides  IngressOverrides
+	// UseRegex says that its paths are regular expressions. ingress-nginx then reads all paths of its hosts as such.
+	UseRegex bool
 	// Passthrough says that TLS connections for its hosts go to the backend as they are.
 	Passthrough bool
-	// OtherNginx says that it has annotations of nginx.org, whose class is often named nginx too. Only package inventory
-	// sets it.
-	OtherNginx bool
+	// HasNginxOrgAnnotations says that it has annotations of nginx.org, whose class is often named nginx too. Only package
+	// inventory sets it.
+	HasNginxOrgAnnotations bool
 	// Final says that Written must not be read again. Only package inventory sets it.
 	Final bool
 
-	Served      bool // the class is minato's; other classes belong to other controllers
-	TargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
-	// Adopted says that its class was ingress-nginx's. Its users rely on the redirect from "/path" to "/path/", and on the
-	// header Strict-Transport-Security.
-	Adopted bool
-	// OtherController says that the class belonged to another program, so its paths are not read as in ingress-nginx.
-	OtherController bool
+	Served           bool // the class is minato's; other classes belong to other controllers
+	AllowTargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
+	// TakenOver says that its class was ingress-nginx's. Its users rely on the redirect from "/path" to "/path/", and on
+	// the header Strict-Transport-Security.
+	TakenOver bool
+	// FromOtherController says that the class belonged to another program, so its paths are not read as in ingress-nginx.
+	FromOtherController bool
 	// SharesHosts says that it may also use hosts that belong to other namespaces.
 	SharesHosts bool
 	// NoExternalNames says that its backends may not have the type ExternalName.
@@ -66,7 +67,7 @@ type Ingress struct {
 
 // Policy returns the policy for all paths. It is read-only, because copies of the Ingress share it, and all Ingresses
 // share the default.
-func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultPolicy) }
+func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultRoutePolicy) }
 
 // SetPolicy replaces the policy.
 func (i *Ingress) SetPolicy(p RoutePolicy) {
@@ -82,10 +83,12 @@ func (i *Ingress) EditPolicy() *RoutePolicy {
 }
 
 // Protection returns the requested protection that minato cannot provide. Copies of the Ingress share its slices.
-func (i *Ingress) Protection() Protection { return *cmp.Or(i.protection, &Protection{}) }
+func (i *Ingress) Protection() UnsupportedProtection {
+	return *cmp.Or(i.protection, &UnsupportedProtection{})
+}
 
 // SetProtection replaces the protection.
-func (i *Ingress) SetProtection(p Protection) {
+func (i *Ingress) SetProtection(p UnsupportedProtection) {
 	i.protection = nil
 	if !reflect.ValueOf(p).IsZero() {
 		i.protection = new(p)
@@ -93,21 +96,21 @@ func (i *Ingress) SetProtection(p Protection) {
 }
 
 // EditProtection gives the Ingress its own copy of its protection, and returns that for changes.
-func (i *Ingress) EditProtection() *Protection {
+func (i *Ingress) EditProtection() *UnsupportedProtection {
 	p := i.Protection()
-	p.Annotations, p.Controller = slices.Clone(p.Annotations), slices.Clone(p.Controller)
+	p.Annotations, p.ConfigMapReasons = slices.Clone(p.Annotations), slices.Clone(p.ConfigMapReasons)
 	i.protection = &p
 	return i.protection
 }
 
-// CloseFor adds an annotation, with the reason, to the protection that minato cannot provide.
-func (i *Ingress) CloseFor(annotation string) {
+// FailClosed adds an annotation, with the reason, to the protection that minato cannot provide.
+func (i *Ingress) FailClosed(annotation string) {
 	p := i.EditProtection()
 	p.Annotations = append(p.Annotations, annotation)
 }
 
-// WrittenIngress has the parts of an Ingress that package source reads again when it knows the class.
-type WrittenIngress struct {
+// RawIngress has the parts of an Ingress that package source reads again when it knows the class.
+type RawIngress struct {
 	Annotations map[string]string
 	Rules       []IngressRule // without aliases
 	TLS         []IngressTLS  // the same
@@ -132,40 +135,44 @@ type ServerSettings struct {
 func (i *Ingress) AliasedHost() (host string) {
 	found := false
 	for _, r := range i.Rules {
-		if !r.Alias && (!found || CompareServers(r.Host, host) < 0) {
+		if !r.Alias && (!found || CompareServerNames(r.Host, host) < 0) {
 			host, found = r.Host, true
 		}
 	}
 	return host
 }
 
-// CompareServers orders hosts as the configuration of ingress-nginx does.
-func CompareServers(a, b string) int { return strings.Compare(cmp.Or(a, "_"), cmp.Or(b, "_")) }
+// CompareServerNames orders hosts as the configuration of ingress-nginx does.
+func CompareServerNames(a, b string) int { return strings.Compare(cmp.Or(a, "_"), cmp.Or(b, "_")) }
 
-// Protection lists the annotations by which an Ingress asks to keep some requests out, and which minato cannot follow.
-// Such an Ingress must receive no requests at all, since they would arrive unprotected.
-type Protection struct {
+// UnsupportedProtection lists the annotations by which an Ingress asks to keep some requests out, and which minato
+// cannot follow. Such an Ingress must receive no requests at all, since they would arrive unprotected.
+type UnsupportedProtection struct {
 	Annotations []string // the annotations that ask for it, with the reason if it is a value; empty if there are none
-	Hosts       bool     // it covers all paths of the Ingress's hosts, not only the Ingress's own paths
-	// Controller has reasons that concern the ConfigMap of a controller whose class was taken over, each with advice.
-	Controller []string
-	From       *IngressName // whose annotations these are, if they close the paths of another Ingress
+	CoversHosts bool     // it covers all paths of the Ingress's hosts, not only the Ingress's own paths
+	// ConfigMapReasons has reasons that concern the ConfigMap of a controller whose class was taken over, each with
+	// advice.
+	ConfigMapReasons []string
+	From             *IngressName // whose annotations these are, if they close the paths of another Ingress
 }
 
-// Wanted reports whether any protection is asked for.
-func (p Protection) Wanted() bool { return len(p.Annotations)+len(p.Controller) > 0 }
-
-// Older reports whether i takes precedence over o when both claim the same host and path. Creation times have a
-// resolution of one second, so Ingresses from one file often have the same time. Among these, an Ingress that asks for
-// protection comes first, then the name decides.
-func (i *Ingress) Older(o *Ingress) bool {
-	return cmp.Or(i.Created.Compare(o.Created), CompareBool(o.Restricts(), i.Restricts()), i.Name.Compare(o.Name)) < 0
+// IsRequested reports whether any protection is asked for.
+func (p UnsupportedProtection) IsRequested() bool {
+	return len(p.Annotations)+len(p.ConfigMapReasons) > 0
 }
 
-// Restricts reports whether the Ingress asks to keep some requests out, with or without success.
-func (i *Ingress) Restricts() bool {
-	return i.Protection().Wanted() || i.Policy().Restricts() || i.Policy().TLS.ChecksClients() ||
-		i.Policy().Snippet.Refuses() || i.Policy().Answer != nil && i.Policy().Answer.Status >= 400
+// TakesPrecedence reports whether i takes precedence over o when both claim the same host and path. Creation times have
+// a resolution of one second, so Ingresses from one file often have the same time. Among these, an Ingress that asks
+// for protection comes first, then the name decides.
+func (i *Ingress) TakesPrecedence(o *Ingress) bool {
+	return cmp.Or(i.Created.Compare(o.Created), CompareBool(o.RestrictsAccess(), i.RestrictsAccess()),
+		i.Name.Compare(o.Name)) < 0
+}
+
+// RestrictsAccess reports whether the Ingress asks to keep some requests out, with or without success.
+func (i *Ingress) RestrictsAccess() bool {
+	return i.Protection().IsRequested() || i.Policy().RestrictsAccess() || i.Policy().TLS.HasClientAuth() ||
+		i.Policy().Snippet.MayReject() || i.Policy().StaticResponse != nil && i.Policy().StaticResponse.Status >= 400
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.
@@ -183,19 +190,19 @@ func (r HTTPSRedirect) String() string { return [...]string{"tls-hosts", "never"
 // IngressRule holds the paths of one host. The host is a name, a wildcard such as "*.example.com", or empty for every
 // host.
 type IngressRule struct {
-	Host  string // lower case
-	Paths []IngressPath
-	Alias bool   // another name for the AliasedHost, unless an Ingress names the host itself
-	To    string // requests are redirected to this host; only with Alias
+	Host       string // lower case
+	Paths      []IngressPath
+	Alias      bool   // another name for the AliasedHost, unless an Ingress names the host itself
+	RedirectTo string // requests are redirected to this host; only with Alias
 }
 
 // PathType says how a path is matched.
 type PathType uint8
 
-// The path types. ImplementationSpecific is PathStart; package route/ingress decides how a class reads it.
+// The path types. ImplementationSpecific is PathStringPrefix; package route/ingress decides how a class reads it.
 const (
-	PathPrefix PathType = iota // element by element
-	PathStart                  // any beginning: "/foo" also matches "/foobar"
+	PathPrefix       PathType = iota // element by element
+	PathStringPrefix                 // any beginning: "/foo" also matches "/foobar"
 	PathExact
 	PathRegex // never that of an Ingress: all paths of a host are regular expressions, or none is
 )
@@ -234,8 +241,8 @@ type IngressTLS struct {
 	Hosts       []string // lower case; empty: the hosts of the rules
 	Secret      string   // in the Ingress's namespace; empty: the default certificate
 	Certificate *Certificate
-	// ByName says that no Secret of type kubernetes.io/tls has this name, so that one of another type is looked for.
-	ByName bool
+	// LookupByName says that no Secret of type kubernetes.io/tls has this name, so that one of another type is looked for.
+	LookupByName bool
 }
 
 // IngressPolicy has the rules of the administrator for all Ingresses. Each field has a flag of the same name.
@@ -243,10 +250,10 @@ type IngressPolicy struct {
 	// TakeOverClass lists classes, with commas between them, whose Ingresses minato serves although they belong to
 	// another controller, or no longer exist. It is for clusters that had ingress-nginx.
 	TakeOverClass string `json:"takeOverClass,omitempty"`
-	// TakeOverConfigMap lists the ConfigMaps of these controllers, see ConfigMapOf. Without it, minato looks for them.
+	// TakeOverConfigMap lists the ConfigMaps of these controllers, see ClassConfigMap. Without it, minato looks for them.
 	TakeOverConfigMap string `json:"takeOverConfigMap,omitempty"`
 	// TakeOverFlags has the flags of these controllers, and TakeOverDefaults values for keys that their ConfigMaps lack.
-	// Both have a line for each setting: see FlagsOf and DefaultsOf.
+	// Both have a line for each setting: see ClassFlags and ClassDefaults.
 	TakeOverFlags    string `json:"takeOverFlags,omitempty"`
 	TakeOverDefaults string `json:"takeOverDefaults,omitempty"`
 	// ShareHosts lets Ingresses of several namespaces use the same host. Without it, a host belongs to one namespace.
@@ -309,21 +316,21 @@ func (s *Snapshot) Ingresses() iter.Seq[*Ingress] { return s.ingresses.Values() 
 // certificate. It compares pointers.
 func (s *Snapshot) SameIngresses(o *Snapshot) bool {
 	return s.ingresses.root == o.ingresses.root && s.DefaultCertificate == o.DefaultCertificate &&
-		slices.Equal(s.Controllers, o.Controllers) && slices.Equal(s.ClassParameters, o.ClassParameters)
+		slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) && slices.Equal(s.ClassParameters, o.ClassParameters)
 }
 
 // SetIngress adds i, or replaces the Ingress of the same name. The caller must not change i afterwards.
-func (e *Edit) SetIngress(i *Ingress) { e.s.ingresses = e.s.ingresses.Set(i.Name, i) }
+func (e *Editor) SetIngress(i *Ingress) { e.s.ingresses = e.s.ingresses.Set(i.Name, i) }
 
 // DeleteIngress removes an Ingress.
-func (e *Edit) DeleteIngress(n IngressName) { e.s.ingresses = e.s.ingresses.Delete(n) }
+func (e *Editor) DeleteIngress(n IngressName) { e.s.ingresses = e.s.ingresses.Delete(n) }
 
-// SetIngressesKnown records that Ingresses, classes and certificates have been read at least once.
-func (e *Edit) SetIngressesKnown() { e.s.IngressesKnown = true }
+// SetIngressesSynced records that Ingresses, classes and certificates have been read at least once.
+func (e *Editor) SetIngressesSynced() { e.s.IngressesSynced = true }
 
 // SetDefaultCertificate sets the certificate for hosts that have no other. It is nil if there is none. problem is the
 // reason, or empty if the administrator wants none.
-func (e *Edit) SetDefaultCertificate(c *Certificate, problem string) {
+func (e *Editor) SetDefaultCertificate(c *Certificate, problem string) {
 	e.s.DefaultCertificate, e.s.DefaultCertificateProblem = c, problem
 }
 
@@ -335,8 +342,8 @@ type IngressChange struct {
 
 func (i *Ingress) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "ingress %s class=%q served=%t", i.Name, i.Class, i.Served)
-	if i.Policy().HTTPS != RedirectTLSHosts {
-		fmt.Fprintf(b, " redirect=%s", i.Policy().HTTPS)
+	if i.Policy().HTTPSRedirect != RedirectTLSHosts {
+		fmt.Fprintf(b, " redirect=%s", i.Policy().HTTPSRedirect)
 	}
 	for _, a := range i.Policy().Attributes() {
 		b.WriteString(" " + a)
@@ -350,7 +357,7 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.Canary != nil {
 		fmt.Fprintf(b, " canary=%q", i.Canary)
 	}
-	if i.Regex {
+	if i.UseRegex {
 		b.WriteString(" regex")
 	}
 	if i.SharesHosts {
@@ -359,21 +366,21 @@ func (i *Ingress) writeText(b *strings.Builder) {
 	if i.Passthrough {
 		b.WriteString(" passthrough")
 	}
-	b.WriteString(i.Parameters.KeysText() + "\n")
-	if i.Protection().Wanted() {
-		reasons := slices.Concat(i.Protection().Annotations, i.Protection().Controller)
-		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection().Hosts)
+	b.WriteString(i.Parameters.ParameterSummary() + "\n")
+	if i.Protection().IsRequested() {
+		reasons := slices.Concat(i.Protection().Annotations, i.Protection().ConfigMapReasons)
+		fmt.Fprintf(b, "  protection %s hosts=%t\n", strings.Join(reasons, " "), i.Protection().CoversHosts)
 	}
-	if i.Default != nil {
-		fmt.Fprintf(b, "  default %s\n", i.Default)
+	if i.DefaultBackend != nil {
+		fmt.Fprintf(b, "  default %s\n", i.DefaultBackend)
 	}
 	for _, r := range i.Rules {
 		fmt.Fprintf(b, "  host %q", r.Host)
 		if r.Alias {
 			b.WriteString(" alias")
 		}
-		if r.To != "" {
-			b.WriteString(" to " + r.To)
+		if r.RedirectTo != "" {
+			b.WriteString(" to " + r.RedirectTo)
 		}
 		b.WriteByte('\n')
 		for _, p := range r.Paths {

@@ -9,7 +9,8 @@ import (
 
 func TestAnAddressIsUnpluggedIfAllItsLinksAreDown(t *testing.T) {
 	in := func(network string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(network)} }
-	links := &model.LANLinks{{Name: "eth0", Networks: in("10.0.0.0/24")}, {Name: "wlan0", Down: true, Networks: in("10.0.0.0/24")},
+	links := &model.LANInterfaces{{Name: "eth0", Networks: in("10.0.0.0/24")},
+		{Name: "wlan0", Down: true, Networks: in("10.0.0.0/24")},
 		{Name: "eth1", Down: true, Networks: in("10.1.0.0/24")}, {Name: "vlan7", Down: true}}
 	for _, c := range []struct {
 		addr    string
@@ -25,7 +26,7 @@ func TestAnAddressIsUnpluggedIfAllItsLinksAreDown(t *testing.T) {
 		{"10.7.0.9", []string{"vlan7", "absent"}, "vlan7"},
 		{"10.7.0.9", []string{"vlan7", "eth0"}, ""},
 	} {
-		if got := links.Unplugged(netip.MustParseAddr(c.addr), c.allowed); got != c.want {
+		if got := links.DownInterface(netip.MustParseAddr(c.addr), c.allowed); got != c.want {
 			t.Errorf("%s on %v: got %q, want %q", c.addr, c.allowed, got, c.want)
 		}
 	}

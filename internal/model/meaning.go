@@ -1,47 +1,48 @@
 package model
 
-// More is a set of kinds of objects. Further objects of these kinds, which were not read, could remove a Finding.
-type More uint8
+// UnreadKinds is a set of kinds of objects. Further objects of these kinds, which were not read, could remove a
+// Finding.
+type UnreadKinds uint8
 
 // The kinds. Finding.Cause says where to look for them.
 const (
-	MoreServices    More = 1 << iota // the Service that is the Cause
-	MoreBackends                     // pods or EndpointSlices behind that Service
-	MorePolicies                     // in the namespace of the Cause
-	MoreClients                      // pods in that namespace
-	MoreRoutes                       // Ingresses and routes for the host that is the name of the Cause
-	MoreMiddlewares                  // the Middleware that is the Cause
+	UnreadServices    UnreadKinds = 1 << iota // the Service that is the Cause
+	UnreadBackends                            // pods or EndpointSlices behind that Service
+	UnreadPolicies                            // in the namespace of the Cause
+	UnreadClients                             // pods in that namespace
+	UnreadRoutes                              // Ingresses and routes for the host that is the name of the Cause
+	UnreadMiddlewares                         // the Middleware that is the Cause
 )
 
-// CodeRow describes one Code.
-type CodeRow struct {
+// CodeDoc describes one Code.
+type CodeDoc struct {
 	Code      Code
-	ChangedBy More
+	ChangedBy UnreadKinds
 	Meaning   string
 }
 
 // CodeGroup is a section of the reference of findings.
 type CodeGroup struct {
 	Title string
-	Rows  []CodeRow
+	Codes []CodeDoc
 }
 
-// Row returns the description of a code. One of a later release means just its name.
-func (c Code) Row() CodeRow {
+// Doc returns the description of a code. One of a later release means just its name.
+func (c Code) Doc() CodeDoc {
 	for _, g := range CodeTable() {
-		for _, row := range g.Rows {
+		for _, row := range g.Codes {
 			if row.Code == c {
 				return row
 			}
 		}
 	}
-	return CodeRow{Code: c, Meaning: string(c)}
+	return CodeDoc{Code: c, Meaning: string(c)}
 }
 
 // CodeTable describes all codes.
 func CodeTable() []CodeGroup {
 	return []CodeGroup{
-		{"Settings", []CodeRow{
+		{"Settings", []CodeDoc{
 			{ValueInvalid, 0, "a field, annotation, ConfigMap key or flag has an invalid value"},
 			{SettingIgnored, 0, "a valid setting has no effect"},
 			{SnippetForbidden, 0, "ingress-nginx would reject a snippet that minato accepts"},
@@ -49,13 +50,13 @@ func CodeTable() []CodeGroup {
 			{ConfigMapUnusable, 0, "a ConfigMap is missing, or cannot be read"},
 			{SecretUnusable, 0, "a Secret with passwords, a CA or a certificate is unusable"},
 		}},
-		{"Services", []CodeRow{
+		{"Services", []CodeDoc{
 			{SliceUnused, 0, "the endpoints of an EndpointSlice get no traffic"},
-			{NoEndpoints, MoreBackends, "a Service or one of its ports has no ready endpoint"},
-			{PortUndeclared, MoreBackends, "no container declares the targetPort"},
-			{PortClosed, MoreBackends, "no process seems to listen on the targetPort"},
-			{PortUnprobed, MoreBackends, "the pods' kubelet probes use a port other than the targetPort"},
-			{AliasBroken, MoreServices, "the externalName does not resolve"},
+			{NoEndpoints, UnreadBackends, "a Service or one of its ports has no ready endpoint"},
+			{PortUndeclared, UnreadBackends, "no container declares the targetPort"},
+			{PortClosed, UnreadBackends, "no process seems to listen on the targetPort"},
+			{PortUnprobed, UnreadBackends, "the pods' kubelet probes use a port other than the targetPort"},
+			{AliasBroken, UnreadServices, "the externalName does not resolve"},
 			{AddressConflict, 0, "an IP and port of the Service are already in use"},
 			{AddressMissing, 0, "a Service or a Gateway has no LoadBalancer IP"},
 			{AddressUnreachable, 0, "external clients cannot reach the LoadBalancer IP"},
@@ -67,22 +68,22 @@ func CodeTable() []CodeGroup {
 			{AddressInternal, 0, "only pods and nodes can reach the address"},
 			{SourceDenied, 0, "the source ranges or the allowlist do not include the client"},
 		}},
-		{"DNS names", []CodeRow{
-			{NameMissing, MoreServices, "no Service has the name"},
-			{NameMistaken, MoreServices, "the name does not resolve, but a similar Service or pod exists"},
+		{"DNS names", []CodeDoc{
+			{NameMissing, UnreadServices, "no Service has the name"},
+			{NameMistaken, UnreadServices, "the name does not resolve, but a similar Service or pod exists"},
 			{NameOutside, 0, "a name outside the cluster has no address, or an unexpected one"},
-			{NameOverridden, MoreServices, "a rule in the Corefile decides about the name"},
+			{NameOverridden, UnreadServices, "a rule in the Corefile decides about the name"},
 			{DNSUnused, 0, "the name exists only in the cluster's DNS, which the client does not use"},
 			{DNSUnavailable, 0, "the cluster's DNS or its upstream servers do not answer"},
 		}},
-		{"Nodes and the network", []CodeRow{
+		{"Nodes and the network", []CodeDoc{
 			{NodeUnavailable, 0, "a node on the path, or its proxy, does not work"},
 			{KernelDiffers, 0, "the rules in a node's kernel differ from the expected ones"},
 			{HostBlocks, 0, "the host's firewall or routes block the connection"},
 			{HTTPProxyUsed, 0, "the client's http_proxy sends a request for the cluster elsewhere"},
 			{ProbeFailed, 0, "the real connection of `--probe` failed, or got no answer"},
 		}},
-		{"Ingresses, Gateways and routes", []CodeRow{
+		{"Ingresses, Gateways and routes", []CodeDoc{
 			{ClassUnserved, 0, "no controller serves the object"},
 			{AddressShared, 0, "several classes share one IP address"},
 			{Closed, 0, "requests fail closed: minato cannot enforce a security setting"},
@@ -93,7 +94,7 @@ func CodeTable() []CodeGroup {
 			{HostTaken, 0, "two namespaces or Ingresses claim the same host"},
 			{PathTaken, 0, "a conflicting rule gets the traffic instead"},
 			{CanaryUnused, 0, "a canary gets no requests"},
-			{BackendMissing, MoreServices, "the Service of a backend does not exist"},
+			{BackendMissing, UnreadServices, "the Service of a backend does not exist"},
 			{BackendPortMissing, 0, "the Service of a backend does not have the port"},
 			{BackendNotPermitted, 0, "no ReferenceGrant allows the backend"},
 			{BackendInvalid, 0, "the backend cannot be used for another reason"},
@@ -105,30 +106,30 @@ func CodeTable() []CodeGroup {
 			{RouteDetached, 0, "a route is not attached to any listener"},
 			{RuleInvalid, 0, "a rule of a route cannot be applied"},
 			{PolicyInvalid, 0, "a BackendTLSPolicy is not accepted"},
-			{RouteMissing, MoreRoutes, "no Ingress or route has a rule for the request"},
+			{RouteMissing, UnreadRoutes, "no Ingress or route has a rule for the request"},
 			{ListenerMissing, 0, "the Gateway has no listener for the port or the host"},
 			{RedirectLoop, 0, "the redirects do not end"},
 			{BackendFailing, 0, "a proxy reports that a backend has failed"},
 			{CertificateInvalid, 0, "clients reject the certificate for another reason"},
-			{MiddlewareMissing, MoreMiddlewares, "a Middleware of a Traefik route does not exist"},
+			{MiddlewareMissing, UnreadMiddlewares, "a Middleware of a Traefik route does not exist"},
 		}},
-		{"NetworkPolicies", []CodeRow{
-			{PolicyBlocks, MorePolicies, "NetworkPolicies block the client, all clients, or the proxy"},
-			{PolicyBlocksDNS, MorePolicies, "NetworkPolicies block DNS"},
-			{PolicyBlocksWebhook, MorePolicies, "the API server is blocked from an admission webhook"},
-			{PolicyBlocksOutside, MorePolicies, "the pods of an exposed port deny external clients"},
-			{PolicyPeerMissing, MorePolicies | MoreClients, "the rules for a port select only pods that do not exist"},
+		{"NetworkPolicies", []CodeDoc{
+			{PolicyBlocks, UnreadPolicies, "NetworkPolicies block the client, all clients, or the proxy"},
+			{PolicyBlocksDNS, UnreadPolicies, "NetworkPolicies block DNS"},
+			{PolicyBlocksWebhook, UnreadPolicies, "the API server is blocked from an admission webhook"},
+			{PolicyBlocksOutside, UnreadPolicies, "the pods of an exposed port deny external clients"},
+			{PolicyPeerMissing, UnreadPolicies | UnreadClients, "the rules for a port select only pods that do not exist"},
 			{NamespaceLabelMissing, 0, "a rule selects a namespace by a label that is not set"},
-			{PolicyMismatch, MorePolicies, "a policy would allow the connection, but has a wrong port, label or name"},
-			{PolicySelectsNothing, MoreClients, "a selector matches no pod, but nearly matches one"},
+			{PolicyMismatch, UnreadPolicies, "a policy would allow the connection, but has a wrong port, label or name"},
+			{PolicySelectsNothing, UnreadClients, "a selector matches no pod, but nearly matches one"},
 		}},
-		{"Manifests", []CodeRow{
+		{"Manifests", []CodeDoc{
 			{ManifestInvalid, 0, "a file cannot be read or rendered, or the API would reject an object"},
 			{ChartFails, 0, "Helm cannot render a chart with the values of its release"},
 			{VariableUndefined, 0, "no source of Flux's postBuild defines a variable"},
 			{NotDeployed, 0, "Argo CD excludes objects of this kind by default"},
 		}},
-		{"Parts of a connection that `explain` has not checked", []CodeRow{
+		{"Parts of a connection that `explain` has not checked", []CodeDoc{
 			{Unchecked, 0, "anything that only a real connection would show"},
 			{UncheckedPath, 0, "whether the backend serves the path with its prefix"},
 			{UncheckedObject, 0, "an object that was not read, or the class or access control of an Ingress"},

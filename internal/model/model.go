@@ -36,17 +36,17 @@ var (
 	DNSService = ServiceName{Namespace: "kube-system", Name: "kube-dns"}
 )
 
-// MachineName is the name of the user's machine in the DNS of `minato up`. For clients that only have the API,
-// DNSService has the addresses in MachineAnnotation, as a JSON list.
+// HostDNSName is the name of the user's machine in the DNS of `minato up`. For clients that only have the API,
+// DNSService has the addresses in HostAddressesAnnotation, as a JSON list.
 const (
-	MachineName       = "host.minato.internal"
-	MachineAnnotation = "minato.io/host-addresses"
+	HostDNSName             = "host.minato.internal"
+	HostAddressesAnnotation = "minato.io/host-addresses"
 )
 
 // The label by which DNSService selects its pods, whichever program they run.
 const (
-	DNSLabel, DNSValue = "k8s-app", "kube-dns"
-	DNSSelector        = DNSLabel + "=" + DNSValue
+	DNSLabel, DNSLabelValue = "k8s-app", "kube-dns"
+	DNSSelector             = DNSLabel + "=" + DNSLabelValue
 )
 
 func (n ObjectName) String() string { return n.Namespace + "/" + n.Name }
@@ -137,8 +137,8 @@ func (k FrontendKind) String() string {
 	return [...]string{"ClusterIP", "NodePort", "ExternalIP", "LoadBalancer"}[k]
 }
 
-// External reports whether the frontend is meant for clients outside the cluster.
-func (k FrontendKind) External() bool { return k != ClusterIP }
+// IsExternal reports whether the frontend is meant for clients outside the cluster.
+func (k FrontendKind) IsExternal() bool { return k != ClusterIP }
 
 // ServiceType is spec.type.
 type ServiceType uint8
@@ -172,9 +172,9 @@ type Frontend struct {
 	Protocol Protocol
 	Kind     FrontendKind
 	PortName string // joins the frontend to its backends
-	// Machine says that a node, the host of the nodes or the API uses this load balancer address itself. Ports that
+	// SharedWithHost says that a node, the host of the nodes or the API uses this load balancer address itself. Ports that
 	// the Service does not have then belong to that machine.
-	Machine bool
+	SharedWithHost bool
 	// Foreign says that another program has given this load balancer address, and may use its other ports.
 	Foreign bool
 }
@@ -186,7 +186,7 @@ type Backend struct {
 	Ready, Serving, Terminating bool
 	PortName                    string
 	Hostname                    string // DNS name below the Service's name, may be empty
-	Target                      string // "namespace/name" of the pod behind it, may be empty
+	Pod                         string // "namespace/name" of the pod behind it, may be empty
 	NodeName, Zone              string
 	Hints                       *Hints // nil: it has none, like most backends, which are a third smaller this way
 }
@@ -217,9 +217,9 @@ type BackendSlice struct {
 	ManagedBy string // label endpointslice.kubernetes.io/managed-by; empty if written by hand
 	IPv6      bool
 	Backends  []Backend
-	// Triggered is the time of the event that caused the newest change (annotation
+	// TriggeredAt is the time of the event that caused the newest change (annotation
 	// endpoints.kubernetes.io/last-change-trigger-time); zero if unknown.
-	Triggered time.Time
+	TriggeredAt time.Time
 	// Shares is the annotation minato.io/shares as written; usually empty.
 	Shares string
 }
@@ -230,8 +230,9 @@ const (
 	MirroringController = "endpointslicemirroring-controller.k8s.io" // follows an Endpoints object without a selector
 )
 
-// FromEndpoints is BackendSlice.ManagedBy of a slice that a reader has made from Endpoints. The API never has it.
-const FromEndpoints = "minato.io/read-from-endpoints"
+// ManagedByEndpointsReader is BackendSlice.ManagedBy of a slice that a reader has made from Endpoints. The API never
+// has it.
+const ManagedByEndpointsReader = "minato.io/read-from-endpoints"
 
 // Service is one Service with its backends. It is immutable once it is in a Snapshot.
 type Service struct {
@@ -243,8 +244,8 @@ type Service struct {
 	Proxied               bool
 	InternalTrafficPolicy TrafficPolicy
 	ExternalTrafficPolicy TrafficPolicy
-	// DirectReturn says that DirectAnnotation is set, and that the Service's own settings allow it.
-	DirectReturn        bool
+	// DSR says that DSRAnnotation is set, and that the Service's own settings allow it.
+	DSR                 bool
 	ExternalName        string       // target of a CNAME, TypeExternalName only
 	ClusterIPs          []netip.Addr // primary family first
 	Ports               []Port
@@ -254,7 +255,7 @@ type Service struct {
 	SessionAffinity     time.Duration   // the ClientIP timeout; 0 means no affinity
 	SourceRanges        []netip.Prefix
 	HealthCheckNodePort uint16
-	KongPlugins         bool // it has that annotation
+	HasKongPlugins      bool // it has that annotation
 	PublishNotReady     bool
 	PreferSameNode      bool      // from trafficDistribution; orders the DNS answers of headless Services
 	PreferSameZone      bool      // the same
@@ -262,24 +263,24 @@ type Service struct {
 	LoadBalancer        AddressRequest
 	LoadBalancerAddrs   []netip.Addr // status.loadBalancer.ingress
 	LoadBalancerHosts   []string     // the host names in it
-	GatewayUID          string       // of the Gateway that owns it, see FrontOf; usually empty
+	GatewayUID          string       // of the Gateway that owns it, see GatewayService; usually empty
 	Findings            Findings     // parts that package source could not use, worded for the user
 	// DrainTimeout is the value of DrainAnnotation; nil without one.
 	DrainTimeout *time.Duration
 	// GatewayAnnotations are all its annotations, but only with GatewayUID: the leader keeps them as the Gateway says.
 	GatewayAnnotations map[string]string
-	// Silent has the nodes whose heartbeats have stopped and that have endpoints of the Service or of its shares, sorted.
-	// See WithSilent.
-	Silent []string
+	// DeadNodes has the nodes whose heartbeats have stopped and that have endpoints of the Service or of its shares,
+	// sorted. See WithDeadNodes.
+	DeadNodes []string
 	// Shares has the ports that forward to the endpoints of other Services, by name; usually nil.
 	Shares map[string][]ServiceShare
-	// Shadowed has the frontends at node addresses that come before the Service's NodePorts there; usually nil.
-	Shadowed []Frontend
+	// ShadowingFrontends has the frontends at node addresses that come before the Service's NodePorts there; usually nil.
+	ShadowingFrontends []Frontend
 }
 
-// IsShadowed reports whether the Service's NodePort does not answer at one address of a node.
-func (s *Service) IsShadowed(at netip.AddrPort, p Protocol) bool {
-	return slices.ContainsFunc(s.Shadowed, func(f Frontend) bool { return f.Addr == at && f.Protocol == p })
+// IsNodePortShadowed reports whether the Service's NodePort does not answer at one address of a node.
+func (s *Service) IsNodePortShadowed(at netip.AddrPort, p Protocol) bool {
+	return slices.ContainsFunc(s.ShadowingFrontends, func(f Frontend) bool { return f.Addr == at && f.Protocol == p })
 }
 
 // CompareAge orders Services as conflicts between them are settled: the oldest first, then by name.
@@ -344,10 +345,10 @@ type Node struct {
 	// (k8s.io/kubernetes/pkg/proxy/util/nodeport_addresses.go).
 	NodePorts []netip.Prefix `json:"NodePorts"`
 	// Proxy is set only for the node on which minato-agent runs, in Snapshot.Node. It takes the place of NodePorts.
-	Proxy  *ProxySettings    `json:"Proxy"`
-	Zone   string            `json:"Zone"`
-	Labels map[string]string `json:"Labels"` // only those by which advertisements and peers select nodes
-	Ready  bool              `json:"Ready"`
+	Proxy  *KubeProxySettings `json:"Proxy"`
+	Zone   string             `json:"Zone"`
+	Labels map[string]string  `json:"Labels"` // only those by which advertisements and peers select nodes
+	Ready  bool               `json:"Ready"`
 	// Unknown is the condition Ready=Unknown: the kubelet has stopped reporting.
 	Unknown bool `json:"Unknown"`
 	// NoLoadBalancers is the label node.kubernetes.io/exclude-from-external-load-balancers.
@@ -372,7 +373,7 @@ func (n *Node) Addr(ipv6 bool) netip.Addr {
 // NodePortAddrs returns the addresses of the family at which the node answers NodePorts.
 func (n *Node) NodePortAddrs(ipv6 bool) (addrs []netip.Addr) {
 	for _, a := range n.Addrs {
-		if a.Is6() == ipv6 && n.AnswersNodePorts(a) {
+		if a.Is6() == ipv6 && n.ServesNodePortsAt(a) {
 			addrs = append(addrs, a)
 		}
 	}
@@ -396,8 +397,8 @@ func (n *Node) NodePortRanges() (ranges []netip.Prefix) {
 	return ranges
 }
 
-// AnswersNodePorts reports whether the node answers NodePorts at its address a.
-func (n *Node) AnswersNodePorts(a netip.Addr) bool {
+// ServesNodePortsAt reports whether the node answers NodePorts at its address a.
+func (n *Node) ServesNodePortsAt(a netip.Addr) bool {
 	limited := false
 	for _, p := range n.NodePortRanges() {
 		if p.Contains(a) {
@@ -428,14 +429,14 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 
 // Peer is another node's agent, or this node's own, as seen through the heartbeats between agents.
 type Peer struct {
-	NodeName string
-	State    PeerState
-	Links    *LANLinks // nil unless one of them is down, and all agents know that
-	Spreads  bool      // its node has the rules for direct server return, or gets them when a Service asks
+	NodeName    string
+	State       PeerState
+	Interfaces  *LANInterfaces // nil unless one of them is down, and all agents know that
+	SupportsDSR bool           // its node has the rules for direct server return, or gets them when a Service asks
 	// ElectionV2 says that the agent knows the rules for shared addresses and for announcers without a pod.
 	ElectionV2 bool
-	// HeardAll says that the agent has heard every other one itself, and that all which still run know those rules.
-	HeardAll bool
+	// SeenAllPeers says that the agent has heard every other one itself, and that all which still run know those rules.
+	SeenAllPeers bool
 }
 
 // PeerState says whether an agent may announce addresses.
@@ -443,11 +444,11 @@ type PeerState uint8
 
 // The states of a peer.
 const (
-	PeerFit     PeerState = iota // heartbeats arrive
-	PeerNew                      // heartbeats arrive, but only for a short time so far
-	PeerCutOff                   // it does not hear most of the other agents
-	PeerSilent                   // its heartbeats have stopped
-	PeerStopped                  // only the agent is gone: its node says so, or is still Ready after a long silence
+	PeerHealthy     PeerState = iota // heartbeats arrive
+	PeerNew                          // heartbeats arrive, but only for a short time so far
+	PeerPartitioned                  // it does not hear most of the other agents
+	PeerDead                         // its heartbeats have stopped
+	PeerStopped                      // only the agent is gone: its node says so, or is still Ready after a long silence
 )
 
 // Conflict is a frontend that a Service does not get because another Service or the cluster itself uses the address.

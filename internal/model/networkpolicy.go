@@ -13,11 +13,11 @@ type NetworkPolicy struct {
 	IngressRules, EgressRules []PolicyRule
 
 	// The rest is for the policies of other APIs, which only explain reads. Each of these has one direction.
-	Kind       string       // empty for Kubernetes' own
-	Field      string       // in which its object has the selector, such as "specs[1].endpointSelector"
-	Namespaces Selector     // of its pods; an empty Namespace stands for all
-	Open       bool         // its rules count, but it isolates no pod
-	Unread     []UnreadRule // that may overrule the others
+	Kind             string            // empty for Kubernetes' own
+	Field            string            // in which its object has the selector, such as "specs[1].endpointSelector"
+	Namespaces       Selector          // of its pods; an empty Namespace stands for all
+	NonIsolating     bool              // its rules count, but it isolates no pod
+	UnsupportedRules []UnsupportedRule // that may overrule the others
 }
 
 // Ref returns the object that has the policy.
@@ -25,8 +25,8 @@ func (p NetworkPolicy) Ref() ObjectRef {
 	return ObjectRef{Kind: cmp.Or(p.Kind, "NetworkPolicy"), ObjectName: ObjectName{Namespace: p.Namespace, Name: p.Name}}
 }
 
-// UnreadRule is a rule that minato cannot evaluate. Its PolicyRule covers every connection that it may match.
-type UnreadRule struct {
+// UnsupportedRule is a rule that minato cannot evaluate. Its PolicyRule covers every connection that it may match.
+type UnsupportedRule struct {
 	PolicyRule
 	Denies bool // otherwise it may allow
 }
@@ -35,10 +35,10 @@ type UnreadRule struct {
 type PolicyRule struct {
 	Peers []PolicyPeer
 	Ports []PolicyPort
-	// Implied says that minato has derived the rule from a written one; see netpol.Entrances.
+	// Implied says that minato has derived the rule from a written one; see netpol.ProxyListeners.
 	Implied bool
-	// Partly says that only some of the requests in these connections pass, as with Cilium's rules for HTTP.
-	Partly bool
+	// Partial says that only some of the requests in these connections pass, as with Cilium's rules for HTTP.
+	Partial bool
 	// ProxiesDNS says that Cilium sees the answers to these queries, which it needs for the peers with a Name.
 	ProxiesDNS bool
 }
@@ -47,10 +47,10 @@ type PolicyRule struct {
 type PolicyPeer struct {
 	Pods       Selector
 	Namespaces *Selector // nil: the namespace of the policy
-	Block      netip.Prefix
+	CIDR       netip.Prefix
 	Except     []netip.Prefix
 	Entity     Entity // which the peer must be too, with Cilium
-	Name       string // a DNS name, with Cilium's wildcards
+	FQDN       string // a DNS name, with Cilium's wildcards
 }
 
 // Entity is a class of peers, as Cilium names them.
@@ -73,8 +73,8 @@ const (
 
 // The labels that selectors of Cilium can ask for, although pods do not have them.
 const (
-	AccountLabel = "io.cilium.k8s.policy.serviceaccount"
-	UnknownLabel = "(unknown)" // stands for one that cannot be evaluated
+	ServiceAccountLabel = "io.cilium.k8s.policy.serviceaccount"
+	UnknownLabel        = "(unknown)" // stands for one that cannot be evaluated
 )
 
 // PolicyPort is the name of a container port or, without a name, a range of ports.

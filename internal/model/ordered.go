@@ -5,18 +5,19 @@ import (
 	"iter"
 )
 
-// Ordered is a persistent ordered map: a treap whose priorities are hashes of the keys, so that maps with the same keys
-// have the same shape, whatever the order of insertion. Set and Delete copy the path to the root and share the rest.
+// OrderedMap is a persistent ordered map: a treap whose priorities are hashes of the keys, so that maps with the same
+// keys have the same shape, whatever the order of insertion. Set and Delete copy the path to the root and share the
+// rest.
 // Diff skips shared subtrees, so it takes time proportional to the difference of two versions.
-type Ordered[K, V comparable] struct {
+type OrderedMap[K, V comparable] struct {
 	root    *treapNode[K, V]
 	size    int
 	compare func(a, b K) int
 }
 
-// NewOrdered makes an empty map whose keys are ordered by compare.
-func NewOrdered[K, V comparable](compare func(a, b K) int) Ordered[K, V] {
-	return Ordered[K, V]{compare: compare}
+// NewOrderedMap makes an empty map whose keys are ordered by compare.
+func NewOrderedMap[K, V comparable](compare func(a, b K) int) OrderedMap[K, V] {
+	return OrderedMap[K, V]{compare: compare}
 }
 
 // seed is random in every process, so that no attacker can choose names that make the treaps deep. All maps of a
@@ -31,10 +32,10 @@ type treapNode[K, V comparable] struct {
 }
 
 // Len returns the number of keys.
-func (m Ordered[K, V]) Len() int { return m.size }
+func (m OrderedMap[K, V]) Len() int { return m.size }
 
 // Get returns the value of a key.
-func (m Ordered[K, V]) Get(k K) (v V, ok bool) {
+func (m OrderedMap[K, V]) Get(k K) (v V, ok bool) {
 	for n := m.root; n != nil; {
 		switch c := m.compare(k, n.key); {
 		case c == 0:
@@ -49,7 +50,7 @@ func (m Ordered[K, V]) Get(k K) (v V, ok bool) {
 }
 
 // Set returns a map in which k has the value v.
-func (m Ordered[K, V]) Set(k K, v V) Ordered[K, V] {
+func (m OrderedMap[K, V]) Set(k K, v V) OrderedMap[K, V] {
 	if old, ok := m.Get(k); ok {
 		if old == v {
 			return m
@@ -61,7 +62,7 @@ func (m Ordered[K, V]) Set(k K, v V) Ordered[K, V] {
 	return m
 }
 
-func (m Ordered[K, V]) insert(n *treapNode[K, V], k K, v V, priority uint64) *treapNode[K, V] {
+func (m OrderedMap[K, V]) insert(n *treapNode[K, V], k K, v V, priority uint64) *treapNode[K, V] {
 	if n == nil {
 		return &treapNode[K, V]{key: k, value: v, priority: priority}
 	}
@@ -93,7 +94,7 @@ func above[K, V comparable](priority uint64, k K, n *treapNode[K, V], compare fu
 	return compare(k, n.key) < 0
 }
 
-func (m Ordered[K, V]) split(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
+func (m OrderedMap[K, V]) split(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
 	if n == nil {
 		return nil, nil
 	}
@@ -107,7 +108,7 @@ func (m Ordered[K, V]) split(n *treapNode[K, V], k K) (l, r *treapNode[K, V]) {
 }
 
 // Delete returns the map without the key k.
-func (m Ordered[K, V]) Delete(k K) Ordered[K, V] {
+func (m OrderedMap[K, V]) Delete(k K) OrderedMap[K, V] {
 	if _, ok := m.Get(k); !ok {
 		return m
 	}
@@ -116,7 +117,7 @@ func (m Ordered[K, V]) Delete(k K) Ordered[K, V] {
 	return m
 }
 
-func (m Ordered[K, V]) remove(n *treapNode[K, V], k K) *treapNode[K, V] {
+func (m OrderedMap[K, V]) remove(n *treapNode[K, V], k K) *treapNode[K, V] {
 	c := m.compare(k, n.key)
 	if c == 0 {
 		return m.join(n.left, n.right)
@@ -130,7 +131,7 @@ func (m Ordered[K, V]) remove(n *treapNode[K, V], k K) *treapNode[K, V] {
 	return &cp
 }
 
-func (m Ordered[K, V]) join(l, r *treapNode[K, V]) *treapNode[K, V] {
+func (m OrderedMap[K, V]) join(l, r *treapNode[K, V]) *treapNode[K, V] {
 	switch {
 	case l == nil:
 		return r
@@ -148,17 +149,17 @@ func (m Ordered[K, V]) join(l, r *treapNode[K, V]) *treapNode[K, V] {
 }
 
 // All iterates over the map in the order of the keys.
-func (m Ordered[K, V]) All() iter.Seq2[K, V] {
+func (m OrderedMap[K, V]) All() iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.root.walk(yield) }
 }
 
 // From iterates over the keys that are not before first, in their order, without visiting the others.
-func (m Ordered[K, V]) From(first K) iter.Seq2[K, V] {
+func (m OrderedMap[K, V]) From(first K) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) { m.root.walkFrom(first, m.compare, yield) }
 }
 
 // Values iterates over the values in the order of their keys.
-func (m Ordered[K, V]) Values() iter.Seq[V] {
+func (m OrderedMap[K, V]) Values() iter.Seq[V] {
 	return func(yield func(V) bool) { m.root.walk(func(_ K, v V) bool { return yield(v) }) }
 }
 
@@ -179,11 +180,11 @@ func (n *treapNode[K, V]) walkFrom(first K, compare func(a, b K) int, yield func
 
 // Diff calls changed for every key whose value differs from the older version, in the order of the keys. The zero V
 // means that the key is absent.
-func (m Ordered[K, V]) Diff(older Ordered[K, V], changed func(k K, old, new V)) {
+func (m OrderedMap[K, V]) Diff(older OrderedMap[K, V], changed func(k K, old, new V)) {
 	m.diff(older.root, m.root, changed)
 }
 
-func (m Ordered[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old, new V)) {
+func (m OrderedMap[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old, new V)) {
 	var zero V
 	switch {
 	case from == to:
@@ -214,6 +215,6 @@ func (m Ordered[K, V]) diff(from, to *treapNode[K, V], changed func(k K, old, ne
 
 // diffAt splits the tree other at the key of the higher root. That key cannot be in other: it would be the root there
 // too, since the shape depends on the keys alone.
-func (m Ordered[K, V]) diffAt(higher, other *treapNode[K, V], f func(l, r *treapNode[K, V])) {
+func (m OrderedMap[K, V]) diffAt(higher, other *treapNode[K, V], f func(l, r *treapNode[K, V])) {
 	f(m.split(other, higher.key))
 }

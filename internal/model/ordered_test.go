@@ -10,11 +10,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-func newOrdered() Ordered[int, string] { return NewOrdered[int, string](cmp.Compare[int]) }
+func newOrdered() OrderedMap[int, string] { return NewOrderedMap[int, string](cmp.Compare[int]) }
 
 // version is one state of the map under test, with a Go map of the same content.
 type version struct {
-	tree Ordered[int, string]
+	tree OrderedMap[int, string]
 	want map[int]string
 }
 

@@ -6,10 +6,10 @@ import (
 )
 
 func TestMapsShrinkOnlyFarBelowTheirPeak(t *testing.T) {
-	var peak Peak
+	var peak PeakSize
 	var got []int
 	for _, size := range []int{50, 0, 8000, 1001, 8000, 1000, 999, 1000, 125, 10, 0} {
-		if peak.Passed(size) {
+		if peak.ShouldShrink(size) {
 			got = append(got, size)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 type Pod struct {
 	Namespace, Name string
 	Addr            netip.Addr // invalid until the pod has one
-	OtherAddr       netip.Addr // of the other family; invalid if it has none
+	SecondaryAddr   netip.Addr // of the other family; invalid if it has none
 	Node            string
 	NodeAddr        netip.Addr
 	HostNetwork     bool
@@ -22,12 +22,12 @@ type Pod struct {
 	HostPorts       []HostPort
 	Containers      []string // names of its containers, including init containers
 	Owner           string   // the workload that made it, as "Deployment web"; empty if there is none
-	Account         string   // its ServiceAccount
-	Trouble         string   // why it is not ready, as its status says; empty if it is ready
-	// Crashed names a container whose last run has ended with an error; empty if there is none.
-	Crashed string
-	// Unpassed is the probe that keeps a running container from being ready; zero unless it connects to the pod.
-	Unpassed PodProbe
+	ServiceAccount  string   // its ServiceAccount
+	NotReadyReason  string   // why it is not ready, as its status says; empty if it is ready
+	// CrashedContainer names a container whose last run has ended with an error; empty if there is none.
+	CrashedContainer string
+	// FailingProbe is the probe that keeps a running container from being ready; zero unless it connects to the pod.
+	FailingProbe PodProbe
 	// HTTPProxy, HTTPSProxy and NoProxy are the variables http_proxy, https_proxy and no_proxy of its containers, in
 	// either case. NoProxy is "*" if its value is not known.
 	HTTPProxy, HTTPSProxy, NoProxy string
@@ -65,13 +65,13 @@ const (
 	ProbeGRPC
 )
 
-// Probed reports whether a probe connects to a port.
-func (p *Pod) Probed(port uint16) bool {
+// HasProbeOnPort reports whether a probe connects to a port.
+func (p *Pod) HasProbeOnPort(port uint16) bool {
 	return slices.ContainsFunc(p.Probes, func(probe PodProbe) bool { return probe.Port == port })
 }
 
-// Ended reports whether the containers of the pod have ended for good. Another pod may have its address.
-func (p *Pod) Ended() bool { return p.Phase == "Succeeded" || p.Phase == "Failed" }
+// IsTerminated reports whether the containers of the pod have ended for good. Another pod may have its address.
+func (p *Pod) IsTerminated() bool { return p.Phase == "Succeeded" || p.Phase == "Failed" }
 
 // Matches reports whether the pod has all labels of Service.Selector.
 func (p *Pod) Matches(selector string) bool {
@@ -84,9 +84,9 @@ func (p *Pod) Matches(selector string) bool {
 	return true
 }
 
-// AddrOf returns the pod's address of a family, invalid if it has none.
-func (p *Pod) AddrOf(ipv6 bool) netip.Addr {
-	for _, a := range []netip.Addr{p.Addr, p.OtherAddr} {
+// AddrOfFamily returns the pod's address of a family, invalid if it has none.
+func (p *Pod) AddrOfFamily(ipv6 bool) netip.Addr {
+	for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
 		if a.IsValid() && a.Is6() == ipv6 {
 			return a
 		}

@@ -46,7 +46,7 @@ func ParseRange(s string) (AddrRange, error) {
 		if err != nil {
 			return AddrRange{}, fmt.Errorf("%q is neither a range FIRST-LAST nor a CIDR", s)
 		}
-		return RangeOf(prefix), nil
+		return RangeFromPrefix(prefix), nil
 	}
 	a, errA := netip.ParseAddr(strings.TrimSpace(first))
 	b, errB := netip.ParseAddr(strings.TrimSpace(last))
@@ -61,8 +61,8 @@ func ParseRange(s string) (AddrRange, error) {
 	return AddrRange{First: a, Last: b}, nil
 }
 
-// RangeOf returns all addresses of a prefix.
-func RangeOf(p netip.Prefix) AddrRange {
+// RangeFromPrefix returns all addresses of a prefix.
+func RangeFromPrefix(p netip.Prefix) AddrRange {
 	b := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 0x80 >> (i % 8)
@@ -87,22 +87,22 @@ type Pool struct {
 	// Advertised says that addresses are announced on the LAN only as Advertisements allow. Otherwise, every node may do
 	// it.
 	Advertised     bool               `json:"Advertised"`
-	Advertisements []Advertisement    `json:"Advertisements"`
+	Advertisements []L2Advertisement  `json:"Advertisements"`
 	BGP            []BGPAdvertisement `json:"BGP"`
 	Object         ConfigObject       `json:"Object"` // that configures the pool; empty if none does
 }
 
-// Advertisement allows nodes to announce addresses of a pool. It is MetalLB's L2Advertisement.
-type Advertisement struct {
-	Name       string       `json:"Name"`
-	Services   Selectors    `json:"Services"` // whose addresses are announced
-	Nodes      Selectors    `json:"Nodes"`
-	Interfaces []string     `json:"Interfaces"` // of the nodes; nil: all
-	Preferred  []Preference `json:"Preferred"`  // nodes that announce rather than others
+// L2Advertisement allows nodes to announce addresses of a pool. It is MetalLB's L2Advertisement.
+type L2Advertisement struct {
+	Name       string           `json:"Name"`
+	Services   Selectors        `json:"Services"` // whose addresses are announced
+	Nodes      Selectors        `json:"Nodes"`
+	Interfaces []string         `json:"Interfaces"` // of the nodes; nil: all
+	Preferred  []NodePreference `json:"Preferred"`  // nodes that announce rather than others
 }
 
-// Preference is the weight of the nodes that it selects. Nodes with the greatest sum of weights come first.
-type Preference struct {
+// NodePreference is the weight of the nodes that it selects. Nodes with the greatest sum of weights come first.
+type NodePreference struct {
 	Weight int      `json:"Weight"`
 	Nodes  Selector `json:"Nodes"`
 }
@@ -150,11 +150,11 @@ func (p *Pool) HasFamily(ipv6 bool) bool {
 	return slices.ContainsFunc(p.Ranges, func(r AddrRange) bool { return r.First.Is6() == ipv6 })
 }
 
-// OnlyRouted reports whether the pool is announced by BGP alone, so that it need not be in a network of the nodes.
-func (p *Pool) OnlyRouted() bool { return len(p.BGP) > 0 && p.Advertised && len(p.Advertisements) == 0 }
+// IsBGPOnly reports whether the pool is announced by BGP alone, so that it need not be in a network of the nodes.
+func (p *Pool) IsBGPOnly() bool { return len(p.BGP) > 0 && p.Advertised && len(p.Advertisements) == 0 }
 
-// Refuses says why a Service may not have addresses of the pool; empty if it may.
-func (p *Pool) Refuses(s *Service) string {
+// RefusalReason says why a Service may not have addresses of the pool; empty if it may.
+func (p *Pool) RefusalReason(s *Service) string {
 	switch {
 	case p.Namespaces != nil && !slices.Contains(p.Namespaces, s.Name.Namespace):
 		return fmt.Sprintf("pool %q does not serve namespace %s", p.Name, s.Name.Namespace)
@@ -187,23 +187,23 @@ type LoadBalancing struct {
 	// addresses in Networks that other machines use, with a description of each machine
 	Taken map[netip.Addr]string `json:"Taken"`
 	// of the node that allocates addresses, where Networks are not known; may be nil
-	Links *NodeLinks `json:"Links"`
+	Links *NodeNetworks `json:"Links"`
 	// APIAddrs lead to the Kubernetes API, such as controlPlaneEndpoint. Only a Service that asks for one gets it.
 	APIAddrs []netip.Addr `json:"APIAddrs"`
 }
 
-// Speaks reports whether the BGP sessions of a node are minato's.
-func (l *LoadBalancing) Speaks(node string) bool {
+// OwnsBGPSessions reports whether the BGP sessions of a node are minato's.
+func (l *LoadBalancing) OwnsBGPSessions(node string) bool {
 	return l.Elsewhere == "" || slices.Contains(l.TakenOver, node)
 }
 
-// Pool finds the pool that contains the address; nil if there is none.
-func (l *LoadBalancing) Pool(a netip.Addr) *Pool {
+// PoolByAddr finds the pool that contains the address; nil if there is none.
+func (l *LoadBalancing) PoolByAddr(a netip.Addr) *Pool {
 	return l.find(func(p *Pool) bool { return p.Contains(a) })
 }
 
-// PoolNamed finds a pool that gives addresses by its name; nil if there is none.
-func (l *LoadBalancing) PoolNamed(name string) *Pool {
+// PoolByName finds a pool that gives addresses by its name; nil if there is none.
+func (l *LoadBalancing) PoolByName(name string) *Pool {
 	return l.find(func(p *Pool) bool { return p.Name == name && !p.Replaced })
 }
 
@@ -221,17 +221,17 @@ func (l *LoadBalancing) find(is func(*Pool) bool) *Pool {
 
 // AddressRequest holds a Service's wishes for its load balancer address.
 type AddressRequest struct {
-	Class   string            // spec.loadBalancerClass
-	Labels  map[string]string // of the Service, by which pools select it
-	Addrs   []netip.Addr      // at most one of each family
-	Pool    string            // only an address of this pool
-	Sharing string            // Services with the same key may share an address
-	Last    bool              // take the last free address of a pool instead of the first
+	Class      string            // spec.loadBalancerClass
+	Labels     map[string]string // of the Service, by which pools select it
+	Addrs      []netip.Addr      // at most one of each family
+	Pool       string            // only an address of this pool
+	SharingKey string            // Services with the same key may share an address
+	PreferLast bool              // take the last free address of a pool instead of the first
 	// LastResort lets nodes with the label that excludes them announce the address while only they have ready endpoints.
-	LastResort bool
-	Author     StatusAuthor
-	Problem    string   // why the request is invalid; the Service then gets no address
-	Unread     Findings // about annotations without effect; they count only if minato serves the Service
+	LastResort         bool
+	StatusAuthor       StatusAuthor
+	Problem            string   // why the request is invalid; the Service then gets no address
+	IgnoredAnnotations Findings // about annotations without effect; they count only if minato serves the Service
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {
@@ -258,7 +258,7 @@ func (l *LoadBalancing) writeText(w io.Writer) {
 			flags += fmt.Sprintf(" services=(%s)", p.Services)
 		}
 		protocol := "layer2"
-		if p.OnlyRouted() {
+		if p.IsBGPOnly() {
 			protocol = "bgp"
 		}
 		fmt.Fprintf(w, "  pool %s %s %s%s\n", p.Name, protocol, strings.Join(Strings(p.Ranges), ","), flags)

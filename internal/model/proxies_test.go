@@ -17,12 +17,12 @@ func TestProxiesAdmitByFamily(t *testing.T) {
 		{[]netip.Addr{v4, v6}, "198.51.100.7", false}, {[]netip.Addr{v4, v6}, "2001:db8::7", true},
 		{[]netip.Addr{v4}, "203.0.113.1", true}, // a node that has the load balancer address connects from there
 	} {
-		s := Empty().With(func(e *Edit) {
+		s := EmptySnapshot().Edit(func(e *Editor) {
 			e.SetService(&Service{Name: IngressService, ClusterIPs: c.clusterIPs,
 				LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("203.0.113.1")},
 				SourceRanges:      []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}})
 		})
-		if got := s.FrontAdmits(IngressService, netip.MustParseAddr(c.client)); got != c.want {
+		if got := s.ProxyServiceAdmits(IngressService, netip.MustParseAddr(c.client)); got != c.want {
 			t.Errorf("ClusterIPs %v, client %s: %t", c.clusterIPs, c.client, got)
 		}
 	}

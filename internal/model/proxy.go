@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// ProxySettings are kube-proxy's settings for the data path, with the meaning that they have in its iptables mode. A
-// field with its zero value is not set.
-type ProxySettings struct {
+// KubeProxySettings are kube-proxy's settings for the data path, with the meaning that they have in its iptables mode.
+// A field with its zero value is not set.
+type KubeProxySettings struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// DetectLocal must be set when the settings come from kube-proxy, whose default is LocalByClusterCIDR. If neither
-	// DetectLocal nor ClusterCIDRs is set, nothing is known about the cluster; see Node.Pods.
-	DetectLocal     LocalMode         `json:"detectLocalMode,omitempty"`
+	// DetectLocal nor ClusterCIDRs is set, nothing is known about the cluster; see Node.PodTrafficSources.
+	DetectLocal     DetectLocalMode   `json:"detectLocalMode,omitempty"`
 	BridgeInterface string            `json:"podBridgeInterface,omitempty"`
 	InterfacePrefix string            `json:"podInterfaceNamePrefix,omitempty"`
 	NodePorts       NodePortAddresses `json:"nodePortAddresses,omitzero"`
@@ -23,25 +23,25 @@ type ProxySettings struct {
 	RefuseExternalIPs *bool `json:"refuseExternalIPs,omitempty"`
 }
 
-// LocalMode says how a node recognizes connections from pods.
-type LocalMode string
+// DetectLocalMode says how a node recognizes connections from pods.
+type DetectLocalMode string
 
 // The values of --detect-local-mode.
 const (
-	LocalByClusterCIDR LocalMode = "ClusterCIDR"
-	LocalByNodeCIDR    LocalMode = "NodeCIDR"
-	LocalByBridge      LocalMode = "BridgeInterface"
-	LocalByPrefix      LocalMode = "InterfaceNamePrefix"
+	LocalByClusterCIDR     DetectLocalMode = "ClusterCIDR"
+	LocalByNodeCIDR        DetectLocalMode = "NodeCIDR"
+	LocalByBridge          DetectLocalMode = "BridgeInterface"
+	LocalByInterfacePrefix DetectLocalMode = "InterfaceNamePrefix"
 )
 
-// ParseLocalMode reads a value of --detect-local-mode. An empty text is the mode that is not set.
-func ParseLocalMode(s string) (LocalMode, error) {
-	switch m := LocalMode(s); m {
-	case "", LocalByClusterCIDR, LocalByNodeCIDR, LocalByBridge, LocalByPrefix:
+// ParseDetectLocalMode reads a value of --detect-local-mode. An empty text is the mode that is not set.
+func ParseDetectLocalMode(s string) (DetectLocalMode, error) {
+	switch m := DetectLocalMode(s); m {
+	case "", LocalByClusterCIDR, LocalByNodeCIDR, LocalByBridge, LocalByInterfacePrefix:
 		return m, nil
 	}
 	return "", fmt.Errorf("unknown mode %q; give %s, %s, %s or %s", s, LocalByClusterCIDR, LocalByNodeCIDR,
-		LocalByBridge, LocalByPrefix)
+		LocalByBridge, LocalByInterfacePrefix)
 }
 
 // NodePortAddresses says which of a machine's addresses answer NodePorts. In a family without a range, all do.
@@ -70,13 +70,13 @@ func ParseNodePortAddresses(values []string) (a NodePortAddresses, err error) {
 	return a, nil
 }
 
-// NamesLoopback reports whether one of the ranges is that of the loopback. A range of all addresses does not count.
-func (a NodePortAddresses) NamesLoopback() bool {
+// IncludesLoopback reports whether one of the ranges is that of the loopback. A range of all addresses does not count.
+func (a NodePortAddresses) IncludesLoopback() bool {
 	return slices.ContainsFunc(a.Ranges, func(p netip.Prefix) bool { return p.Addr().IsLoopback() })
 }
 
-// Or returns the settings with the fields of defaults in the place of those that are not set.
-func (s ProxySettings) Or(defaults ProxySettings) ProxySettings {
+// WithDefaults returns the settings with the fields of defaults in the place of those that are not set.
+func (s KubeProxySettings) WithDefaults(defaults KubeProxySettings) KubeProxySettings {
 	if len(s.ClusterCIDRs) == 0 {
 		s.ClusterCIDRs = defaults.ClusterCIDRs
 	}
@@ -94,13 +94,13 @@ func (s ProxySettings) Or(defaults ProxySettings) ProxySettings {
 // longestLinkName is the kernel's limit.
 const longestLinkName = 15
 
-// Check returns an error if the mode is unknown, or lacks the name that it needs.
-func (s ProxySettings) Check() error {
-	if _, err := ParseLocalMode(string(s.DetectLocal)); err != nil {
+// Validate returns an error if the mode is unknown, or lacks the name that it needs.
+func (s KubeProxySettings) Validate() error {
+	if _, err := ParseDetectLocalMode(string(s.DetectLocal)); err != nil {
 		return fmt.Errorf("read detect-local-mode: %w", err)
 	}
 	setting, name := "pod-bridge-interface", s.BridgeInterface
-	if s.DetectLocal == LocalByPrefix {
+	if s.DetectLocal == LocalByInterfacePrefix {
 		setting, name = "pod-interface-name-prefix", s.InterfacePrefix
 	} else if s.DetectLocal != LocalByBridge {
 		return nil
@@ -115,29 +115,31 @@ func (s ProxySettings) Check() error {
 	return nil
 }
 
-// PodLinkPrefix starts the name of each link to a pod of `minato up`. A digest fills the name up to the kernel's limit.
-const PodLinkPrefix = "pod"
+// PodInterfacePrefix starts the name of each link to a pod of `minato up`. A digest fills the name up to the kernel's
+// limit.
+const PodInterfacePrefix = "pod"
 
-// Links selects network interfaces by name. The zero value selects none.
-type Links struct {
+// InterfaceMatcher selects network interfaces by name. The zero value selects none.
+type InterfaceMatcher struct {
 	Name   string
 	Prefix bool // also those whose names start with Name
 }
 
-// Pods says how the node recognizes connections from pods: by their source, or by the link at which they arrive. If
-// nothing is known about the cluster, it takes the ranges of the Node for pods, but see MasqueradesClusterIPs.
-func (n *Node) Pods() ([]netip.Prefix, Links) {
+// PodTrafficSources says how the node recognizes connections from pods: by their source, or by the link at which they
+// arrive. If nothing is known about the cluster, it takes the ranges of the Node for pods, but see
+// MasqueradesClusterIPs.
+func (n *Node) PodTrafficSources() ([]netip.Prefix, InterfaceMatcher) {
 	s := n.Proxy
 	switch {
 	case s == nil, s.DetectLocal == LocalByNodeCIDR, s.DetectLocal == "" && len(s.ClusterCIDRs) == 0:
-		return n.PodCIDRs, Links{}
+		return n.PodCIDRs, InterfaceMatcher{}
 	case s.DetectLocal == LocalByBridge:
 		name, wildcard := strings.CutSuffix(s.BridgeInterface, "+") // as iptables reads it
-		return nil, Links{name, wildcard}
-	case s.DetectLocal == LocalByPrefix:
-		return nil, Links{s.InterfacePrefix, true}
+		return nil, InterfaceMatcher{name, wildcard}
+	case s.DetectLocal == LocalByInterfacePrefix:
+		return nil, InterfaceMatcher{s.InterfacePrefix, true}
 	}
-	return s.ClusterCIDRs, Links{}
+	return s.ClusterCIDRs, InterfaceMatcher{}
 }
 
 // MasqueradesClusterIPs reports whether the node masquerades connections of a scope to the ClusterIPs of a family.
@@ -153,6 +155,7 @@ func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
 	case s.DetectLocal == "" && len(s.ClusterCIDRs) == 0:
 		return false
 	}
-	ranges, links := n.Pods()
-	return links != Links{} || slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
+	ranges, links := n.PodTrafficSources()
+	return links != InterfaceMatcher{} ||
+		slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Addr().Is6() == ipv6 })
 }

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// Proxying has the settings of an Ingress for messages that pass the proxy, and for the form of redirects.
-type Proxying struct {
-	// Buffer says that a backend is asked only when the whole body of a request has arrived. BufferMemory is how many of
-	// its bytes stay in memory.
-	Buffer       bool
-	BufferMemory int64
-	CloseBackend bool // each request has a connection of its own
+// ProxyOptions has the settings of an Ingress for messages that pass the proxy, and for the form of redirects.
+type ProxyOptions struct {
+	// BufferRequest says that a backend is asked only when the whole body of a request has arrived. BufferMemory is how
+	// many of its bytes stay in memory.
+	BufferRequest    bool
+	BufferMemory     int64
+	DisableKeepAlive bool // each request has a connection of its own
 
 	// These change the headers Location and Refresh, and the cookies of a backend. Each may be nil.
 	Location, CookieDomain, CookiePath *Replacement
@@ -25,9 +25,9 @@ type Proxying struct {
 
 // Replacement changes a value that begins with From, or a whole value that Pattern matches.
 type Replacement struct {
-	From    Text
+	From    Template
 	Pattern *regexp.Regexp // takes the place of From; its groups are variables of To
-	To      Text
+	To      Template
 }
 
 func (r *Replacement) String() string {
@@ -37,8 +37,8 @@ func (r *Replacement) String() string {
 	return fmt.Sprintf("%s->%s", r.From, r.To)
 }
 
-// AfterRedirect returns the path and the query for which a client asks after the redirect to HTTPS.
-func (p *Proxying) AfterRedirect(uri string) string {
+// URIAfterRedirect returns the path and the query for which a client asks after the redirect to HTTPS.
+func (p *ProxyOptions) URIAfterRedirect(uri string) string {
 	if p.TrimSlash {
 		return strings.TrimSuffix(uri, "/")
 	}
@@ -46,7 +46,7 @@ func (p *Proxying) AfterRedirect(uri string) string {
 }
 
 // attributes lists the replacements, for people.
-func (p *Proxying) attributes() (all []string) {
+func (p *ProxyOptions) attributes() (all []string) {
 	for i, r := range [...]*Replacement{p.Location, p.CookieDomain, p.CookiePath} {
 		if r != nil {
 			all = append(all, [...]string{"proxyRedirect=", "cookieDomain=", "cookiePath="}[i]+r.String())
@@ -56,7 +56,7 @@ func (p *Proxying) attributes() (all []string) {
 }
 
 // RedirectCode returns the status of the redirects to HTTPS and for "www.". It may be called on nil.
-func (c *Controller) RedirectCode() int {
+func (c *ProxyConfig) RedirectCode() int {
 	const permanent = 308
 	if c == nil {
 		return permanent

@@ -12,41 +12,42 @@ import (
 // RoutePolicy is what the HTTP proxy does with the requests of a route, beside the choice of a backend. The zero
 // value forwards them as they are. Parts that a route does not use are nil or empty, and cost its requests nothing.
 type RoutePolicy struct {
-	HTTPS    HTTPSRedirect
-	AppRoot  string    // requests for "/" are redirected to this path
-	Answer   *Answer   // nil: a backend answers
-	Redirect *Redirect // the same
-	CORS     *CORS
-	Limits   *Limits
-	Access   *Access // nil: everybody may send requests
-	MaxBody  int64   // largest request body in bytes; 0 means no limit
-	// Rate is how many bytes of a response are sent in a second, after the first RateAfter ones; 0 means no limit.
-	Rate, RateAfter int
-	// Unlogged keeps the requests out of the access log.
-	Unlogged bool
-	Proxying Proxying
+	HTTPSRedirect  HTTPSRedirect
+	AppRoot        string          // requests for "/" are redirected to this path
+	StaticResponse *StaticResponse // nil: a backend answers
+	Redirect       *Redirect       // the same
+	CORS           *CORS
+	Limits         *RateLimits
+	Access         *AccessControl // nil: everybody may send requests
+	MaxBody        int64          // largest request body in bytes; 0 means no limit
+	// ResponseRate is how many bytes of a response are sent in a second, after the first ResponseRateAfter ones; 0 means
+	// no limit.
+	ResponseRate, ResponseRateAfter int
+	// SkipAccessLog keeps the requests out of the access log.
+	SkipAccessLog bool
+	ProxyOptions  ProxyOptions
 
-	Rewrite         Text        // the path for the backend, with groups of the route's expression; empty: as requested
-	RewriteQuery    Text        // its query, with "?" before it; empty: as requested
-	NewPath         *PathChange // takes the place of Rewrite; nil: none
-	Host            Text        // the Host header for the backend; empty: as requested
-	RequestHeaders  []Header
-	ResponseHeaders []Header
-	HeaderMap       ObjectName // a ConfigMap whose headers package source adds to ResponseHeaders; zero: none
-	Mirrors         []Mirror
-	Snippet         *Snippet // the directives of snippets that have no field here; nil: none
+	Rewrite          Template      // the path for the backend, with groups of the route's expression; empty: as requested
+	RewriteQuery     Template      // its query, with "?" before it; empty: as requested
+	PathModifier     *PathModifier // takes the place of Rewrite; nil: none
+	Host             Template      // the Host header for the backend; empty: as requested
+	RequestHeaders   []Header
+	ResponseHeaders  []Header
+	HeadersConfigMap ObjectName // a ConfigMap whose headers package source adds to ResponseHeaders; zero: none
+	Mirrors          []Mirror
+	Snippet          *Snippet // the directives of snippets that have no field here; nil: none
 
 	// DefaultBackend answers errors with one of the statuses in Errors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
-	Errors         []int
+	CustomErrors   []int
 	// ErrorRedirects take the place of the proxy's own errors, by their statuses.
-	ErrorRedirects map[int]*Answer
-	OwnErrorsOnly  bool // errors of backends reach the client as they are
+	ErrorRedirects    map[int]*StaticResponse
+	PassBackendErrors bool // errors of backends reach the client as they are
 
-	Affinity *Affinity
-	HashBy   Text   // requests with the same text go to the same backend
-	Tries    int    // how many backends are tried at most; 0: the default
-	Retry    *Retry // takes the place of Tries; nil: none
+	Affinity    *CookieAffinity
+	HashBy      Template     // requests with the same text go to the same backend
+	MaxAttempts int          // how many backends are tried at most; 0: the default
+	Retry       *RetryPolicy // takes the place of Tries; nil: none
 	// Timeout bounds a request with all its attempts, and AttemptTimeout each of them; 0 means no limit.
 	Timeout, AttemptTimeout time.Duration
 	Upstream                Upstream
@@ -54,63 +55,63 @@ type RoutePolicy struct {
 	TLS *TLSPolicy // nil: the usual settings
 }
 
-// DefaultPolicy is shared by all routes without settings. Nobody may change it.
-var DefaultPolicy = new(RoutePolicy)
+// DefaultRoutePolicy is shared by all routes without settings. Nobody may change it.
+var DefaultRoutePolicy = new(RoutePolicy)
 
-// Answer is given by the proxy itself, so that the request reaches no backend.
-type Answer struct {
+// StaticResponse is given by the proxy itself, so that the request reaches no backend.
+type StaticResponse struct {
 	Status   int
-	Location Text // of a redirect
-	Body     Text
+	Location Template // of a redirect
+	Body     Template
 	// TrimSlash drops a slash at the end of the address that Location gives.
-	TrimSlash bool
-	Late      bool // it is error 404, and comes after the redirect to HTTPS and access control
+	TrimSlash          bool
+	AfterAccessControl bool // it is error 404, and comes after the redirect to HTTPS and access control
 }
 
 // CORS says which pages of other origins may read the answers.
 type CORS struct {
-	Origins     []string // such as "https://*.example.com", where "*" is one label; "*": every origin
-	Methods     string
-	Headers     string
-	Expose      string
-	MaxAge      int // seconds
-	Credentials bool
-	// Standard follows the Gateway API in place of ingress-nginx: "*" in an origin is any number of labels, and "*" as
-	// Methods or Headers allows those that a browser asks for.
-	Standard bool
+	Origins       []string // such as "https://*.example.com", where "*" is one label; "*": every origin
+	Methods       string
+	Headers       string
+	ExposeHeaders string
+	MaxAge        int // seconds
+	Credentials   bool
+	// GatewaySemantics follows the Gateway API in place of ingress-nginx: "*" in an origin is any number of labels, and
+	// "*" as Methods or Headers allows those that a browser asks for.
+	GatewaySemantics bool
 }
 
-// Limits bounds what one client address may do. Zero means no limit.
-type Limits struct {
+// RateLimits bounds what one client address may do. Zero means no limit.
+type RateLimits struct {
 	PerSecond, PerMinute int
 	Burst                int // how many times the rate may come at once
 	Connections          int
 	Except               []netip.Prefix
 }
 
-// Access says which requests are let in.
-type Access struct {
-	Allow    []netip.Prefix // empty: every address
-	Deny     []netip.Prefix // comes before Allow
-	Basic    *BasicAuth
-	External *ExternalAuth
-	Any      bool // one of these checks is enough
+// AccessControl says which requests are let in.
+type AccessControl struct {
+	Allow      []netip.Prefix // empty: every address
+	Deny       []netip.Prefix // comes before Allow
+	Basic      *BasicAuth
+	External   *ExternalAuth
+	SatisfyAny bool // one of these checks is enough
 }
 
 // Admits reports whether the lists let in a client's address.
-func (a *Access) Admits(client netip.Addr) bool {
-	return !Within(a.Deny, client) && (len(a.Allow) == 0 || Within(a.Allow, client))
+func (a *AccessControl) Admits(client netip.Addr) bool {
+	return !PrefixesContain(a.Deny, client) && (len(a.Allow) == 0 || PrefixesContain(a.Allow, client))
 }
 
 // Exempts reports whether there are no limits for a client's address.
-func (l *Limits) Exempts(client netip.Addr) bool { return Within(l.Except, client) }
+func (l *RateLimits) Exempts(client netip.Addr) bool { return PrefixesContain(l.Except, client) }
 
 // BasicAuth asks for a user name and a password.
 type BasicAuth struct {
-	Realm     string
-	Secret    string    // in the Ingress's namespace
-	Map       bool      // the Secret has a key for each user, not a file of all users
-	Passwords Passwords // of the Secret
+	Realm      string
+	Secret     string    // in the Ingress's namespace
+	KeyPerUser bool      // the Secret has a key for each user, not a file of all users
+	Passwords  Passwords // of the Secret
 }
 
 // Passwords checks user names and passwords. Printing and comparison by reflection cannot reach them. The zero value
@@ -129,18 +130,18 @@ func (p Passwords) Match(user, password string) bool {
 
 // ExternalAuth asks another server whether a request is let in.
 type ExternalAuth struct {
-	HTTPS    bool
-	Host     string // with the port; empty: the host of the route
-	Path     Text   // with the query
-	Method   string
-	SignIn   Text     // clients that must sign in are redirected there; empty: they get error 401
-	Headers  []string // of the server's answer, for the backend
-	Redirect Text     // the header X-Auth-Request-Redirect; empty: the address that was requested
-	Set      []Header // of the question to the server
-	Cookies  bool     // the cookies that the server sets also go to the client with errors
+	HTTPS           bool
+	Host            string   // with the port; empty: the host of the route
+	Path            Template // with the query
+	Method          string
+	SignInURL       Template // clients that must sign in are redirected there; empty: they get error 401
+	ResponseHeaders []string // of the server's answer, for the backend
+	RequestRedirect Template // the header X-Auth-Request-Redirect; empty: the address that was requested
+	RequestHeaders  []Header // of the question to the server
+	AlwaysSetCookie bool     // the cookies that the server sets also go to the client with errors
 
-	Cache     *AuthCache // nil: the server is asked about every request
-	HeaderMap ObjectName // a ConfigMap whose headers package source adds to Set; zero: none
+	Cache            *AuthCache // nil: the server is asked about every request
+	HeadersConfigMap ObjectName // a ConfigMap whose headers package source adds to Set; zero: none
 
 	Filter *AuthFilter // nil: it is auth-url. Otherwise only Headers counts of the fields above, and none means all
 }
@@ -148,41 +149,41 @@ type ExternalAuth struct {
 // Header is a header that is set in place of one of the same name.
 type Header struct {
 	Name   string
-	Value  Text           // empty: the header is removed
+	Value  Template       // empty: the header is removed
 	Add    bool           // it leaves others of its name, and is added only to successful answers
 	Always bool           // it is added to all answers
-	Only   *ResponseMatch // nil: for all responses
+	Match  *ResponseMatch // nil: for all responses
 }
 
 // Mirror is a server that gets copies of requests. Its answers are thrown away.
 type Mirror struct {
-	Server        string // such as "https://test.example.com"; the host NAME.NAMESPACE.svc is a Service
-	Path          Text   // with the query; empty: that for the backend
-	Host          string // header; empty: that for the backend
+	Server        string   // such as "https://test.example.com"; the host NAME.NAMESPACE.svc is a Service
+	Path          Template // with the query; empty: that for the backend
+	Host          string   // header; empty: that for the backend
 	WithoutBody   bool
 	Weight, Total int // so many of Total requests are copied; all if Total is 0
 }
 
-// Affinity sends all requests of a client to the same backend, by a cookie.
-type Affinity struct {
+// CookieAffinity sends all requests of a client to the same backend, by a cookie.
+type CookieAffinity struct {
 	Cookie, Path, Domain, SameSite string
 	MaxAge                         int  // seconds; 0: until the browser ends
 	Secure                         bool // also over plain HTTP
-	FollowFailure                  bool // the cookie changes if the backend cannot be reached
+	ChangeOnFailure                bool // the cookie changes if the backend cannot be reached
 	IgnoreInCanary                 bool // only the main backend has sessions; the plan sets it for Canary.IgnoreAffinity
 }
 
 // Upstream says how the proxy talks to the backends. It is comparable: connections are shared where it is the same.
 type Upstream struct {
-	Protocol   UpstreamProtocol
-	ClusterIP  bool          // it connects to the address of the Service, and not to its endpoints
-	ServerName string        // for TLS; empty: none is sent
-	Connect    time.Duration // zero, as the following ones: the proxy's default
-	Read, Send time.Duration // how long a backend may send or take nothing
+	Protocol                 UpstreamProtocol
+	UseClusterIP             bool          // it connects to the address of the Service, and not to its endpoints
+	ServerName               string        // for TLS; empty: none is sent
+	ConnectTimeout           time.Duration // zero, as the following ones: the proxy's default
+	ReadTimeout, SendTimeout time.Duration // how long a backend may send or take nothing
 
-	Trust  *BackendTrust // only with TLS; nil: certificates of backends are not verified
-	Client *Certificate  // only with TLS: the proxy shows it to backends; nil: none
-	TLS    BackendTLSRef // only with TLS: what the Ingresses of the host ask for
+	Trust             *BackendTrust // only with TLS; nil: certificates of backends are not verified
+	ClientCertificate *Certificate  // only with TLS: the proxy shows it to backends; nil: none
+	TLS               BackendTLSRef // only with TLS: what the Ingresses of the host ask for
 }
 
 // UpstreamProtocol is the protocol of the backends.
@@ -198,11 +199,11 @@ const (
 
 func (p UpstreamProtocol) String() string { return [...]string{"HTTP", "HTTPS", "GRPC", "GRPCS"}[p] }
 
-// TLS reports whether the backends speak TLS.
-func (p UpstreamProtocol) TLS() bool { return p == HTTPS || p == GRPCS }
+// UsesTLS reports whether the backends speak TLS.
+func (p UpstreamProtocol) UsesTLS() bool { return p == HTTPS || p == GRPCS }
 
-// HTTP2 reports whether the backends speak HTTP/2.
-func (p UpstreamProtocol) HTTP2() bool { return p == GRPC || p == GRPCS }
+// UsesHTTP2 reports whether the backends speak HTTP/2.
+func (p UpstreamProtocol) UsesHTTP2() bool { return p == GRPC || p == GRPCS }
 
 func (u Upstream) String() string {
 	var all []string
@@ -213,7 +214,7 @@ func (u Upstream) String() string {
 		all = append(all, "serverName="+u.ServerName)
 	}
 	all = append(all, u.TLS.attributes()...)
-	for i, d := range []time.Duration{u.Connect, u.Read, u.Send} {
+	for i, d := range []time.Duration{u.ConnectTimeout, u.ReadTimeout, u.SendTimeout} {
 		if d != 0 {
 			all = append(all, fmt.Sprintf("%s=%s", [...]string{"connectTimeout", "readTimeout", "sendTimeout"}[i], d))
 		}
@@ -234,17 +235,19 @@ type Canary struct {
 	IgnoreAffinity bool
 	// Forbidden says that the administrator's blocklist rejects one of its annotations, so it gets no requests.
 	Forbidden bool
-	// Ignored has the keys of its annotations that have no effect, because it inherits the settings of the main Ingress.
-	Ignored []string
+	// IgnoredAnnotations has the keys of its annotations that have no effect, because it inherits the settings of the main
+	// Ingress.
+	IgnoredAnnotations []string
 }
 
-// Idle reports whether the canary asks for no requests at all.
-func (c Canary) Idle() bool { return c.Weight == 0 && c.Header == "" && c.Cookie == "" }
+// IsInactive reports whether the canary asks for no requests at all.
+func (c Canary) IsInactive() bool { return c.Weight == 0 && c.Header == "" && c.Cookie == "" }
 
 func (c Canary) String() string {
 	var all []string
 	if c.Header != "" {
-		all = append(all, "header "+c.Header+cmp.Or(Prefixed("=", c.HeaderValue), Prefixed("~", c.HeaderPattern)))
+		all = append(all, "header "+c.Header+cmp.Or(PrefixIfNotEmpty("=", c.HeaderValue),
+			PrefixIfNotEmpty("~", c.HeaderPattern)))
 	}
 	if c.Cookie != "" {
 		all = append(all, "cookie "+c.Cookie)
@@ -255,16 +258,16 @@ func (c Canary) String() string {
 	return cmp.Or(strings.Join(all, ", "), "none")
 }
 
-// Prefixed returns a text with a prefix, or nothing if the text is empty.
-func Prefixed(prefix, s string) string {
+// PrefixIfNotEmpty returns a text with a prefix, or nothing if the text is empty.
+func PrefixIfNotEmpty(prefix, s string) string {
 	if s == "" {
 		return ""
 	}
 	return prefix + s
 }
 
-// Restricts reports whether requests may be kept out.
-func (p *RoutePolicy) Restricts() bool { return p.Access != nil }
+// RestrictsAccess reports whether requests may be kept out.
+func (p *RoutePolicy) RestrictsAccess() bool { return p.Access != nil }
 
 // Attributes lists the parts that are set, for people. The passwords are not among them.
 func (p *RoutePolicy) Attributes() []string {
@@ -275,7 +278,7 @@ func (p *RoutePolicy) Attributes() []string {
 		}
 	}
 	add(p.AppRoot != "", "appRoot=%s", p.AppRoot)
-	if a := p.Answer; a != nil {
+	if a := p.StaticResponse; a != nil {
 		add(true, "answer=%d", a.Status)
 		add(len(a.Location) > 0, "location=%s", a.Location)
 	}
@@ -284,7 +287,7 @@ func (p *RoutePolicy) Attributes() []string {
 		add(len(a.Deny) > 0, "deny=%s", prefixes(a.Deny))
 		add(a.Basic != nil, "auth=basic")
 		add(a.External != nil, "auth=external")
-		add(a.Any, "satisfy=any")
+		add(a.SatisfyAny, "satisfy=any")
 	}
 	if l := p.Limits; l != nil {
 		add(l.PerSecond > 0, "limit=%d/s", l.PerSecond)
@@ -295,18 +298,18 @@ func (p *RoutePolicy) Attributes() []string {
 		add(true, "cors=%s", strings.Join(p.CORS.Origins, ","))
 	}
 	add(p.MaxBody > 0, "maxBody=%d", p.MaxBody)
-	add(p.Rate > 0, "rate=%d/s", p.Rate)
-	add(p.Unlogged, "unlogged")
-	all = append(all, p.Proxying.attributes()...)
+	add(p.ResponseRate > 0, "rate=%d/s", p.ResponseRate)
+	add(p.SkipAccessLog, "unlogged")
+	all = append(all, p.ProxyOptions.attributes()...)
 	add(len(p.Rewrite) > 0, "rewrite=%s%s", p.Rewrite, p.RewriteQuery)
 	add(len(p.Host) > 0, "host=%s", p.Host)
 	if p.Affinity != nil {
 		add(true, "affinity=%s", p.Affinity.Cookie)
 	}
 	add(len(p.HashBy) > 0, "hashBy=%s", p.HashBy)
-	add(p.Tries > 0, "tries=%d", p.Tries)
+	add(p.MaxAttempts > 0, "tries=%d", p.MaxAttempts)
 	add(p.DefaultBackend.Service != "", "defaultBackend=%s", p.DefaultBackend)
-	add(len(p.Errors) > 0, "errors=%s", p.ErrorList())
+	add(len(p.CustomErrors) > 0, "errors=%s", p.CustomErrorList())
 	for _, m := range p.Mirrors {
 		add(true, "mirror=%s%s", m.Server, m.Path)
 	}
@@ -315,9 +318,9 @@ func (p *RoutePolicy) Attributes() []string {
 	return all
 }
 
-// ErrorList returns the statuses that the default backend answers, such as "404,503".
-func (p *RoutePolicy) ErrorList() string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Errors), "[]"), " ", ",")
+// CustomErrorList returns the statuses that the default backend answers, such as "404,503".
+func (p *RoutePolicy) CustomErrorList() string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(p.CustomErrors), "[]"), " ", ",")
 }
 
 func prefixes(all []netip.Prefix) string {

@@ -33,31 +33,35 @@ const (
 
 func (v Verdict) String() string { return [...]string{"forward", "reject", "drop"}[v] }
 
-// Reason says why a backend was not chosen.
-type Reason uint8
+// ExclusionReason says why a backend was not chosen.
+type ExclusionReason uint8
 
 // The reasons for which Select does not choose a backend.
 const (
-	NotReady          Reason = iota + 1 // its readiness probe fails, or it has not started
-	Terminating                         // it is being deleted, and other backends are ready
-	TerminatingFailed                   // it is being deleted and no longer serves
-	OtherNode                           // policy Local: it is on another node
-	OtherNodeHint                       // topology hints prefer this node, and the backend is hinted for another one
-	OtherZoneHint                       // topology hints prefer this zone, and the backend is hinted for another one
-	OtherFamily                         // an IPv4 frontend needs IPv4 backends, an IPv6 frontend IPv6 backends
-	Duplicate                           // another backend of the port has the same address
-	NodeSilent                          // the heartbeats of its node have stopped, and other backends are ready
-	IngressProxy                        // for Ingresses: the backend is the proxy itself
-	NoWeight                            // its share has the weight 0
+	NotReady              ExclusionReason = iota + 1 // its readiness probe fails, or it has not started
+	Terminating                                      // it is being deleted, and other backends are ready
+	TerminatingNotServing                            // it is being deleted and no longer serves
+	OtherNode                                        // policy Local: it is on another node
+	// topology hints prefer this node, and the backend is hinted for another one
+	OtherNodeHint
+	// topology hints prefer this zone, and the backend is hinted for another one
+	OtherZoneHint
+	// an IPv4 frontend needs IPv4 backends, an IPv6 frontend IPv6 backends
+	OtherFamily
+	Duplicate // another backend of the port has the same address
+	// the heartbeats of its node have stopped, and other backends are ready
+	NodeDead
+	IngressProxy // for Ingresses: the backend is the proxy itself
+	ZeroWeight   // its share has the weight 0
 )
 
-func (r Reason) String() string {
+func (r ExclusionReason) String() string {
 	switch r {
 	case NotReady:
 		return "not ready"
 	case Terminating:
 		return "terminating, and others are ready"
-	case TerminatingFailed:
+	case TerminatingNotServing:
 		return "terminating and no longer serving"
 	case OtherNode:
 		return "on another node, and the traffic policy is Local"
@@ -69,39 +73,40 @@ func (r Reason) String() string {
 		return "of the other IP family"
 	case Duplicate:
 		return "listed twice"
-	case NodeSilent:
+	case NodeDead:
 		return "no heartbeat from its node"
 	case IngressProxy:
 		return "the Ingress proxy itself"
-	case NoWeight:
+	case ZeroWeight:
 		return "in a Service with weight 0"
 	}
 	return "chosen"
 }
 
-// LeftOut is a backend that was not chosen, and why.
-type LeftOut struct {
+// ExcludedBackend is a backend that was not chosen, and why.
+type ExcludedBackend struct {
 	Backend *Backend
-	Reason  Reason
+	Reason  ExclusionReason
 }
 
 // Selection is the result of Select.
 type Selection struct {
 	Verdict  Verdict
-	Policy   TrafficPolicy // the policy that applies to this scope
-	Backends []*Backend    // chosen, sorted by address, without duplicates
-	LeftOut  []LeftOut     // every other backend of the port
+	Policy   TrafficPolicy     // the policy that applies to this scope
+	Backends []*Backend        // chosen, sorted by address, without duplicates
+	Excluded []ExcludedBackend // every other backend of the port
 	// Fallback says that no backend was ready, so terminating backends that still serve were chosen (KEP-1669).
 	Fallback bool
 }
 
-// Policy returns the traffic policy that a frontend applies to packets of a scope. ExternalTrafficPolicy does not apply
-// to packets from inside: pods and nodes may reach every backend. A port with shares always has policy Cluster.
-func (s *Service) Policy(f Frontend, scope Scope) TrafficPolicy {
+// EffectiveTrafficPolicy returns the traffic policy that a frontend applies to packets of a scope.
+// ExternalTrafficPolicy does not apply to packets from inside: pods and nodes may reach every backend. A port with
+// shares always has policy Cluster.
+func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy {
 	switch {
 	case s.HasShares(f.PortName):
 		return Cluster
-	case !f.Kind.External():
+	case !f.Kind.IsExternal():
 		return s.InternalTrafficPolicy
 	case scope == Inside:
 		return Cluster
@@ -113,27 +118,28 @@ func (s *Service) Policy(f Frontend, scope Scope) TrafficPolicy {
 // Select chooses the backends that a packet of the scope may reach at frontend f of s on node n, and gives a reason for
 // each backend that it leaves out. It holds every rule of traffic policy, topology hints, readiness and termination.
 // The rules are those of kube-proxy (k8s.io/kubernetes/pkg/proxy/topology.go, KEP-2086, KEP-1669, KEP-2433, KEP-4444),
-// and one more: backends on a node that has just died are left out, see Service.Unheard. Select is a pure function.
+// and one more: backends on a node that has just died are left out, see Service.DeadNodeFilter. Select is a pure
+// function.
 //
 // For a port with shares, the result has the backends of all shares. SelectShares says how connections are divided.
 func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	if s.HasShares(f.PortName) {
 		return joinShares(SelectShares(s, f, n), f.Protocol)
 	}
-	sel := Selection{Policy: s.Policy(f, scope)}
+	sel := Selection{Policy: s.EffectiveTrafficPolicy(f, scope)}
 	all, left := candidates(s, f)
-	unheard := s.Unheard(n, slices.Values(all))
+	unheard := s.DeadNodeFilter(n, slices.Values(all))
 	all = slices.DeleteFunc(all, func(b *Backend) bool {
 		out := unheard(b)
 		if out {
-			left = append(left, LeftOut{b, NodeSilent})
+			left = append(left, ExcludedBackend{b, NodeDead})
 		}
 		return out
 	})
-	sel.LeftOut = left
-	usable := func(*Backend) Reason { return 0 }
+	sel.Excluded = left
+	usable := func(*Backend) ExclusionReason { return 0 }
 	if sel.Policy == Local {
-		usable = func(b *Backend) Reason {
+		usable = func(b *Backend) ExclusionReason {
 			if n == nil || b.NodeName != n.Name {
 				return OtherNode
 			}
@@ -157,20 +163,20 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 // candidates returns the backends of the frontend's port and family, sorted, each address once. Two backends can have
 // the same address for a moment: a new pod reuses the address of a deleted one, or a backend moves between slices. The
 // one that is not terminating counts.
-func candidates(s *Service, f Frontend) (all []*Backend, left []LeftOut) {
+func candidates(s *Service, f Frontend) (all []*Backend, left []ExcludedBackend) {
 	ipv6 := f.Addr.Addr().Is6()
 	for b := range s.Backends(f.PortName, f.Protocol) {
 		if b.Addr.Addr().Is6() == ipv6 {
 			all = append(all, b)
 		} else {
-			left = append(left, LeftOut{b, OtherFamily})
+			left = append(left, ExcludedBackend{b, OtherFamily})
 		}
 	}
 	slices.SortFunc(all, compareBackends)
 	unique := all[:0]
 	for _, b := range all {
 		if n := len(unique); n > 0 && unique[n-1].Addr == b.Addr {
-			left = append(left, LeftOut{b, Duplicate})
+			left = append(left, ExcludedBackend{b, Duplicate})
 		} else {
 			unique = append(unique, b)
 		}
@@ -184,19 +190,19 @@ func compareBackends(a, b *Backend) int {
 		return c
 	}
 	return cmp.Or(CompareBool(a.Terminating, b.Terminating), CompareBool(b.Ready, a.Ready),
-		CompareBool(b.Serving, a.Serving), strings.Compare(a.NodeName, b.NodeName), strings.Compare(a.Target, b.Target))
+		CompareBool(b.Serving, a.Serving), strings.Compare(a.NodeName, b.NodeName), strings.Compare(a.Pod, b.Pod))
 }
 
 // choose takes the usable backends that are ready. If there are none, it takes terminating backends that still serve;
 // topology hints do not apply to these, but policy Local does.
-func choose(sel *Selection, all []*Backend, usable func(*Backend) Reason) {
-	start := len(sel.LeftOut)
+func choose(sel *Selection, all []*Backend, usable func(*Backend) ExclusionReason) {
+	start := len(sel.Excluded)
 	for _, b := range all {
 		switch r := usable(b); {
 		case !b.Ready:
-			sel.LeftOut = append(sel.LeftOut, LeftOut{b, unready(b)})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, unready(b)})
 		case r != 0:
-			sel.LeftOut = append(sel.LeftOut, LeftOut{b, r})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, r})
 		default:
 			sel.Backends = append(sel.Backends, b)
 		}
@@ -204,34 +210,34 @@ func choose(sel *Selection, all []*Backend, usable func(*Backend) Reason) {
 	if len(sel.Backends) > 0 {
 		return
 	}
-	sel.LeftOut = sel.LeftOut[:start]
+	sel.Excluded = sel.Excluded[:start]
 	for _, b := range all {
 		r := usable(b)
 		switch {
 		case sel.Policy == Local && r != 0:
-			sel.LeftOut = append(sel.LeftOut, LeftOut{b, r})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, r})
 		case b.Serving && b.Terminating:
 			sel.Backends = append(sel.Backends, b)
 		default:
-			sel.LeftOut = append(sel.LeftOut, LeftOut{b, unready(b)})
+			sel.Excluded = append(sel.Excluded, ExcludedBackend{b, unready(b)})
 		}
 	}
 	sel.Fallback = len(sel.Backends) > 0
 }
 
-func unready(b *Backend) Reason {
+func unready(b *Backend) ExclusionReason {
 	switch {
 	case b.Terminating && b.Serving:
 		return Terminating
 	case b.Terminating:
-		return TerminatingFailed
+		return TerminatingNotServing
 	}
 	return NotReady
 }
 
 // hinted returns the topology rule that applies. Hints count only if every ready backend has them and at least one
 // backend is hinted for this node, or else for this zone.
-func hinted(all []*Backend, n *Node) func(*Backend) Reason {
+func hinted(all []*Backend, n *Node) func(*Backend) ExclusionReason {
 	ready, allNodes, allZones, forNode, forZone := false, true, true, false, false
 	for _, b := range all {
 		if !b.Ready {
@@ -245,19 +251,19 @@ func hinted(all []*Backend, n *Node) func(*Backend) Reason {
 	}
 	switch {
 	case ready && allNodes && forNode:
-		return func(b *Backend) Reason {
+		return func(b *Backend) ExclusionReason {
 			if slices.Contains(b.ForNodes(), n.Name) {
 				return 0
 			}
 			return OtherNodeHint
 		}
 	case ready && allZones && forZone:
-		return func(b *Backend) Reason {
+		return func(b *Backend) ExclusionReason {
 			if slices.Contains(b.ForZones(), n.Zone) {
 				return 0
 			}
 			return OtherZoneHint
 		}
 	}
-	return func(*Backend) Reason { return 0 }
+	return func(*Backend) ExclusionReason { return 0 }
 }

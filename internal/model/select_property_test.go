@@ -31,7 +31,7 @@ func drawService(t *rapid.T) *Service {
 				Protocol:    rapid.SampledFrom([]Protocol{TCP, TCP, TCP, UDP}).Draw(t, "protocol"),
 				PortName:    rapid.SampledFrom([]string{"", "", "", "other"}).Draw(t, "port"),
 				NodeName:    rapid.SampledFrom([]string{"here", "there", ""}).Draw(t, "node"),
-				Target:      fmt.Sprint("default/pod-", rapid.IntRange(1, 3).Draw(t, "pod")),
+				Pod:         fmt.Sprint("default/pod-", rapid.IntRange(1, 3).Draw(t, "pod")),
 				Hints:       &Hints{hints.Draw(t, "zones"), hints.Draw(t, "nodes")},
 				Ready:       rapid.Bool().Draw(t, "ready"),
 				Serving:     rapid.Bool().Draw(t, "serving"),
@@ -68,7 +68,7 @@ func TestSelectAccountsForEveryBackendOnce(t *testing.T) {
 		for _, b := range sel.Backends {
 			times[b]++
 		}
-		for _, l := range sel.LeftOut {
+		for _, l := range sel.Excluded {
 			times[l.Backend]++
 		}
 		for b := range s.Backends(q.f.PortName, q.f.Protocol) {
@@ -87,7 +87,7 @@ func TestSelectChoosesOnlyWhatMayBeUsed(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, q := drawService(t), drawQuestion(t)
 		sel := Select(s, q.f, q.n, q.scope)
-		if got, want := sel.Policy, s.Policy(q.f, q.scope); got != want {
+		if got, want := sel.Policy, s.EffectiveTrafficPolicy(q.f, q.scope); got != want {
 			t.Fatalf("policy %s, want %s", got, want)
 		}
 		if (sel.Verdict == Forward) != (len(sel.Backends) > 0) {
@@ -117,18 +117,18 @@ func TestSelectGivesTrueReasons(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, q := drawService(t), drawQuestion(t)
 		sel := Select(s, q.f, q.n, q.scope)
-		for _, l := range sel.LeftOut {
+		for _, l := range sel.Excluded {
 			b := l.Backend
-			truth := map[Reason]bool{
-				NotReady:          !b.Ready && !b.Terminating,
-				Terminating:       !b.Ready && b.Terminating && b.Serving && len(sel.Backends) > 0 && !sel.Fallback,
-				TerminatingFailed: !b.Ready && b.Terminating && !b.Serving,
-				OtherNode:         sel.Policy == Local && b.NodeName != "here",
-				OtherNodeHint:     sel.Policy == Cluster && !slices.Contains(b.ForNodes(), "here"),
-				OtherZoneHint:     sel.Policy == Cluster && !slices.Contains(b.ForZones(), q.n.Zone),
-				OtherFamily:       b.Addr.Addr().Is6() != q.f.Addr.Addr().Is6(),
-				Duplicate:         twins(s, q.f, b) > 1,
-				NodeSilent:        b.Ready && b.NodeName == "there" && len(s.Silent) > 0 && sel.Verdict != Reject,
+			truth := map[ExclusionReason]bool{
+				NotReady:              !b.Ready && !b.Terminating,
+				Terminating:           !b.Ready && b.Terminating && b.Serving && len(sel.Backends) > 0 && !sel.Fallback,
+				TerminatingNotServing: !b.Ready && b.Terminating && !b.Serving,
+				OtherNode:             sel.Policy == Local && b.NodeName != "here",
+				OtherNodeHint:         sel.Policy == Cluster && !slices.Contains(b.ForNodes(), "here"),
+				OtherZoneHint:         sel.Policy == Cluster && !slices.Contains(b.ForZones(), q.n.Zone),
+				OtherFamily:           b.Addr.Addr().Is6() != q.f.Addr.Addr().Is6(),
+				Duplicate:             twins(s, q.f, b) > 1,
+				NodeDead:              b.Ready && b.NodeName == "there" && len(s.DeadNodes) > 0 && sel.Verdict != Reject,
 			}
 			if !truth[l.Reason] {
 				t.Fatalf("%v was left out as %q", b, l.Reason)
@@ -159,7 +159,7 @@ func TestSelectDoesNotDependOnTheOrderOfBackends(t *testing.T) {
 		describe := func(s *Service) string {
 			sel := Select(s, q.f, q.n, q.scope)
 			var left []string
-			for _, l := range sel.LeftOut {
+			for _, l := range sel.Excluded {
 				left = append(left, fmt.Sprint(l.Backend, l.Reason))
 			}
 			slices.Sort(left)

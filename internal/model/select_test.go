@@ -84,7 +84,7 @@ func reasons(sel Selection) string {
 		got += " by fallback"
 	}
 	var left []string
-	for _, l := range sel.LeftOut {
+	for _, l := range sel.Excluded {
 		a := l.Backend.Addr.Addr().AsSlice()
 		left = append(left, fmt.Sprintf("; %d %s", a[len(a)-1], l.Reason))
 	}
@@ -292,7 +292,7 @@ func TestPolicyInForce(t *testing.T) {
 		{NodePort, Inside, Cluster}, {ExternalIP, Inside, Cluster}, {LoadBalancer, Inside, Cluster},
 		{NodePort, Outside, Local}, {ExternalIP, Outside, Local}, {LoadBalancer, Outside, Local},
 	} {
-		if got := s.Policy(Frontend{Kind: c.kind}, c.scope); got != c.want {
+		if got := s.EffectiveTrafficPolicy(Frontend{Kind: c.kind}, c.scope); got != c.want {
 			t.Errorf("%s from %s: %s, want %s", c.kind, c.scope, got, c.want)
 		}
 	}

@@ -24,8 +24,8 @@ type ServiceShare struct {
 // HasShares reports whether a port forwards to the endpoints of other Services instead of its own.
 func (s *Service) HasShares(portName string) bool { return len(s.Shares[portName]) > 0 }
 
-// Reachable is like Backends. But for a port with shares, it yields the backends of all shares with a weight.
-func (s *Service) Reachable(portName string, p Protocol) iter.Seq[*Backend] {
+// ReachableBackends is like Backends. But for a port with shares, it yields the backends of all shares with a weight.
+func (s *Service) ReachableBackends(portName string, p Protocol) iter.Seq[*Backend] {
 	if !s.HasShares(portName) {
 		return s.Backends(portName, p)
 	}
@@ -43,8 +43,8 @@ func (s *Service) Reachable(portName string, p Protocol) iter.Seq[*Backend] {
 	}
 }
 
-// Unserved returns the verdict for the connections of a share that has no backend.
-func Unserved(p Protocol) Verdict {
+// NoBackendVerdict returns the verdict for the connections of a share that has no backend.
+func NoBackendVerdict(p Protocol) Verdict {
 	if p == TCP {
 		return Reject
 	}
@@ -69,18 +69,18 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 		var sel Selection
 		if share.Target != nil {
 			target := *share.Target
-			target.Silent = s.Silent
+			target.DeadNodes = s.DeadNodes
 			sel = Select(&target, Frontend{Addr: f.Addr, Protocol: f.Protocol, Kind: LoadBalancer,
 				PortName: share.PortName}, n, Inside)
 		}
 		if share.Weight == 0 {
 			for _, b := range sel.Backends {
-				sel.LeftOut = append(sel.LeftOut, LeftOut{b, NoWeight})
+				sel.Excluded = append(sel.Excluded, ExcludedBackend{b, ZeroWeight})
 			}
 			sel.Backends, sel.Fallback = nil, false
 		}
 		if len(sel.Backends) == 0 {
-			sel.Verdict = Unserved(f.Protocol)
+			sel.Verdict = NoBackendVerdict(f.Protocol)
 		}
 		all = append(all, ShareSelection{share, sel, float64(share.Weight) / float64(max(1, total))})
 	}
@@ -89,7 +89,7 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 
 // joinShares makes one Selection of those of all shares. It forwards if any share does.
 func joinShares(shares []ShareSelection, p Protocol) Selection {
-	sel, ready := Selection{Verdict: Unserved(p)}, false
+	sel, ready := Selection{Verdict: NoBackendVerdict(p)}, false
 	for _, share := range shares {
 		sel.Backends = append(sel.Backends, share.Backends...)
 		ready = ready || share.Verdict == Forward && !share.Fallback
@@ -99,10 +99,10 @@ func joinShares(shares []ShareSelection, p Protocol) Selection {
 		listed[b] = true
 	}
 	for _, share := range shares {
-		for _, l := range share.LeftOut {
+		for _, l := range share.Excluded {
 			if !listed[l.Backend] {
 				listed[l.Backend] = true
-				sel.LeftOut = append(sel.LeftOut, l)
+				sel.Excluded = append(sel.Excluded, l)
 			}
 		}
 	}

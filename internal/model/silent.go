@@ -5,26 +5,26 @@ import (
 	"slices"
 )
 
-// SilentNodes returns the nodes that the agent of node self has heard before and no longer hears, sorted. If self is
+// DeadNodes returns the nodes that the agent of node self has heard before and no longer hears, sorted. If self is
 // cut off from most other agents, the fault is its own, and the result is empty.
-func SilentNodes(self string, peers []Peer) (nodes []string) {
+func DeadNodes(self string, peers []Peer) (nodes []string) {
 	for _, p := range peers {
 		switch {
-		case p.NodeName == self && p.State == PeerCutOff:
+		case p.NodeName == self && p.State == PeerPartitioned:
 			return nil
-		case p.State == PeerSilent:
+		case p.State == PeerDead:
 			nodes = append(nodes, p.NodeName)
 		}
 	}
 	return nodes
 }
 
-// WithSilent returns the snapshot with Service.Silent set in the Services that have endpoints on the given nodes. Only
-// these Services become new pointers, so every applier plans only them anew.
+// WithDeadNodes returns the snapshot with Service.DeadNodes set in the Services that have endpoints on the given nodes.
+// Only these Services become new pointers, so every applier plans only them anew.
 //
 // s comes from a Builder, and last is the previous result. If the nodes are the same as in last, the work is
-// proportional to the difference between the two snapshots. Otherwise, WithSilent goes over all endpoints once.
-func (s *Snapshot) WithSilent(nodes []string, last *Snapshot) *Snapshot {
+// proportional to the difference between the two snapshots. Otherwise, WithDeadNodes goes over all endpoints once.
+func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	cp := *s
 	cp.silent, cp.unmarked = nodes, s.services
 	switch {
@@ -45,7 +45,7 @@ func (s *Snapshot) WithSilent(nodes []string, last *Snapshot) *Snapshot {
 				continue
 			}
 			before, _ := last.unmarked.Get(name)
-			if old := last.Service(name); before == svc && slices.Equal(old.Silent, marked.Silent) {
+			if old := last.Service(name); before == svc && slices.Equal(old.DeadNodes, marked.DeadNodes) {
 				marked = old
 			}
 			cp.services = cp.services.Set(name, marked)
@@ -77,15 +77,15 @@ func (s *Service) withSilent(nodes []string) *Service {
 	}
 	slices.Sort(silent)
 	cp := *s
-	cp.Silent = silent
+	cp.DeadNodes = silent
 	return &cp
 }
 
-// Unheard returns a function that reports whether new connections from node n avoid a ready backend, because the
+// DeadNodeFilter returns a function that reports whether new connections from node n avoid a ready backend, because the
 // heartbeats of its node have stopped. This needs another ready one of the same port and IP family among the backends,
 // on a node that is heard. With publishNotReadyAddresses, all backends are wanted.
-func (s *Service) Unheard(n *Node, among iter.Seq[*Backend]) func(*Backend) bool {
-	if len(s.Silent) == 0 || s.PublishNotReady {
+func (s *Service) DeadNodeFilter(n *Node, among iter.Seq[*Backend]) func(*Backend) bool {
+	if len(s.DeadNodes) == 0 || s.PublishNotReady {
 		return func(*Backend) bool { return false }
 	}
 	type port struct {
@@ -95,7 +95,7 @@ func (s *Service) Unheard(n *Node, among iter.Seq[*Backend]) func(*Backend) bool
 	}
 	of := func(b *Backend) port { return port{b.PortName, b.Protocol, b.Addr.Addr().Is6()} }
 	silent := func(b *Backend) bool {
-		return slices.Contains(s.Silent, b.NodeName) && (n == nil || b.NodeName != n.Name)
+		return slices.Contains(s.DeadNodes, b.NodeName) && (n == nil || b.NodeName != n.Name)
 	}
 	heard := map[port]bool{}
 	for b := range among {

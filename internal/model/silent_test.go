@@ -9,14 +9,14 @@ import (
 
 func TestSilentNodesAreThoseThatAnAgentNoLongerHears(t *testing.T) {
 	peers := func(here PeerState) []Peer {
-		return []Peer{{NodeName: "cut", State: PeerCutOff}, {NodeName: "dead", State: PeerSilent},
-			{NodeName: "here", State: here}, {NodeName: "late", State: PeerSilent},
+		return []Peer{{NodeName: "cut", State: PeerPartitioned}, {NodeName: "dead", State: PeerDead},
+			{NodeName: "here", State: here}, {NodeName: "late", State: PeerDead},
 			{NodeName: "new", State: PeerNew}, {NodeName: "without agent", State: PeerStopped}}
 	}
-	if got := SilentNodes("here", peers(PeerFit)); !slices.Equal(got, []string{"dead", "late"}) {
+	if got := DeadNodes("here", peers(PeerHealthy)); !slices.Equal(got, []string{"dead", "late"}) {
 		t.Errorf("silent are %v", got)
 	}
-	if got := SilentNodes("here", peers(PeerCutOff)); got != nil {
+	if got := DeadNodes("here", peers(PeerPartitioned)); got != nil {
 		t.Errorf("an agent that is cut off takes %v for dead", got)
 	}
 }
@@ -64,7 +64,7 @@ func TestSelectLeavesOutSilentNodes(t *testing.T) {
 
 // cluster has a Service on each of three nodes, and one on all of them.
 func cluster(t testing.TB) *Snapshot {
-	return Empty().With(func(e *Edit) {
+	return EmptySnapshot().Edit(func(e *Editor) {
 		for i, specs := range [][]string{{"3 ready node=node1"}, {"3 ready node=node2"}, {"3 ready node=node3"},
 			{"3 ready node=node1", "4 ready node=node2", "5 ready node=node3"}} {
 			s := service(t, Cluster, Cluster, specs...)
@@ -92,14 +92,14 @@ func changed(old, new *Snapshot) (names []string) {
 
 func TestOnlyServicesOnTheSilentNodeChange(t *testing.T) {
 	base := cluster(t)
-	last := base.WithSilent(nil, Empty())
+	last := base.WithDeadNodes(nil, EmptySnapshot())
 	next := func(what string, base *Snapshot, nodes []string, want ...string) {
 		t.Helper()
-		s := base.WithSilent(nodes, last)
+		s := base.WithDeadNodes(nodes, last)
 		if got := changed(last, s); !slices.Equal(got, want) {
 			t.Errorf("%s: %v change, want %v", what, got, want)
 		}
-		if fresh := base.WithSilent(nodes, Empty()); text(t, s) != text(t, fresh) {
+		if fresh := base.WithDeadNodes(nodes, EmptySnapshot()); text(t, s) != text(t, fresh) {
 			t.Errorf("%s: got\n%s\nwant\n%s", what, text(t, s), text(t, fresh))
 		}
 		last = s
@@ -107,7 +107,7 @@ func TestOnlyServicesOnTheSilentNodeChange(t *testing.T) {
 	next("nothing new", base, nil)
 	next("node2 dies", base, []string{"node2"}, "s2", "s4")
 	next("the same again", base, []string{"node2"})
-	base = base.With(func(e *Edit) {
+	base = base.Edit(func(e *Editor) {
 		e.DeleteService(ServiceName{Name: "s2"})
 		s := service(t, Cluster, Cluster, "6 ready node=node2")
 		s.Name.Name = "s5"
@@ -124,7 +124,7 @@ func TestOnlyServicesOnTheSilentNodeChange(t *testing.T) {
 
 // BenchmarkSilentNode has 10,000 Services of 25 endpoints on 100 nodes.
 func BenchmarkSilentNode(b *testing.B) {
-	base := Empty().With(func(e *Edit) {
+	base := EmptySnapshot().Edit(func(e *Editor) {
 		for i := range 10_000 {
 			var specs []string
 			for k := range 25 {
@@ -135,17 +135,17 @@ func BenchmarkSilentNode(b *testing.B) {
 			e.SetService(s)
 		}
 	})
-	healthy := base.WithSilent(nil, Empty())
-	silent := base.WithSilent([]string{"node7"}, healthy)
+	healthy := base.WithDeadNodes(nil, EmptySnapshot())
+	silent := base.WithDeadNodes([]string{"node7"}, healthy)
 	b.Run("dies", func(b *testing.B) {
 		for b.Loop() {
-			base.WithSilent([]string{"node7"}, healthy)
+			base.WithDeadNodes([]string{"node7"}, healthy)
 		}
 		b.ReportMetric(float64(len(changed(healthy, silent))), "Services")
 	})
 	b.Run("other-change", func(b *testing.B) {
 		for b.Loop() {
-			changed(silent, base.WithSilent([]string{"node7"}, silent))
+			changed(silent, base.WithDeadNodes([]string{"node7"}, silent))
 		}
 	})
 }

@@ -20,47 +20,47 @@ type Snapshot struct {
 	Peers []Peer
 	// LoadBalancing is nil until the configuration has been read. Until then, no address may be allocated or released.
 	LoadBalancing *LoadBalancing
-	// IngressesKnown says that Ingresses, their classes and certificates have been read at least once.
-	IngressesKnown bool
+	// IngressesSynced says that Ingresses, their classes and certificates have been read at least once.
+	IngressesSynced bool
 	// DefaultCertificate is for hosts that have no other. If it is nil, the proxies use their own.
 	DefaultCertificate        *Certificate
 	DefaultCertificateProblem string     // why there is none, although the administrator has named a Secret
-	DNSKnown                  bool       // the DNS configuration has been read at least once
+	DNSSynced                 bool       // the DNS configuration has been read at least once
 	DNS                       *DNSConfig // nil if nothing is configured
-	// Controllers has the settings of each class that is taken over, in the order of --take-over-class. An unchanged one
-	// is the same pointer in the next snapshot.
-	Controllers []*Controller
+	// TakenOverConfigs has the settings of each class that is taken over, in the order of --take-over-class. An unchanged
+	// one is the same pointer in the next snapshot.
+	TakenOverConfigs []*ProxyConfig
 	// ClassParameters has the settings of minato's own IngressClasses that have parameters, in the same way.
-	ClassParameters []*Controller
-	// SetAside lists the objects whose newest versions are not in force, sorted by name.
-	SetAside []SetAside
+	ClassParameters []*ProxyConfig
+	// Quarantined lists the objects whose newest versions are not in force, sorted by name.
+	Quarantined []QuarantinedObject
 
 	GatewayAPI GatewayAPI
 
-	silent     []string                       // nodes, see WithSilent
-	unmarked   Ordered[ServiceName, *Service] // services before WithSilent
-	services   Ordered[ServiceName, *Service]
-	ingresses  Ordered[IngressName, *Ingress]
-	nodes      Ordered[string, *Node]
-	agents     Ordered[agentKey, bool] // the nodes with a live agent
-	namespaces Ordered[string, string] // each name has itself as its value
+	silent     []string                          // nodes, see WithDeadNodes
+	unmarked   OrderedMap[ServiceName, *Service] // services before WithDeadNodes
+	services   OrderedMap[ServiceName, *Service]
+	ingresses  OrderedMap[IngressName, *Ingress]
+	nodes      OrderedMap[string, *Node]
+	agents     OrderedMap[agentKey, bool] // the nodes with a live agent
+	namespaces OrderedMap[string, string] // each name has itself as its value
 	conflicts  []Conflict
 }
 
-// Empty returns a snapshot without any objects. It is not complete.
-func Empty() *Snapshot {
+// EmptySnapshot returns a snapshot without any objects. It is not complete.
+func EmptySnapshot() *Snapshot {
 	return &Snapshot{
-		services:   NewOrdered[ServiceName, *Service](ServiceName.Compare),
-		ingresses:  NewOrdered[IngressName, *Ingress](IngressName.Compare),
-		nodes:      NewOrdered[string, *Node](strings.Compare),
-		agents:     NewOrdered[agentKey, bool](agentKey.compare),
-		namespaces: NewOrdered[string, string](strings.Compare),
+		services:   NewOrderedMap[ServiceName, *Service](ServiceName.Compare),
+		ingresses:  NewOrderedMap[IngressName, *Ingress](IngressName.Compare),
+		nodes:      NewOrderedMap[string, *Node](strings.Compare),
+		agents:     NewOrderedMap[agentKey, bool](agentKey.compare),
+		namespaces: NewOrderedMap[string, string](strings.Compare),
 		GatewayAPI: newGatewayAPI(),
 	}
 }
 
-// On returns the snapshot as node n sees it. The Services are shared.
-func (s *Snapshot) On(n *Node) *Snapshot {
+// ForNode returns the snapshot as node n sees it. The Services are shared.
+func (s *Snapshot) ForNode(n *Node) *Snapshot {
 	cp := *s
 	cp.Node = n
 	return &cp
@@ -79,14 +79,15 @@ func (s *Snapshot) Service(n ServiceName) *Service {
 	return svc
 }
 
-// Len returns the number of Services.
-func (s *Snapshot) Len() int { return s.services.Len() }
+// ServiceCount returns the number of Services.
+func (s *Snapshot) ServiceCount() int { return s.services.Len() }
 
 // Services iterates over all Services in the order of their names.
 func (s *Snapshot) Services() iter.Seq[*Service] { return s.services.Values() }
 
-// ServicesIn iterates over the Services of one namespace in the order of their names, without visiting the others.
-func (s *Snapshot) ServicesIn(namespace string) iter.Seq[*Service] {
+// ServicesInNamespace iterates over the Services of one namespace in the order of their names, without visiting the
+// others.
+func (s *Snapshot) ServicesInNamespace(namespace string) iter.Seq[*Service] {
 	return func(yield func(*Service) bool) {
 		for n, v := range s.services.From(ServiceName{Namespace: namespace}) {
 			if n.Namespace != namespace || !yield(v) {
@@ -102,8 +103,8 @@ func (s *Snapshot) Nodes() iter.Seq[*Node] { return s.nodes.Values() }
 // NodeCount returns the number of nodes.
 func (s *Snapshot) NodeCount() int { return s.nodes.Len() }
 
-// NodeNamed finds a node of the cluster by name; nil if there is none.
-func (s *Snapshot) NodeNamed(name string) *Node {
+// NodeByName finds a node of the cluster by name; nil if there is none.
+func (s *Snapshot) NodeByName(name string) *Node {
 	n, _ := s.nodes.Get(name)
 	return n
 }
@@ -120,50 +121,51 @@ func (s *Snapshot) Namespaces() iter.Seq[string] { return s.namespaces.Values() 
 // Conflicts lists the frontends that more than one Service claims, sorted by address.
 func (s *Snapshot) Conflicts() []Conflict { return s.conflicts }
 
-// With returns the next snapshot: a copy, changed by edit. Only package source calls it, as the single writer.
-func (s *Snapshot) With(edit func(*Edit)) *Snapshot {
+// Edit returns the next snapshot: a copy, changed by edit. Only package source calls it, as the single writer.
+func (s *Snapshot) Edit(edit func(*Editor)) *Snapshot {
 	cp := *s
 	cp.Revision++
-	e := Edit{s: &cp}
+	e := Editor{s: &cp}
 	edit(&e)
 	e.s = nil
 	return &cp
 }
 
-// Same reports whether two snapshots of a Builder have the same content, whatever their revisions. It compares
+// SameContent reports whether two snapshots of a Builder have the same content, whatever their revisions. It compares
 // pointers.
-func (s *Snapshot) Same(o *Snapshot) bool {
-	return s.Complete == o.Complete && s.LoadBalancing == o.LoadBalancing && s.IngressesKnown == o.IngressesKnown &&
+func (s *Snapshot) SameContent(o *Snapshot) bool {
+	return s.Complete == o.Complete && s.LoadBalancing == o.LoadBalancing && s.IngressesSynced == o.IngressesSynced &&
 		s.DefaultCertificate == o.DefaultCertificate && s.DefaultCertificateProblem == o.DefaultCertificateProblem &&
-		s.DNSKnown == o.DNSKnown && s.DNS == o.DNS && s.services.root == o.services.root &&
+		s.DNSSynced == o.DNSSynced && s.DNS == o.DNS && s.services.root == o.services.root &&
 		s.ingresses.root == o.ingresses.root && s.nodes.root == o.nodes.root && s.namespaces.root == o.namespaces.root &&
-		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) && slices.Equal(s.SetAside, o.SetAside) &&
-		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.Controllers, o.Controllers) &&
+		s.agents.root == o.agents.root && slices.Equal(s.conflicts, o.conflicts) &&
+		slices.Equal(s.Quarantined, o.Quarantined) &&
+		s.GatewayAPI.same(&o.GatewayAPI) && slices.Equal(s.TakenOverConfigs, o.TakenOverConfigs) &&
 		slices.Equal(s.ClassParameters, o.ClassParameters)
 }
 
-// Edit changes a snapshot before it is published. It must not be kept after With returns.
-type Edit struct{ s *Snapshot }
+// Editor changes a snapshot before it is published. It must not be kept after With returns.
+type Editor struct{ s *Snapshot }
 
 // SetService adds svc, or replaces the Service of the same name. The caller must not change svc afterwards.
-func (e *Edit) SetService(svc *Service) { e.s.services = e.s.services.Set(svc.Name, svc) }
+func (e *Editor) SetService(svc *Service) { e.s.services = e.s.services.Set(svc.Name, svc) }
 
 // DeleteService removes a Service.
-func (e *Edit) DeleteService(n ServiceName) { e.s.services = e.s.services.Delete(n) }
+func (e *Editor) DeleteService(n ServiceName) { e.s.services = e.s.services.Delete(n) }
 
 // SetNode adds n, or replaces the node of the same name, unless n is equal to it. The caller must not change n
 // afterwards.
-func (e *Edit) SetNode(n *Node) {
+func (e *Editor) SetNode(n *Node) {
 	if old, _ := e.s.nodes.Get(n.Name); !reflect.DeepEqual(old, n) {
 		e.s.nodes = e.s.nodes.Set(n.Name, n)
 	}
 }
 
 // DeleteNode removes a node.
-func (e *Edit) DeleteNode(name string) { e.s.nodes = e.s.nodes.Delete(name) }
+func (e *Editor) DeleteNode(name string) { e.s.nodes = e.s.nodes.Delete(name) }
 
 // SetNamespace records whether a namespace exists.
-func (e *Edit) SetNamespace(name string, exists bool) {
+func (e *Editor) SetNamespace(name string, exists bool) {
 	if exists {
 		e.s.namespaces = e.s.namespaces.Set(name, name)
 	} else {
@@ -172,7 +174,7 @@ func (e *Edit) SetNamespace(name string, exists bool) {
 }
 
 // SetConflicts replaces the list of conflicts.
-func (e *Edit) SetConflicts(c []Conflict) {
+func (e *Editor) SetConflicts(c []Conflict) {
 	c = slices.Clone(c)
 	slices.SortFunc(c, func(a, b Conflict) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Protocol, b.Protocol), a.Loser.Compare(b.Loser))
@@ -182,14 +184,14 @@ func (e *Edit) SetConflicts(c []Conflict) {
 
 // SetLoadBalancing replaces the pools and their settings, unless l is equal to them. The caller must not change l
 // afterwards.
-func (e *Edit) SetLoadBalancing(l *LoadBalancing) {
+func (e *Editor) SetLoadBalancing(l *LoadBalancing) {
 	if !reflect.DeepEqual(e.s.LoadBalancing, l) {
 		e.s.LoadBalancing = l
 	}
 }
 
 // SetComplete records that every source has been read at least once.
-func (e *Edit) SetComplete() { e.s.Complete = true }
+func (e *Editor) SetComplete() { e.s.Complete = true }
 
 // ServiceChange is a Service before and after a change; nil where it did not exist.
 type ServiceChange struct {
@@ -203,8 +205,8 @@ type NodeChange struct {
 	Old, New *Node
 }
 
-// Moved reports whether the node has come or gone, or has other addresses or pod ranges.
-func (c NodeChange) Moved() bool {
+// AddrsChanged reports whether the node has come or gone, or has other addresses or pod ranges.
+func (c NodeChange) AddrsChanged() bool {
 	return c.Old == nil || c.New == nil || !slices.Equal(c.Old.Addrs, c.New.Addrs) ||
 		!slices.Equal(c.Old.PodCIDRs, c.New.PodCIDRs)
 }
@@ -222,15 +224,17 @@ type Changes struct {
 	Agents        []string     // nodes whose agent has come or gone
 }
 
-// NodesMoved reports whether any node has moved, see NodeChange.Moved.
-func (c Changes) NodesMoved() bool { return slices.ContainsFunc(c.NodeChanges, NodeChange.Moved) }
+// NodeAddrsChanged reports whether any node has moved, see NodeChange.AddrsChanged.
+func (c Changes) NodeAddrsChanged() bool {
+	return slices.ContainsFunc(c.NodeChanges, NodeChange.AddrsChanged)
+}
 
 // Diff compares two snapshots by pointer, in time proportional to their difference. If old is nil, everything is new.
 func Diff(old, new *Snapshot) Changes {
 	if old == nil {
-		old = Empty()
+		old = EmptySnapshot()
 	}
-	c := Changes{Services: slices.Grow([]ServiceChange(nil), max(0, new.Len()-old.Len()))}
+	c := Changes{Services: slices.Grow([]ServiceChange(nil), max(0, new.ServiceCount()-old.ServiceCount()))}
 	new.services.Diff(old.services, func(n ServiceName, o, v *Service) {
 		c.Services = append(c.Services, ServiceChange{n, o, v})
 	})
@@ -246,8 +250,8 @@ func Diff(old, new *Snapshot) Changes {
 	return c
 }
 
-// LocalNode finds the node that has addr among its own addresses; nil if there is none.
-func (s *Snapshot) LocalNode(addr netip.Addr) *Node {
+// NodeByAddr finds the node that has addr among its own addresses; nil if there is none.
+func (s *Snapshot) NodeByAddr(addr netip.Addr) *Node {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, addr) {
 			return n

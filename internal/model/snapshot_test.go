@@ -18,7 +18,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 func name(i int) ServiceName { return ServiceName{"default", fmt.Sprintf("svc-%03d", i)} }
 
 func snapshotOf(n int) *Snapshot {
-	return Empty().With(func(e *Edit) {
+	return EmptySnapshot().Edit(func(e *Editor) {
 		for i := range n {
 			e.SetService(&Service{Name: name(i)})
 		}
@@ -28,7 +28,7 @@ func snapshotOf(n int) *Snapshot {
 func TestWithSharesWhatIsUnchanged(t *testing.T) {
 	before := snapshotOf(100)
 	changed := &Service{Name: name(7)}
-	after := before.With(func(e *Edit) { e.SetService(changed) })
+	after := before.Edit(func(e *Editor) { e.SetService(changed) })
 	for i := range 100 {
 		old, new := before.Service(name(i)), after.Service(name(i))
 		if (old == new) != (i != 7) {
@@ -41,8 +41,8 @@ func TestWithSharesWhatIsUnchanged(t *testing.T) {
 }
 
 func TestDiffListsWhatDiffers(t *testing.T) {
-	before := snapshotOf(10).With(func(e *Edit) { e.SetNamespace("old", true); e.SetNode(&Node{Name: "node1"}) })
-	after := before.With(func(e *Edit) {
+	before := snapshotOf(10).Edit(func(e *Editor) { e.SetNamespace("old", true); e.SetNode(&Node{Name: "node1"}) })
+	after := before.Edit(func(e *Editor) {
 		e.DeleteService(name(1))
 		e.SetService(&Service{Name: name(2)})
 		e.SetService(&Service{Name: ServiceName{"default", "new"}})
@@ -71,14 +71,14 @@ func TestDiffListsWhatDiffers(t *testing.T) {
 func TestDiffSeesAChangeOfTheNode(t *testing.T) {
 	n := &Node{Name: "node1"}
 	s := snapshotOf(1)
-	if Diff(s.On(n), s.On(n)).Nodes {
+	if Diff(s.ForNode(n), s.ForNode(n)).Nodes {
 		t.Error("the same node is no change")
 	}
-	if !Diff(s.On(n), s.On(&Node{Name: "node1", Zone: "a"})).Nodes {
+	if !Diff(s.ForNode(n), s.ForNode(&Node{Name: "node1", Zone: "a"})).Nodes {
 		t.Error("another view of the node is a change")
 	}
-	other := s.With(func(e *Edit) { e.SetNode(&Node{Name: "node2"}) })
-	if !Diff(s.On(n), other.On(n)).Nodes {
+	other := s.Edit(func(e *Editor) { e.SetNode(&Node{Name: "node2"}) })
+	if !Diff(s.ForNode(n), other.ForNode(n)).Nodes {
 		t.Error("a new node of the cluster is a change")
 	}
 }
@@ -111,7 +111,7 @@ func world() *Snapshot {
 			{ap("198.51.100.1:80"), TCP, ExternalIP, "http", false, false},
 		},
 		Slices: []*BackendSlice{{Name: "web-1", Backends: []Backend{
-			{Addr: ap("10.244.1.5:8080"), Protocol: TCP, PortName: "http", Target: "default/web-a", NodeName: "node1", Zone: "a",
+			{Addr: ap("10.244.1.5:8080"), Protocol: TCP, PortName: "http", Pod: "default/web-a", NodeName: "node1", Zone: "a",
 				Hints: &Hints{[]string{"a", "b"}, []string{"node1"}}, Ready: true, Serving: true},
 			{Addr: ap("10.244.2.5:8080"), Protocol: TCP, PortName: "http", Hostname: "web-b", Serving: true, Terminating: true},
 			{Addr: ap("10.244.2.6:8080"), Protocol: TCP, PortName: "http"},
@@ -121,9 +121,9 @@ func world() *Snapshot {
 		SourceRanges: []netip.Prefix{netip.MustParsePrefix("192.0.0.0/8")}, HealthCheckNodePort: 30081, PublishNotReady: true,
 		PreferSameZone: true, LoadBalancer: AddressRequest{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}},
 		LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
-		Findings:          ValueInvalid.Each("something could not be used"),
+		Findings:          ValueInvalid.Findings("something could not be used"),
 	}
-	return Empty().With(func(e *Edit) {
+	return EmptySnapshot().Edit(func(e *Editor) {
 		e.SetNode(&Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}, Zone: "a", Ready: true,
 			PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}})
 		e.SetNamespace("default", true)
@@ -163,14 +163,14 @@ func TestServicesInGoesOverOneNamespaceAlone(t *testing.T) {
 			return ServiceName{rapid.StringMatching(`[ab]{1,2}`).Draw(t, "namespace"),
 				rapid.StringMatching(`[a-c]{1,2}`).Draw(t, "name")}
 		})).Draw(t, "names")
-		s := Empty().With(func(e *Edit) {
+		s := EmptySnapshot().Edit(func(e *Editor) {
 			for _, n := range names {
 				e.SetService(&Service{Name: n})
 			}
 		})
 		namespace := rapid.StringMatching(`[ab]{1,2}`).Draw(t, "asked")
 		var got, want []ServiceName
-		for svc := range s.ServicesIn(namespace) {
+		for svc := range s.ServicesInNamespace(namespace) {
 			got = append(got, svc.Name)
 		}
 		for svc := range s.Services() {

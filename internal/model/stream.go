@@ -16,8 +16,8 @@ type Stream struct {
 	// The port of the Service is ServicePort, or else the one named PortName.
 	ServicePort uint16
 	PortName    string
-	// Decode says that clients begin with a header of the PROXY protocol, and Encode that backends get one.
-	Decode, Encode bool
+	// AcceptProxyProtocol says that clients begin with a header of the PROXY protocol, and Encode that backends get one.
+	AcceptProxyProtocol, SendProxyProtocol bool
 }
 
 // Name returns the name that the port has in the Service in front of the proxies, such as "tcp-22".
@@ -30,30 +30,30 @@ func (s Stream) Compare(o Stream) int {
 
 // StreamSettings are the keys of the ConfigMap of ingress-nginx that apply to all streams of a class.
 type StreamSettings struct {
-	Silence   time.Duration // ends a connection or a session of UDP in which neither side sends anything
-	Responses int           // datagrams that a backend sends for each one of the client; 0: none are expected
-	Tries     int           // how many backends are tried at most; 0: all
-	TryFor    time.Duration // after which no other backend is tried; 0: no limit
+	IdleTimeout  time.Duration // ends a connection or a session of UDP in which neither side sends anything
+	Responses    int           // datagrams that a backend sends for each one of the client; 0: none are expected
+	MaxAttempts  int           // how many backends are tried at most; 0: all
+	RetryTimeout time.Duration // after which no other backend is tried; 0: no limit
 }
 
 // The ports at which the proxies of a node listen for streams. Each class has a block of them.
 const (
-	FirstStreamTarget = 24000
-	LastStreamTarget  = FirstStreamTarget + streamBlocks*MaxStreams - 1
-	MaxStreams        = 250 // of one class, for each protocol
-	streamBlocks      = 16
+	FirstStreamTargetPort = 24000
+	LastStreamTargetPort  = FirstStreamTargetPort + streamBlocks*MaxStreams - 1
+	MaxStreams            = 250 // of one class, for each protocol
+	streamBlocks          = 16
 )
 
-// StreamTarget returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod,
+// StreamTargetPort returns the port at which the proxies listen for a stream of a class, which is one of all. In a pod,
 // that is the port itself. On a node it may be taken, as 22 is by sshd, so a port in the block of the class stands in.
 //
 // The blocks are in the order of all, which is that of --take-over-class. A target moves within its block only if
 // another stream wants it too. It is 0 for an unknown stream, and for the classes beyond the 16th.
-func StreamTarget(all []*Controller, class string, s Stream, pod bool) uint16 {
+func StreamTargetPort(all []*ProxyConfig, class string, s Stream, pod bool) uint16 {
 	if pod {
 		return s.Port
 	}
-	block := slices.IndexFunc(all, func(c *Controller) bool { return c.Class == class })
+	block := slices.IndexFunc(all, func(c *ProxyConfig) bool { return c.Class == class })
 	if block < 0 || block >= streamBlocks {
 		return 0
 	}
@@ -63,23 +63,24 @@ func StreamTarget(all []*Controller, class string, s Stream, pod bool) uint16 {
 			continue
 		}
 		if slot := takeSlot(slots[:], int(o.Port)); o.Port == s.Port && slot >= 0 {
-			return uint16(FirstStreamTarget + block*MaxStreams + slot)
+			return uint16(FirstStreamTargetPort + block*MaxStreams + slot)
 		}
 	}
 	return 0
 }
 
-// IsStreamTarget reports whether the proxies of nodes listen at a TCP port for a stream.
-func IsStreamTarget(all []*Controller, port uint16) bool {
-	block := (int(port) - FirstStreamTarget) / MaxStreams
-	return port >= FirstStreamTarget && block < len(all) && slices.ContainsFunc(all[block].Streams, func(s Stream) bool {
-		return s.Protocol == TCP && StreamTarget(all, all[block].Class, s, false) == port
-	})
+// IsStreamTargetPort reports whether the proxies of nodes listen at a TCP port for a stream.
+func IsStreamTargetPort(all []*ProxyConfig, port uint16) bool {
+	block := (int(port) - FirstStreamTargetPort) / MaxStreams
+	return port >= FirstStreamTargetPort && block < len(all) && slices.ContainsFunc(all[block].Streams,
+		func(s Stream) bool {
+			return s.Protocol == TCP && StreamTargetPort(all, all[block].Class, s, false) == port
+		})
 }
 
 // HasUDPStream reports whether udp-services of some class has a port. HTTP/3 of a Gateway yields that port.
-func HasUDPStream(all []*Controller, port uint16) bool {
-	return slices.ContainsFunc(all, func(c *Controller) bool {
+func HasUDPStream(all []*ProxyConfig, port uint16) bool {
+	return slices.ContainsFunc(all, func(c *ProxyConfig) bool {
 		return slices.ContainsFunc(c.Streams, func(s Stream) bool { return s.Protocol == UDP && s.Port == port })
 	})
 }

@@ -14,8 +14,8 @@ const (
 // ControllerPort has the probes and the metrics of the controller, in the network of its node.
 const ControllerPort = 10263
 
-// SpareHealthPort takes the place of HealthPort in agents that run beside a CNI plugin with its own Service proxy.
-const SpareHealthPort = 10264
+// AlternateHealthPort takes the place of HealthPort in agents that run beside a CNI plugin with its own Service proxy.
+const AlternateHealthPort = 10264
 
 // DNSMetricsPort is where DNS pods have their metrics, as those of CoreDNS do.
 const DNSMetricsPort = 9153

@@ -15,15 +15,17 @@ func listElements(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 }
 
-// TakenOver returns the classes that are taken over.
-func (p IngressPolicy) TakenOver() []string { return listElements(p.TakeOverClass) }
+// TakenOverClasses returns the classes that are taken over.
+func (p IngressPolicy) TakenOverClasses() []string { return listElements(p.TakeOverClass) }
 
 // TakesOver reports whether a class is taken over.
-func (p IngressPolicy) TakesOver(class string) bool { return slices.Contains(p.TakenOver(), class) }
+func (p IngressPolicy) TakesOver(class string) bool {
+	return slices.Contains(p.TakenOverClasses(), class)
+}
 
 // AddTakeOverClasses adds a value of the flag --take-over-class.
 func (p *IngressPolicy) AddTakeOverClasses(list string) error {
-	p.TakeOverClass = strings.Join(append(p.TakenOver(), listElements(list)...), ",")
+	p.TakeOverClass = strings.Join(append(p.TakenOverClasses(), listElements(list)...), ",")
 	return nil
 }
 
@@ -37,10 +39,10 @@ func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 	return nil
 }
 
-// CheckTakeOver returns an error if a setting is for a class that is not taken over. It begins with the flag.
-func (p IngressPolicy) CheckTakeOver() (err error) {
+// ValidateTakeOver returns an error if a setting is for a class that is not taken over. It begins with the flag.
+func (p IngressPolicy) ValidateTakeOver() (err error) {
 	check := func(flag, value, class string) {
-		if err == nil && (len(p.TakenOver()) == 0 || class != "" && !p.TakesOver(class)) {
+		if err == nil && (len(p.TakenOverClasses()) == 0 || class != "" && !p.TakesOver(class)) {
 			err = fmt.Errorf("--%s %s needs --take-over-class %s; add that flag, or give this one an empty value", flag,
 				value, cmp.Or(class, "CLASS"))
 		}
@@ -57,8 +59,8 @@ func (p IngressPolicy) CheckTakeOver() (err error) {
 	return err
 }
 
-// ConfigMapOf returns the ConfigMap that the administrator has named for a class. The name is zero for "none".
-func (p IngressPolicy) ConfigMapOf(class string) (name ObjectName, named bool) {
+// ClassConfigMap returns the ConfigMap that the administrator has named for a class. The name is zero for "none".
+func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, named bool) {
 	all := p.ConfigMaps()
 	if name, named = all[class]; !named {
 		name, named = all[""]
@@ -136,13 +138,13 @@ func linesOf(class, lines string, form *regexp.Regexp) []string {
 	return append(byClass[""], byClass[class]...)
 }
 
-// FlagsOf returns the flags that the controller of a class had.
-func (p IngressPolicy) FlagsOf(class string) []string {
+// ClassFlags returns the flags that the controller of a class had.
+func (p IngressPolicy) ClassFlags(class string) []string {
 	return linesOf(class, p.TakeOverFlags, flagLine)
 }
 
-// DefaultsOf returns the values for the keys that the ConfigMap of a class lacks.
-func (p IngressPolicy) DefaultsOf(class string) map[string]string {
+// ClassDefaults returns the values for the keys that the ConfigMap of a class lacks.
+func (p IngressPolicy) ClassDefaults(class string) map[string]string {
 	all := map[string]string{}
 	for _, line := range linesOf(class, p.TakeOverDefaults, defaultLine) {
 		key, value, _ := strings.Cut(line, "=")

@@ -14,14 +14,14 @@ func TestSeveralClassesCanBeTakenOver(t *testing.T) {
 			}
 		}
 		if !p.TakesOver("a") || !p.TakesOver("b") || p.TakesOver("") || p.TakesOver("a,b") {
-			t.Errorf("%q takes over %q", flags, p.TakenOver())
+			t.Errorf("%q takes over %q", flags, p.TakenOverClasses())
 		}
 	}
 }
 
 func TestConfigMapsOfClasses(t *testing.T) {
 	var p IngressPolicy
-	if _, named := p.ConfigMapOf("a"); named {
+	if _, named := p.ClassConfigMap("a"); named {
 		t.Error("a ConfigMap is named without the flag")
 	}
 	for _, value := range []string{"edge/all", "a=edge/a, b=none"} {
@@ -30,13 +30,13 @@ func TestConfigMapsOfClasses(t *testing.T) {
 		}
 	}
 	for class, want := range map[string]ObjectName{"a": {"edge", "a"}, "b": {}, "c": {"edge", "all"}} {
-		if got, named := p.ConfigMapOf(class); got != want || !named {
+		if got, named := p.ClassConfigMap(class); got != want || !named {
 			t.Errorf("class %s: %s, want %s", class, got, want)
 		}
 	}
 	for classes, valid := range map[string]bool{"": false, "a": false, "a,b": true} {
-		if p.TakeOverClass = classes; (p.CheckTakeOver() == nil) != valid {
-			t.Errorf("with the classes %q: %v", classes, p.CheckTakeOver())
+		if p.TakeOverClass = classes; (p.ValidateTakeOver() == nil) != valid {
+			t.Errorf("with the classes %q: %v", classes, p.ValidateTakeOver())
 		}
 	}
 	for value, want := range map[string]string{

@@ -99,11 +99,11 @@ func (s *Service) attributes() string {
 	add(s.LoadBalancer.Class != "", "loadBalancerClass=%s", s.LoadBalancer.Class)
 	add(len(s.LoadBalancer.Addrs) > 0, "asks=%v", s.LoadBalancer.Addrs)
 	add(s.LoadBalancer.Pool != "", "asksPool=%s", s.LoadBalancer.Pool)
-	add(s.LoadBalancer.Sharing != "", "sharing=%s", s.LoadBalancer.Sharing)
-	add(s.DirectReturn, "directServerReturn")
-	add(s.LoadBalancer.Last, "last-address")
+	add(s.LoadBalancer.SharingKey != "", "sharing=%s", s.LoadBalancer.SharingKey)
+	add(s.DSR, "directServerReturn")
+	add(s.LoadBalancer.PreferLast, "last-address")
 	add(len(s.LoadBalancerAddrs) > 0, "loadBalancerAddrs=%v", s.LoadBalancerAddrs)
-	add(len(s.Silent) > 0, "silent=%v", s.Silent)
+	add(len(s.DeadNodes) > 0, "silent=%v", s.DeadNodes)
 	return strings.Join(a, "")
 }
 
@@ -122,7 +122,7 @@ func (n *Node) attributes() (a string) {
 
 func (f Frontend) String() string {
 	s := fmt.Sprintf("%s %s/%s port=%q", f.Kind, f.Addr, f.Protocol, f.PortName)
-	if f.Machine {
+	if f.SharedWithHost {
 		s += " machine"
 	}
 	return s
@@ -141,7 +141,7 @@ func (b *Backend) String() string {
 	add("node", b.NodeName)
 	add("zone", b.Zone)
 	add("hostname", b.Hostname)
-	add("target", b.Target)
+	add("target", b.Pod)
 	add("forZones", strings.Join(b.ForZones(), ","))
 	add("forNodes", strings.Join(b.ForNodes(), ","))
 	parts = append(parts, b.Condition())

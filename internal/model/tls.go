@@ -13,63 +13,63 @@ import (
 // TLSPolicy is what an Ingress asks of TLS, besides its certificates. It also counts for the other Ingresses of its
 // hosts, so package route merges these policies for each host.
 type TLSPolicy struct {
-	Clients  *ClientAuth // nil: it asks for no client certificates
-	Backends *BackendTLS // nil: it names no Secret for backends
-	Suites   Suites      // for clients; none: those of the class
-	// ByName has its Secrets that are not of type kubernetes.io/tls, and so can only be found by their names.
-	ByName []ObjectName
+	ClientAuth *ClientAuth  // nil: it asks for no client certificates
+	BackendTLS *BackendTLS  // nil: it names no Secret for backends
+	Suites     CipherSuites // for clients; none: those of the class
+	// SecretsByName has its Secrets that are not of type kubernetes.io/tls, and so can only be found by their names.
+	SecretsByName []ObjectName
 }
 
-// ChecksClients reports whether the policy, which may be nil, has settings for client certificates.
-func (p *TLSPolicy) ChecksClients() bool { return p != nil && p.Clients != nil }
+// HasClientAuth reports whether the policy, which may be nil, has settings for client certificates.
+func (p *TLSPolicy) HasClientAuth() bool { return p != nil && p.ClientAuth != nil }
 
 // Secrets returns the Secrets that the policy, which may be nil, names.
 func (p *TLSPolicy) Secrets() (all []ObjectName) {
-	if p.ChecksClients() {
-		all = append(all, p.Clients.Secret)
+	if p.HasClientAuth() {
+		all = append(all, p.ClientAuth.Secret)
 	}
-	if p != nil && p.Backends != nil {
-		all = append(all, p.Backends.Secret)
+	if p != nil && p.BackendTLS != nil {
+		all = append(all, p.BackendTLS.Secret)
 	}
 	return all
 }
 
-// Authorities are the CAs in a Secret. As long as the Secret is unchanged, the pointer stays the same.
-type Authorities struct {
+// CABundle are the CAs in a Secret. As long as the Secret is unchanged, the pointer stays the same.
+type CABundle struct {
 	All           *x509.CertPool // clients are told their names
 	Roots         *x509.CertPool // the self-signed ones; nil if there is none. As in OpenSSL, a chain must end at one
 	Intermediates []*x509.Certificate
 	Revocations   []*x509.RevocationList
 }
 
-// ClientMode says which clients are let in.
-type ClientMode string
+// ClientAuthMode says which clients are let in.
+type ClientAuthMode string
 
 // The modes, with the names that they have in nginx.
 const (
-	ClientRequired ClientMode = "on"             // those with a valid certificate
-	ClientIgnored  ClientMode = "off"            // all clients; the proxy asks for no certificate
-	ClientOptional ClientMode = "optional"       // also those without a certificate
-	ClientAnyCA    ClientMode = "optional_no_ca" // also those with a certificate of an unknown CA
+	ClientAuthRequired     ClientAuthMode = "on"             // those with a valid certificate
+	ClientAuthOff          ClientAuthMode = "off"            // all clients; the proxy asks for no certificate
+	ClientAuthOptional     ClientAuthMode = "optional"       // also those without a certificate
+	ClientAuthOptionalNoCA ClientAuthMode = "optional_no_ca" // also those with a certificate of an unknown CA
 )
 
 // ClientAuth checks the certificates of clients.
 type ClientAuth struct {
-	Secret      ObjectName
-	Authorities *Authorities // of the Secret; nil while it is not read, and then no certificate is valid
-	Mode        ClientMode
-	Depth       int            // most CAs between a certificate and its root
-	Subject     *regexp.Regexp // must match the subject of the certificate; nil: any
-	ErrorPage   string         // clients without a valid certificate are redirected there; empty: they get error 400
-	Pass        bool           // backends get the whole certificate
+	Secret          ObjectName
+	CAs             *CABundle // of the Secret; nil while it is not read, and then no certificate is valid
+	Mode            ClientAuthMode
+	VerifyDepth     int            // most CAs between a certificate and its root
+	Subject         *regexp.Regexp // must match the subject of the certificate; nil: any
+	ErrorPage       string         // clients without a valid certificate are redirected there; empty: they get error 400
+	PassCertificate bool           // backends get the whole certificate
 }
 
-// Asks reports whether clients are asked for a certificate. a may be nil.
-func (a *ClientAuth) Asks() bool { return a != nil && a.Mode != ClientIgnored }
+// RequestsCertificate reports whether clients are asked for a certificate. a may be nil.
+func (a *ClientAuth) RequestsCertificate() bool { return a != nil && a.Mode != ClientAuthOff }
 
-// Includes reports whether a surely keeps out all the clients that o does.
-func (a ClientAuth) Includes(o ClientAuth) bool {
-	return a.Secret == o.Secret && (a.Mode == ClientRequired || a.Mode == o.Mode) && a.Depth <= o.Depth &&
+// IsAsStrictAs reports whether a surely keeps out all the clients that o does.
+func (a ClientAuth) IsAsStrictAs(o ClientAuth) bool {
+	return a.Secret == o.Secret && (a.Mode == ClientAuthRequired || a.Mode == o.Mode) && a.VerifyDepth <= o.VerifyDepth &&
 		(o.Subject == nil || a.Subject != nil && a.Subject.String() == o.Subject.String())
 }
 
@@ -84,15 +84,15 @@ func (a ClientAuth) Equal(o ClientAuth) bool {
 // BackendTLS is how the proxy uses TLS with the backends of an Ingress.
 type BackendTLS struct {
 	Secret ObjectName
-	// Authorities and Client are those of the Secret. Either is nil if it has none.
-	Authorities *Authorities
-	Client      *Certificate
-	Verify      bool
-	Depth       int    // most CAs between a certificate and its root
-	Name        string // must be in the certificate of a backend
-	SendName    bool   // as the server name (SNI)
-	Versions    Versions
-	Suites      Suites // none: the usual ones
+	// CAs and Client are those of the Secret. Either is nil if it has none.
+	CAs               *CABundle
+	ClientCertificate *Certificate
+	Verify            bool
+	VerifyDepth       int    // most CAs between a certificate and its root
+	ServerName        string // must be in the certificate of a backend
+	SendSNI           bool   // as the server name (SNI)
+	Versions          TLSVersions
+	Suites            CipherSuites // none: the usual ones
 }
 
 // BackendTLSRef is a BackendTLS that is the same wherever its content is, so that rules share connections.
@@ -121,25 +121,25 @@ func (r BackendTLSRef) Compare(o BackendTLSRef) int {
 func (r BackendTLSRef) attributes() (all []string) {
 	b, _ := r.Get()
 	if b.Verify {
-		all = append(all, "verify="+b.Name, "ca="+b.Secret.String())
+		all = append(all, "verify="+b.ServerName, "ca="+b.Secret.String())
 	}
-	if b.Client != nil {
+	if b.ClientCertificate != nil {
 		all = append(all, "showsCertificate")
 	}
 	return all
 }
 
-// Versions is a set of the versions of TLS that minato speaks. The zero value has both.
-type Versions uint8
+// TLSVersions is a set of the versions of TLS that minato speaks. The zero value has both.
+type TLSVersions uint8
 
 // The other sets.
 const (
-	OnlyTLS12 Versions = iota + 1
+	OnlyTLS12 TLSVersions = iota + 1
 	OnlyTLS13
 )
 
 // Range returns the oldest and the newest version.
-func (v Versions) Range() (oldest, newest uint16) {
+func (v TLSVersions) Range() (oldest, newest uint16) {
 	switch v {
 	case OnlyTLS12:
 		return tls.VersionTLS12, tls.VersionTLS12
@@ -149,14 +149,14 @@ func (v Versions) Range() (oldest, newest uint16) {
 	return tls.VersionTLS12, tls.VersionTLS13
 }
 
-// Suite is a cipher suite of TLS 1.2.
-type Suite struct {
+// CipherSuite is a cipher suite of TLS 1.2.
+type CipherSuite struct {
 	ID   uint16
 	Name string // in OpenSSL
 }
 
-// KnownSuites are the cipher suites that settings can choose from. All have forward secrecy.
-var KnownSuites = [...]Suite{
+// KnownCipherSuites are the cipher suites that settings can choose from. All have forward secrecy.
+var KnownCipherSuites = [...]CipherSuite{
 	{tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, "ECDHE-ECDSA-AES128-GCM-SHA256"},
 	{tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ECDHE-RSA-AES128-GCM-SHA256"},
 	{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "ECDHE-ECDSA-AES256-GCM-SHA384"},
@@ -169,18 +169,18 @@ var KnownSuites = [...]Suite{
 	{tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA, "ECDHE-RSA-AES256-SHA"},
 }
 
-// Suites is a set with one bit for each of KnownSuites.
-type Suites uint16
+// CipherSuites is a set with one bit for each of KnownCipherSuites.
+type CipherSuites uint16
 
-// ClientSuites are those that clients can use, as in ingress-nginx. BackendSuites also has those with CBC.
+// ClientCipherSuites are those that clients can use, as in ingress-nginx. BackendCipherSuites also has those with CBC.
 const (
-	ClientSuites  Suites = 1<<6 - 1
-	BackendSuites Suites = 1<<len(KnownSuites) - 1
+	ClientCipherSuites  CipherSuites = 1<<6 - 1
+	BackendCipherSuites CipherSuites = 1<<len(KnownCipherSuites) - 1
 )
 
 // IDs returns the numbers of the suites; nil if there is none.
-func (s Suites) IDs() (all []uint16) {
-	for i, suite := range KnownSuites {
+func (s CipherSuites) IDs() (all []uint16) {
+	for i, suite := range KnownCipherSuites {
 		if s&(1<<i) != 0 {
 			all = append(all, suite.ID)
 		}
@@ -188,24 +188,25 @@ func (s Suites) IDs() (all []uint16) {
 	return all
 }
 
-// Handshake narrows what the proxy agrees to with a client. The zero value narrows nothing, and none allows more.
-type Handshake struct {
-	Versions  Versions
-	Suites    Suites        // none: ClientSuites
-	Curves    []tls.CurveID // none: the usual ones
-	NoTickets bool          // sessions are not resumed
-	// RejectUnknown refuses the handshake if no Ingress has rules for the server name.
-	RejectUnknown bool
-	Staple        bool // the certificate comes with the answer of its OCSP responder
+// TLSOptions narrows what the proxy agrees to with a client. The zero value narrows nothing, and none allows more.
+type TLSOptions struct {
+	Versions         TLSVersions
+	Suites           CipherSuites  // none: ClientCipherSuites
+	Curves           []tls.CurveID // none: the usual ones
+	NoSessionTickets bool          // sessions are not resumed
+	// RejectUnknownSNI refuses the handshake if no Ingress has rules for the server name.
+	RejectUnknownSNI bool
+	OCSPStapling     bool // the certificate comes with the answer of its OCSP responder
 }
 
 // IsZero reports whether h changes nothing.
-func (h Handshake) IsZero() bool {
-	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoTickets && !h.RejectUnknown && !h.Staple
+func (h TLSOptions) IsZero() bool {
+	return h.Versions == 0 && h.Suites == 0 && len(h.Curves) == 0 && !h.NoSessionTickets &&
+		!h.RejectUnknownSNI && !h.OCSPStapling
 }
 
 // Accepts reports whether a handshake with these settings can have a result.
-func (h Handshake) Accepts(version, suite uint16, curve tls.CurveID) bool {
+func (h TLSOptions) Accepts(version, suite uint16, curve tls.CurveID) bool {
 	oldest, newest := h.Versions.Range()
 	return oldest <= version && version <= newest && (len(h.Curves) == 0 || slices.Contains(h.Curves, curve)) &&
 		(h.Suites == 0 || version == tls.VersionTLS13 || slices.Contains(h.Suites.IDs(), suite))
@@ -213,44 +214,45 @@ func (h Handshake) Accepts(version, suite uint16, curve tls.CurveID) bool {
 
 // ControllerTLS has the keys about TLS in the ConfigMap of ingress-nginx.
 type ControllerTLS struct {
-	Handshake
-	OtherNamespaces bool // Ingresses may name the Secrets of other namespaces
-	OwnPathsOnly    bool // the BackendTLS of an Ingress does not count for the other Ingresses of its hosts
+	TLSOptions
+	AllowCrossNamespace  bool // Ingresses may name the Secrets of other namespaces
+	BackendTLSPerIngress bool // the BackendTLS of an Ingress does not count for the other Ingresses of its hosts
 }
 
 // HostTLS is what a host asks of the connections of its clients.
 type HostTLS struct {
-	Class   *Controller // nil unless the class of the host was taken over, or has parameters
-	Suites  Suites      // in place of those of the class; none: the same
-	Clients *ClientAuth // nil: clients are not asked for certificates
+	ProxyConfig *ProxyConfig // nil unless the class of the host was taken over, or has parameters
+	Suites      CipherSuites // in place of those of the class; none: the same
+	ClientAuth  *ClientAuth  // nil: clients are not asked for certificates
 }
 
 // Attributes lists the parts that are set, for people. t may be nil.
 func (t *HostTLS) Attributes() (all []string) {
-	if t == nil || t.Clients == nil {
+	if t == nil || t.ClientAuth == nil {
 		return nil
 	}
-	all = []string{"clientCertificate=" + string(t.Clients.Mode), "clientCA=" + t.Clients.Secret.String()}
-	if s := t.Clients.Subject; s != nil {
+	all = []string{"clientCertificate=" + string(t.ClientAuth.Mode), "clientCA=" + t.ClientAuth.Secret.String()}
+	if s := t.ClientAuth.Subject; s != nil {
 		all = append(all, "clientSubject="+s.String())
 	}
 	return all
 }
 
-// Condition says what a client needs to be let in, as the end of a sentence; empty if it needs nothing. t may be nil.
-func (t *HostTLS) Condition(https bool) (text string) {
-	if t == nil || t.Clients == nil {
+// ClientRequirement says what a client needs to be let in, as the end of a sentence; empty if it needs nothing. t may
+// be nil.
+func (t *HostTLS) ClientRequirement(https bool) (text string) {
+	if t == nil || t.ClientAuth == nil {
 		return ""
 	}
-	a := t.Clients
+	a := t.ClientAuth
 	switch from := "a CA in Secret " + a.Secret.String(); {
 	case !https:
 		return "; client certificates are not checked over plain HTTP"
-	case a.Mode == ClientRequired, a.Mode == ClientOptional && a.Subject != nil:
+	case a.Mode == ClientAuthRequired, a.Mode == ClientAuthOptional && a.Subject != nil:
 		text = ", if the client certificate is from " + from
-	case a.Mode == ClientOptional:
+	case a.Mode == ClientAuthOptional:
 		text = ", if there is no client certificate, or one from " + from
-	case a.Mode == ClientAnyCA:
+	case a.Mode == ClientAuthOptionalNoCA:
 		text = "; the backend is told whether the client certificate is from " + from
 	}
 	if a.Subject != nil {
@@ -261,6 +263,7 @@ func (t *HostTLS) Condition(https bool) (text string) {
 
 // RefusesAll reports whether no request is let in, because a subject must match and clients show no certificate.
 func (t *HostTLS) RefusesAll(https bool) bool {
-	return t != nil && t.Clients != nil && t.Clients.Subject != nil && !(https && t.Clients.Asks()) &&
-		!t.Clients.Subject.MatchString("")
+	return t != nil && t.ClientAuth != nil && t.ClientAuth.Subject != nil &&
+		!(https && t.ClientAuth.RequestsCertificate()) &&
+		!t.ClientAuth.Subject.MatchString("")
 }

@@ -7,15 +7,15 @@ type TraefikRoute struct {
 	Ref         ObjectRef
 	Index       int    // in spec.routes
 	Rule        string // without the values of headers and queries, which may be secret
-	Match       Matcher
+	Match       TraefikMatcher
 	Priority    int
 	EntryPoints []string
 	TLS         bool
 	Backends    []TraefikBackend // with those of its TraefikServices
 	// Problems make Traefik skip the route.
-	Problems []VendorProblem
-	// Gaps are reasons why Traefik may skip the route, or answer in place of its backends.
-	Gaps      Findings
+	Problems []ThirdPartyProblem
+	// Caveats are reasons why Traefik may skip the route, or answer in place of its backends.
+	Caveats   Findings
 	Unchecked []string // the other parts that are not evaluated
 	Provider  string   // a service of Traefik itself or of another provider, such as "api@internal"
 }
@@ -40,40 +40,40 @@ func (r *TraefikRoute) Field() string { return fmt.Sprintf("spec.routes[%d]", r.
 
 func (r *TraefikRoute) String() string { return fmt.Sprintf("%s, routes[%d]", r.Ref, r.Index) }
 
-// Matcher is a part of a rule: an operator with its Parts, or a function with its Args.
-type Matcher struct {
+// TraefikMatcher is a part of a rule: an operator with its Parts, or a function with its Args.
+type TraefikMatcher struct {
 	Name  string // "&&", "||", "!", or the function in lower case
-	Parts []Matcher
+	Parts []TraefikMatcher
 	Args  []string
 }
 
 // TraefikBackend is a port of a Service, by its number or else by its name.
 type TraefikBackend struct {
-	In       ObjectRef // the route or a TraefikService
-	Field    string
-	Service  ServiceName
-	Port     uint16
-	PortName string
-	Share    float64 // of the requests; 0 for a mirror
-	External bool    // Traefik is known to follow an ExternalName
+	Object              ObjectRef // the route or a TraefikService
+	Field               string
+	Service             ServiceName
+	Port                uint16
+	PortName            string
+	Share               float64 // of the requests; 0 for a mirror
+	FollowsExternalName bool    // Traefik is known to follow an ExternalName
 }
 
-// VendorProblem is a Finding about a field of an object of another API.
-type VendorProblem struct {
+// ThirdPartyProblem is a Finding about a field of an object of another API.
+type ThirdPartyProblem struct {
 	Finding
-	In    ObjectRef
-	Field string
+	Object ObjectRef
+	Field  string
 }
 
-// Vendors are the objects of other APIs that decide about connections.
-type Vendors struct {
-	Policies map[string][]NetworkPolicy // by namespace; "" has those of the whole cluster
-	Cilium   bool                       // some of them are Cilium's, so it enforces all policies
-	// GuardsEnvoy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
-	GuardsEnvoy ObjectRef
-	Routes      []*TraefikRoute
+// ThirdPartyObjects are the objects of other APIs that decide about connections.
+type ThirdPartyObjects struct {
+	Policies  map[string][]NetworkPolicy // by namespace; "" has those of the whole cluster
+	HasCilium bool                       // some of them are Cilium's, so it enforces all policies
+	// EnvoyIngressPolicy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
+	EnvoyIngressPolicy ObjectRef
+	Routes             []*TraefikRoute
 	// Problems are about the policies that their controller rejects, or that minato cannot read.
-	Problems []VendorProblem
+	Problems []ThirdPartyProblem
 	// The kinds that the account may not list.
 	UnreadPolicies, UnreadRoutes []string
 }
@@ -81,8 +81,8 @@ type Vendors struct {
 // TraefikSelector matches the pods of Traefik's chart, which k3s uses too.
 const TraefikSelector = "app.kubernetes.io/name=traefik"
 
-// TraefikGapf returns a Finding about something that is unknown about a route. Its fix says how to find out.
-func TraefikGapf(format string, v ...any) Finding {
+// TraefikCaveatf returns a Finding about something that is unknown about a route. Its fix says how to find out.
+func TraefikCaveatf(format string, v ...any) Finding {
 	return UncheckedObject.Findingf(format, v...).
 		Fixf("on the cluster, try --probe, or look at the router in Traefik's dashboard")
 }

@@ -2,8 +2,8 @@ package model
 
 import "slices"
 
-// VendorKind is a policy by which another implementation protects Gateways, routes or their Services.
-type VendorKind struct {
+// ThirdPartyKind is a policy by which another implementation protects Gateways, routes or their Services.
+type ThirdPartyKind struct {
 	Group, Name, Resource string
 	Versions              []string // the newest first
 	Fields                string   // of the spec that keep requests out, with spaces between; empty: every policy does
@@ -12,15 +12,15 @@ type VendorKind struct {
 // IstioGroup is the group of Istio's policies.
 const IstioGroup = "security.istio.io"
 
-// KongPlugins is the annotation by which Kong protects a Service.
-const KongPlugins = "konghq.com/plugins"
+// KongPluginsAnnotation is the annotation by which Kong protects a Service.
+const KongPluginsAnnotation = "konghq.com/plugins"
 
-// VendorKinds lists the policies that close what they protect. The proxies need the right to read them.
-func VendorKinds() []VendorKind { return slices.Clip(vendorKinds) }
+// ThirdPartyKinds lists the policies that close what they protect. The proxies need the right to read them.
+func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(vendorKinds) }
 
 var (
 	alpha       = []string{"v1alpha1"}
-	vendorKinds = []VendorKind{
+	vendorKinds = []ThirdPartyKind{
 		{"gateway.envoyproxy.io", "SecurityPolicy", "securitypolicies", alpha,
 			"apiKeyAuth authorization basicAuth extAuth jwt oidc"},
 		{"gateway.envoyproxy.io", "ClientTrafficPolicy", "clienttrafficpolicies", alpha, "tls.clientValidation"},

@@ -40,7 +40,7 @@ type suspects map[string]witnesses
 // update follows the nodes from one snapshot to the next, and reports whether a witness has changed.
 func (all suspects) update(old, next *Snapshot, nodes []NodeChange, now time.Time) (changed bool) {
 	review := func(name string) {
-		w, before, node := all[name], old.NodeNamed(name), next.NodeNamed(name)
+		w, before, node := all[name], old.NodeByName(name), next.NodeByName(name)
 		w.silent = since(w.silent, now, slices.Contains(next.silent, name))
 		w.unknown = since(w.unknown, now, node != nil && node.Unknown)
 		switch {
@@ -85,5 +85,5 @@ func since(start, now time.Time, holds bool) time.Time {
 
 // hears reports whether heartbeats come from a node, or its kernel answers that only the agent is gone.
 func (s *Snapshot) hears(node string) bool {
-	return slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.NodeName == node && p.State != PeerSilent })
+	return slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.NodeName == node && p.State != PeerDead })
 }

@@ -35,23 +35,23 @@ func (n *Node) Netns() netns.NS { return n.netns }
 // Snapshot is the newest snapshot that the node knows, as this node sees it.
 func (n *Node) Snapshot() *model.Snapshot {
 	s := n.cfg.Source.Current()
-	if api := s.NodeNamed(n.cfg.Node.Name); api != nil {
-		return s.On(api)
+	if api := s.NodeByName(n.cfg.Node.Name); api != nil {
+		return s.ForNode(api)
 	}
-	return s.On(&n.cfg.Node)
+	return s.ForNode(&n.cfg.Node)
 }
 
 // Ready returns the error with which /readyz fails, if it does.
-func (n *Node) Ready() error { return n.health.Ready() }
+func (n *Node) Ready() error { return n.health.CheckReady() }
 
-// Problem is the state of a part that does not work as it should.
-type Problem struct{ Part, Text string }
+// ComponentProblem is the state of a part that does not work as it should.
+type ComponentProblem struct{ Component, Text string }
 
 // Problems lists what is wrong beyond the errors on the status board.
-func (n *Node) Problems() (all []Problem) {
+func (n *Node) Problems() (all []ComponentProblem) {
 	add := func(part, text string) {
 		if text != "" {
-			all = append(all, Problem{part, text})
+			all = append(all, ComponentProblem{part, text})
 		}
 	}
 	if d := n.cfg.DNS; d != nil {
@@ -64,7 +64,7 @@ func (n *Node) Problems() (all []Problem) {
 		add("ingress proxy", n.ingress.Problem())
 	}
 	if n.proxy != nil {
-		add(n.proxy.Name(), n.proxy.Problem())
+		add(n.proxy.Name(), n.proxy.AffinityWarning())
 	}
 	if n.direct != nil {
 		add(n.direct.Name(), n.direct.Problem())
@@ -75,61 +75,61 @@ func (n *Node) Problems() (all []Problem) {
 	return all
 }
 
-// Announced lists the load balancer addresses for which this node is chosen.
-func (n *Node) Announced() (all []lan.Address) {
+// AnnouncedAddrs lists the load balancer addresses for which this node is chosen.
+func (n *Node) AnnouncedAddrs() (all []lan.AddressStatus) {
 	for _, s := range n.speakers {
 		all = append(all, s.Addresses()...)
 	}
 	return all
 }
 
-// Listening returns the ports of the HTTP proxy; they are 0 while it does not listen. known is false while the proxy
+// IngressPorts returns the ports of the HTTP proxy; they are 0 while it does not listen. known is false while the proxy
 // has not decided that yet.
-func (n *Node) Listening() (ports route.Ports, known bool) {
+func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	if n.ingress == nil {
 		return route.Ports{}, true
 	}
-	return n.ingress.ListensAt()
+	return n.ingress.ListenPorts()
 }
 
-// Settled reports whether the HTTP proxy has decided at which ports it listens. Before that, the last process must not
-// end, because its ports would be closed.
-func (n *Node) Settled() bool {
-	_, known := n.Listening()
-	return known && (n.ingress == nil || n.ingress.GatewaysSettled())
+// IngressPortsKnown reports whether the HTTP proxy has decided at which ports it listens. Before that, the last process
+// must not end, because its ports would be closed.
+func (n *Node) IngressPortsKnown() bool {
+	_, known := n.IngressPorts()
+	return known && (n.ingress == nil || n.ingress.GatewaysSynced())
 }
 
-// ServesTarget reports whether the HTTP proxy listens at a target port of a Gateway or a class. known is false while
-// it has not decided that.
-func (n *Node) ServesTarget(port uint16) (listening, known bool) {
+// ServesTargetPort reports whether the HTTP proxy listens at a target port of a Gateway or a class. known is false
+// while it has not decided that.
+func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 	if n.ingress == nil {
 		return false, true
 	}
-	return n.ingress.ServesTarget(port)
+	return n.ingress.ListensOnTargetPort(port)
 }
 
-// AwaitRelease returns when the node reads nothing more from clients at its loopback, and has no BGP session. The
+// WaitForRelease returns when the node reads nothing more from clients at its loopback, and has no BGP session. The
 // components that serve clients must have been told to end.
-func (n *Node) AwaitRelease() {
+func (n *Node) WaitForRelease() {
 	if n.loopback != nil {
 		<-n.loopback.Closed()
 	}
 	if n.bgp != nil {
-		<-n.bgp.Ended()
+		<-n.bgp.Done()
 	}
 }
 
-// World is what this node knows for an explanation. A caller that knows more, such as the pods, adds it.
-func (n *Node) World() explain.World {
-	w := explain.World{Snapshot: n.cfg.Source.Current(), NodeSearch: searchPath(resolvConf),
-		Front: statuswriter.Front, Now: time.Now()}
-	if p := n.cfg.Proxy; p != nil {
+// ExplainInput is what this node knows for an explanation. A caller that knows more, such as the pods, adds it.
+func (n *Node) ExplainInput() explain.World {
+	w := explain.World{Snapshot: n.cfg.Source.Current(), NodeSearchPath: searchPath(resolvConf),
+		ProxyService: statuswriter.ProxyService, Now: time.Now()}
+	if p := n.cfg.Dataplane; p != nil {
 		w.ServiceCIDRs = p.ServiceCIDRs
 	}
 	if d := n.cfg.DNS; d != nil {
-		w.Names, w.Zone, w.Resolve = d.table.View(), d.cfg.Zone, n.resolve
-		w.Zone.Options.Domains = d.table.View().Domains()
-		w.DNS, w.LocalDNS = w.Zone.Service, n.cfg.Except[w.Zone.Service]
+		w.Names, w.Zone, w.ResolveUpstream = d.table.View(), d.cfg.Zone, n.resolve
+		w.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
+		w.DNSService, w.LocalDNS = w.Zone.Service, n.cfg.ExcludedServices[w.Zone.Service]
 		w.Corefile.Resolve = d.server.Directives().Resolve
 	}
 	return w
@@ -142,40 +142,45 @@ const resolveTimeout = 6 * time.Second
 func (n *Node) resolve(name string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	return dnsserver.Ask(ctx, n.netns, n.cfg.DNS.at, name)
+	return dnsserver.LookupAddrs(ctx, n.netns, n.cfg.DNS.at, name)
 }
 
-// Unannounced says why the node cannot announce an address for which it is chosen; empty if it can.
-func (n *Node) Unannounced(a netip.Addr) string {
+// UnannouncedReason says why the node cannot announce an address for which it is chosen; empty if it can.
+func (n *Node) UnannouncedReason(a netip.Addr) string {
 	for _, s := range n.speakers {
-		if text := s.Misplaced(a); text != "" {
+		if text := s.NoInterfaceReason(a); text != "" {
 			return text
 		}
 	}
 	return ""
 }
 
-// Held reads the kernel's state of a frontend for one client.
-func (n *Node) Held(f explain.Frontend, client netip.Addr) (explain.Held, error) {
+// ReadFrontend reads the kernel's state of a frontend for one client.
+func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
 	key := nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol, Port: f.Addr.Port()}
 	var self *model.Node
-	if settings := n.cfg.Proxy.Settings; settings != nil {
+	if settings := n.cfg.Dataplane.Settings; settings != nil {
 		self = new(*n.Snapshot().Node)
 		if self.Proxy = settings; f.NodePort {
-			key = key.AtAllAddrs()
+			key = key.WithUnspecifiedAddr()
 		}
 	}
-	answer, pin, found, err := n.proxy.Read(key, client)
-	held := explain.Held{Held: heldBy(answer, found), Pin: explain.Pin{Backend: pin.Endpoint, Left: pin.Left},
-		Counted: explain.Counted(answer.Connections), Node: self, Direct: new(n.Direct(f.Addr))}
+	answer, pin, found, err := n.proxy.LookupInKernel(key, client)
+	held := explain.KernelState{
+		ObservedFrontend: heldBy(answer, found),
+		Pin:              explain.AffinityPin{Backend: pin.Endpoint, TTL: pin.TTL},
+		Counted:          explain.Counters(answer.ConnectionCounts),
+		Node:             self,
+		Direct:           new(n.DSRStatus(f.Addr)),
+	}
 	if err == nil {
 		held.Old, err = n.drainer.OldBackends(f.Service)
 	}
 	return held, err
 }
 
-func heldBy(a kernel.Answer, found bool) nftables.Held {
-	return nftables.Held{Found: found, Verdict: a.Verdict, Affinity: a.Affinity, Endpoints: a.Endpoints,
+func heldBy(a kernel.LookupResult, found bool) nftables.ObservedFrontend {
+	return nftables.ObservedFrontend{Found: found, Verdict: a.Verdict, Affinity: a.Affinity, Endpoints: a.Endpoints,
 		Unserved: a.Unserved, Masquerade: a.Masquerade}
 }
 
@@ -195,23 +200,23 @@ func searchPath(file string) (path []string) {
 	return path
 }
 
-// Print writes a view of how Services are programmed on the node: of all, or of the one that q selects.
-func (n *Node) Print(w io.Writer, view string, q controlsocket.Query) error {
-	only, err := show.Requested(n.Snapshot(), q)
+// WriteView writes a view of how Services are programmed on the node: of all, or of the one that q selects.
+func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error {
+	only, err := show.ResolveService(n.Snapshot(), q)
 	if err != nil {
 		return err
 	}
 	v, err := n.show(view, only)
 	switch {
-	case errors.Is(err, show.ErrNoView):
+	case errors.Is(err, show.ErrUnknownView):
 		return fmt.Errorf("there is no %q to show; choose one of %s: %w", view, strings.Join(show.Views, ", "),
 			controlsocket.ErrNotFound)
 	case err != nil:
 		return fmt.Errorf("node %s: %w", n.Name(), err)
-	case q.Output != controlsocket.Text:
+	case q.Output != controlsocket.OutputText:
 		return controlsocket.Encode(w, q.Output, v.Rows)
 	}
-	return v.Text(w)
+	return v.WriteText(w)
 }
 
 func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
@@ -220,21 +225,21 @@ func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
 	if absent[view] {
 		return show.View{}, fmt.Errorf("minato does not do this work here, so there are no %s to show", view)
 	}
-	w := show.World{Snapshot: n.Snapshot(), Except: n.cfg.Except, Connections: n.connections,
-		Sessions: n.cfg.Board.Sessions(), Direct: n.Direct,
-		Held: func(k nftables.Key) (nftables.Held, error) {
-			answer, _, found, err := n.proxy.Read(k, netip.Addr{})
+	w := show.World{Snapshot: n.Snapshot(), NodeLocalServices: n.cfg.ExcludedServices, Connections: n.connections,
+		Sessions: n.cfg.Board.BGPSessions(), DSR: n.DSRStatus,
+		KernelState: func(k nftables.Key) (nftables.ObservedFrontend, error) {
+			answer, _, found, err := n.proxy.LookupInKernel(k, netip.Addr{})
 			return heldBy(answer, found), err
 		}}
-	w.Ingress = n.Routes()
+	w.Ingress = n.RoutePlan()
 	if n.cfg.DNS != nil {
 		w.Names = n.cfg.DNS.table.View()
 	}
-	return show.Of(view, w, only)
+	return show.NewView(view, w, only)
 }
 
-// Routes returns what the node's HTTP proxy does now; nil if it has none.
-func (n *Node) Routes() *route.Plan {
+// RoutePlan returns what the node's HTTP proxy does now; nil if it has none.
+func (n *Node) RoutePlan() *route.Plan {
 	if n.ingress == nil {
 		return nil
 	}
@@ -252,11 +257,11 @@ func (n *Node) Diff(ctx context.Context) ([]string, error) {
 }
 
 // connections reads the kernel's connection counters.
-func (n *Node) connections(only model.ServiceName) ([]show.Connection, error) {
-	pools, err := n.proxy.Connections(only)
-	rows := []show.Connection{}
+func (n *Node) connections(only model.ServiceName) ([]show.ConnectionCounters, error) {
+	pools, err := n.proxy.ReadConnectionCounts(only)
+	rows := []show.ConnectionCounters{}
 	for _, p := range pools {
-		r := show.Connection{
+		r := show.ConnectionCounters{
 			Service: p.Service.String(), Port: p.Port, Protocol: p.Protocol.String(), Family: "IPv4", Policy: p.Policy.String(),
 			Forwarded: p.Forwarded, Refused: p.Refused, Dropped: p.Dropped,
 		}
@@ -264,7 +269,7 @@ func (n *Node) connections(only model.ServiceName) ([]show.Connection, error) {
 			r.Family = "IPv6"
 		}
 		for _, e := range p.Endpoints {
-			row := show.EndpointConnection{Address: e.Addr}
+			row := show.EndpointCounter{Address: e.Addr}
 			if e.Counted {
 				row.Forwarded = &e.Forwarded
 			}
@@ -277,7 +282,7 @@ func (n *Node) connections(only model.ServiceName) ([]show.Connection, error) {
 
 // Flows calls yield for every connection that the node tracks now, until yield or ctx returns an error. It uses a
 // socket of its own, so that a slow reader blocks nobody.
-func (n *Node) Flows(ctx context.Context, yield func(flows.Tracked) error) error {
+func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error) error {
 	conn, err := nfnl.Open(n.netns)
 	if err != nil {
 		return err
@@ -301,7 +306,7 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.Tracked) error) error
 
 // WatchFlows calls yield for every connection that begins ("new") or ends ("end"), until ctx ends; then it returns nil.
 // It calls missed when events were lost.
-func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.Tracked), missed func()) error {
+func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error {
 	err := nfnl.WatchFlows(ctx, n.netns, func(f nfnl.Flow) { yield("new", n.tracked(f)) },
 		func(f nfnl.Flow) { yield("end", n.tracked(f)) }, missed)
 	if err != nil {
@@ -310,9 +315,9 @@ func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.
 	return nil
 }
 
-func (n *Node) tracked(f nfnl.Flow) flows.Tracked {
+func (n *Node) tracked(f nfnl.Flow) flows.ConntrackEntry {
 	spread, _ := n.spread(f.Dst)
-	return flows.Tracked{Protocol: model.Protocol(f.Protocol), Client: f.Src, To: f.Dst, Backend: f.ReplySrc,
-		SeenAs: f.ReplyDst, State: f.State, LeftSeconds: int(f.Left / time.Second), Closed: nfnl.Closed(f.State),
-		Direct: spread != nil && model.Protocol(f.Protocol) == model.TCP}
+	return flows.ConntrackEntry{Protocol: model.Protocol(f.Protocol), Client: f.Src, To: f.Dst, Backend: f.ReplySrc,
+		SeenAs: f.ReplyDst, State: f.State, TTLSeconds: int(f.TTL / time.Second), Closed: nfnl.IsClosedState(f.State),
+		DSR: spread != nil && model.Protocol(f.Protocol) == model.TCP}
 }

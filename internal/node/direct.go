@@ -18,12 +18,12 @@ import (
 func (n *Node) openPassing() (*relay.Relay, error) {
 	cfg := n.cfg
 	var commit func(*nfnl.Batch) error
-	if cfg.Proxy != nil {
+	if cfg.Dataplane != nil {
 		commit = n.Commit
 	}
 
-	path, err := pass.New(pass.Config{Node: cfg.Node, Commit: commit, SetSpreads: cfg.LoadBalancer.SetSpreads,
-		Report: n.reportObstacle, Log: cfg.Log})
+	path, err := pass.New(pass.Config{Node: cfg.Node, Commit: commit, SetSupportsDSR: cfg.LoadBalancer.SetSupportsDSR,
+		OnObstacleChange: n.reportObstacle, Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}
@@ -31,19 +31,19 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	n.run("path to other nodes", path.Run)
 
 	// A node that is added to `minato up` is new, although its process takes over from another one.
-	existed, err := kernel.Present(n.netns)
+	existed, err := kernel.HasTables(n.netns)
 	if err != nil {
 		return nil, err
 	}
 	r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Path: path,
-		Succeeding: existed && cfg.Sockets.Succeeding(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
+		HasPredecessor: existed && cfg.Sockets.HasPredecessor(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
 	if err != nil {
 		return nil, err
 	}
 	n.close = append(n.close, r.Close)
 
 	n.direct, err = direct.New(direct.Config{Node: cfg.Node, Commit: commit, Path: path,
-		Heartbeats: cfg.LoadBalancer.SetSpreads != nil, Alone: cfg.Sockets.Alone(),
+		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil, PredecessorDone: cfg.Sockets.PredecessorDone(),
 		Warn: n.warn("DirectServerReturnUnavailable"), Log: cfg.Log})
 	if err != nil {
 		return nil, err
@@ -61,25 +61,25 @@ func (n *Node) reportObstacle(obstacle string) {
 			"connections end when their IP moves to it: " + obstacle
 		n.cfg.Log.Warn("cannot pass packets to other nodes", "reason", obstacle)
 	}
-	n.cfg.Board.Note(n.Name(), n.direct.Name(), note)
+	n.cfg.Board.SetNote(n.Name(), n.direct.Name(), note)
 }
 
-// Direct says how the node spreads the connections to a TCP port, or why it does not.
-func (n *Node) Direct(at netip.AddrPort) explain.Direct {
+// DSRStatus says how the node spreads the connections to a TCP port, or why it does not.
+func (n *Node) DSRStatus(at netip.AddrPort) explain.DSR {
 	s, obstacle := n.spread(at)
 	if s == nil {
-		return explain.Direct{Fallback: obstacle}
+		return explain.DSR{FallbackReason: obstacle}
 	}
-	return explain.DirectOf(*s)
+	return explain.DescribeDSR(*s)
 }
 
 // spread returns nil unless the node has direct server return for a TCP port.
-func (n *Node) spread(at netip.AddrPort) (s *announce.Spread, obstacle string) {
+func (n *Node) spread(at netip.AddrPort) (s *announce.DSRPort, obstacle string) {
 	if n.direct == nil {
 		return nil, "it does not pass packets to other nodes"
 	}
-	all, obstacle := n.direct.Spreads(at.Addr())
-	if i := slices.IndexFunc(all, func(s announce.Spread) bool { return s.At == at }); i >= 0 {
+	all, obstacle := n.direct.DSRPorts(at.Addr())
+	if i := slices.IndexFunc(all, func(s announce.DSRPort) bool { return s.AddrPort == at }); i >= 0 {
 		s = &all[i]
 	}
 	return s, obstacle

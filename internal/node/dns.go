@@ -28,7 +28,7 @@ import (
 const resolvConf = "/etc/resolv.conf"
 
 // DNSConfig is what the DNS of a node works with. Port, Clients, Upstreams and Shared may be left out, and so may
-// PodExists and PodsKnown.
+// PodExists and PodsSynced.
 type DNSConfig struct {
 	Node    model.Node // its Name and its namespace; with Port also its Addrs and PodCIDRs
 	Sockets *handover.Set
@@ -37,16 +37,17 @@ type DNSConfig struct {
 	Zone dns.Zone // the cluster's own names
 	// Port makes the server an endpoint of the DNS Service: it answers at the node's own addresses, on this port. 0: it
 	// answers at the Service's addresses, the zone's Addrs, on port 53.
-	Port      uint16
-	Clients   []netip.Prefix   // whose questions are answered; none: everybody's. With Port, nodes and pods may always ask
-	Upstreams []netip.AddrPort // know all other names; none: those in this machine's resolv.conf
-	Machine   []netip.Addr     // of model.MachineName; none: that name is forwarded
-	Shared    bool             // other programs may want port 53 in the namespace too
-	File      string           // keeps the names for the next process; empty: they are not kept
-	Pod       bool             // Node stands for an ordinary pod, see NewPod
+	Port uint16
+	// whose questions are answered; none: everybody's. With Port, nodes and pods may always ask
+	AllowedClients []netip.Prefix
+	Upstreams      []netip.AddrPort // know all other names; none: those in this machine's resolv.conf
+	HostAddrs      []netip.Addr     // of model.HostDNSName; none: that name is forwarded
+	SharedNetns    bool             // other programs may want port 53 in the namespace too
+	StateFile      string           // keeps the names for the next process; empty: they are not kept
+	InPod          bool             // Node stands for an ordinary pod, see NewPod
 
-	PodExists func(namespace, addr string) bool // whether a pod of the namespace has the address
-	PodsKnown func() bool                       // whether PodExists knows the pods yet
+	PodExists  func(namespace, addr string) bool // whether a pod of the namespace has the address
+	PodsSynced func() bool                       // whether PodExists knows the pods yet
 }
 
 // DNS answers questions on a node. It is made before the Node, because it works without an API: after a crash, the pods
@@ -58,13 +59,13 @@ type DNS struct {
 	table    *dns.Table
 	server   *dnsserver.Server
 	corefile *corefile.Applier
-	lastGood *lastgood.Keeper
+	lastGood *lastgood.Store
 	restored bool // it has the names and the Corefile of the last process
 }
 
 // NewDNS makes the DNS of a node.
 func NewDNS(cfg DNSConfig) (*DNS, error) {
-	d, ns := &DNS{cfg: cfg}, netns.At(cfg.Node.Netns)
+	d, ns := &DNS{cfg: cfg}, netns.FromPath(cfg.Node.Netns)
 	host := d.host()
 	defaults := directive.Settings{LogErrors: true, Forward: []forward.Rule{host.Resolvers}}
 	var err error
@@ -72,27 +73,48 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		return nil, err
 	}
 	c := dnsserver.Config{
-		Netns: ns, Addrs: cfg.Zone.Addrs, Port: 53, Table: d.table, Log: cfg.Log, Handover: cfg.Sockets, Shared: cfg.Shared,
-		Metrics: 9153, Clients: cfg.Clients, Settings: defaults, Machine: cfg.Machine, Configured: d.configured,
-		Cluster: cfg.Zone.Reverse, // the host cannot reach these ranges; other upstreams are asked from its namespace
+		Netns: ns,
+
+		Addrs: cfg.Zone.Addrs,
+
+		Port: 53,
+
+		Table: d.table,
+
+		Log: cfg.Log,
+
+		Handover: cfg.Sockets,
+
+		SharedNetns: cfg.SharedNetns,
+		MetricsPort: 9153,
+
+		AllowedClients: cfg.AllowedClients,
+
+		Settings: defaults,
+
+		HostAddrs: cfg.HostAddrs,
+
+		CheckConfigured: d.configured,
+		// the host cannot reach these ranges; other upstreams are asked from its namespace
+		ClusterCIDRs: cfg.Zone.ReverseCIDRs,
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
 		d.members = newMembers(cfg.Node)
-		c.Addrs, c.Own, c.Port, c.Metrics, c.Member = cfg.Node.Addrs, true, cfg.Port, 0, d.members.has
+		c.Addrs, c.AddrsExist, c.Port, c.MetricsPort, c.IsClusterClient = cfg.Node.Addrs, true, cfg.Port, 0, d.members.has
 	}
 	if d.server, err = dnsserver.New(c); err != nil {
 		return nil, err
 	}
 	d.at = netip.AddrPortFrom(c.Addrs[0], c.Port)
 	d.corefile = &corefile.Applier{
-		Host: host, Table: d.table, Server: d.server, Log: cfg.Log, PodExists: cfg.PodExists, PodsKnown: cfg.PodsKnown,
+		Env: host, Table: d.table, Server: d.server, Log: cfg.Log, PodExists: cfg.PodExists, PodsSynced: cfg.PodsSynced,
 		Defaults: defaults,
 	}
-	d.lastGood = lastgood.New(lastgood.Config{File: cfg.File, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
-	if cfg.File == "" {
+	d.lastGood = lastgood.New(lastgood.Config{File: cfg.StateFile, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
+	if cfg.StateFile == "" {
 		return d, nil
 	}
-	if err := os.MkdirAll(filepath.Dir(cfg.File), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(cfg.StateFile), 0o700); err != nil {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
 
@@ -109,10 +131,10 @@ func (d *DNS) outlived() bool {
 	if d.cfg.Port != 0 {
 		return true // whoever can ask has the rules for Services, also from another program or on another node
 	}
-	if d.cfg.Sockets.Succeeding() {
+	if d.cfg.Sockets.HasPredecessor() {
 		return false // the last process knows more, and answers until this one has read the API
 	}
-	programmed, err := kernel.Present(netns.At(d.cfg.Node.Netns))
+	programmed, err := kernel.HasTables(netns.FromPath(d.cfg.Node.Netns))
 	if err != nil {
 		d.cfg.Log.Warn("cannot read nftables; no names are known until the API is up", "error", err)
 	}
@@ -120,13 +142,13 @@ func (d *DNS) outlived() bool {
 }
 
 // host is what a Corefile cannot know of this machine.
-func (d *DNS) host() corefile.Host {
+func (d *DNS) host() corefile.Environment {
 	resolvers := forward.Rule{Zone: ".", Upstreams: d.cfg.Upstreams, PreferUDP: true}
 	if len(d.cfg.Upstreams) == 0 {
 		resolvers.ResolvConf = resolvConf
 	}
-	return corefile.Host{Domain: d.cfg.Zone.Domain, NoPods: d.cfg.PodExists == nil, Resolvers: resolvers,
-		Pod: d.cfg.Pod}
+	return corefile.Environment{Domain: d.cfg.Zone.Domain, PodsUnavailable: d.cfg.PodExists == nil, Resolvers: resolvers,
+		InPod: d.cfg.InPod}
 }
 
 // publishers lists the parts that follow the snapshots. The Corefile comes first, because new options make the table
@@ -138,16 +160,16 @@ func (d *DNS) publishers() []apply.Publisher {
 // configured returns an error until the server has a Corefile, from the API or from the last process. Without it, the
 // server would ignore its acl, and send the names of private zones to the wrong upstreams.
 func (d *DNS) configured() error {
-	if ready, reason := d.table.Ready(); d.cfg.Pod && !d.restored && !ready {
+	if ready, reason := d.table.Ready(); d.cfg.InPod && !d.restored && !ready {
 		return errors.New(reason) // a container that has restarted may still be an endpoint
 	}
 
 	switch {
 	case d.hasValidCorefile():
 		return nil
-	case !d.corefile.HasRead():
+	case !d.corefile.HasSynced():
 		return errors.New("the Corefile has not been read")
-	case d.cfg.Pod:
+	case d.cfg.InPod:
 		return errInvalidCorefile // other pods answer meanwhile
 	}
 	return nil // a node gets queries whatever its DNS does, so it answers for the cluster's own names
@@ -155,7 +177,7 @@ func (d *DNS) configured() error {
 
 var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")
 
-func (d *DNS) hasValidCorefile() bool { return d.restored || d.corefile.HasLoaded() }
+func (d *DNS) hasValidCorefile() bool { return d.restored || d.corefile.HasValidConfig() }
 
 // saveNames keeps the names on disk. It begins only with a valid Corefile, or the next process would restore the
 // defaults.
@@ -168,14 +190,16 @@ func (d *DNS) saveNames(ctx context.Context) error {
 	return d.lastGood.Run(ctx)
 }
 
-// Check returns the problems of a Corefile.
-func (d *DNS) Check(c *model.DNSConfig) []model.DNSProblem { return corefile.Problems(c, d.host()) }
+// ValidateCorefile returns the problems of a Corefile.
+func (d *DNS) ValidateCorefile(c *model.DNSConfig) []model.DNSProblem {
+	return corefile.Validate(c, d.host())
+}
 
-// Arrivals counts the queries over UDP and the connections over TCP.
-func (d *DNS) Arrivals() uint64 { return d.server.Arrivals() }
+// RequestCount counts the queries over UDP and the connections over TCP.
+func (d *DNS) RequestCount() uint64 { return d.server.RequestCount() }
 
 // Start starts the server. See Node.Start.
-func (d *DNS) Start(run, serve Start) {
+func (d *DNS) Start(run, serve StartFunc) {
 	run("names on disk", d.saveNames)
 	serve("DNS", d.server.Run)
 	serve("DNS probes", d.serveProbes)

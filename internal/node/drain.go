@@ -11,13 +11,13 @@ import (
 
 // openDrainer makes the Drainer for the data path and the HTTP proxy, as far as the Node has them.
 func (n *Node) openDrainer() {
-	c := drainer.Config{KeepDead: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
+	c := drainer.Config{KeepDeadNodeConns: n.cfg.KeepDeadConnections, Paused: n.muted.Load, Log: n.cfg.Log}
 	if n.ingress != nil {
-		c.Tables = append(c.Tables, n.ingress.Backends())
+		c.Tables = append(c.Tables, n.ingress.BackendConns())
 	}
 	if n.proxy != nil {
-		r := reset.New(reset.Config{Netns: n.netns, Dataplane: n.proxy, Except: n.cfg.Except,
-			Report: func(problem string) { n.cfg.Board.Note(n.Name(), n.drainer.Name(), problem) }})
+		r := reset.New(reset.Config{Netns: n.netns, Dataplane: n.proxy, Excluded: n.cfg.ExcludedServices,
+			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) }})
 		c.Tables = append(c.Tables, r)
 		n.run("resets", r.Run)
 
@@ -33,23 +33,23 @@ func (n *Node) openDrainer() {
 }
 
 // Ending returns when the node ends a connection, if nothing changes.
-func (n *Node) Ending(c model.Connection) model.Ending {
+func (n *Node) Ending(c model.Connection) model.ScheduledClose {
 	if n.drainer == nil {
-		return model.Ending{}
+		return model.ScheduledClose{}
 	}
-	return n.drainer.Ending(c)
+	return n.drainer.ScheduledClose(c)
 }
 
 // Ended returns the flows that the node has ended lately, the oldest first.
-func (n *Node) Ended() (all []flows.Tracked) {
+func (n *Node) Ended() (all []flows.ConntrackEntry) {
 	if n.drainer == nil {
 		return nil
 	}
 	for _, e := range n.drainer.History() {
 		if e.Frontend.IsValid() {
-			all = append(all, flows.Tracked{Protocol: e.Protocol, Client: e.Client, To: e.Frontend, Backend: e.Backend,
-				SeenAs: e.SeenAs, State: flows.Ended, Service: e.Service, Ending: e.Ending,
-				LeftSeconds: int((drainer.HistoryTime - time.Since(e.At)).Seconds())})
+			all = append(all, flows.ConntrackEntry{Protocol: e.Protocol, Client: e.Client, To: e.Frontend, Backend: e.Backend,
+				SeenAs: e.TranslatedClient, State: flows.Ended, Service: e.Service, Ending: e.ScheduledClose,
+				TTLSeconds: int((drainer.HistoryTTL - time.Since(e.At)).Seconds())})
 		}
 	}
 	return all

@@ -33,7 +33,7 @@ func (m *members) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 	if !next.Complete {
 		return nil
 	}
-	changed := model.Diff(m.shown, next).NodesMoved() || !slices.Equal(clusterCIDRs(m.shown), clusterCIDRs(next))
+	changed := model.Diff(m.shown, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.shown), clusterCIDRs(next))
 	if m.shown = next; !changed {
 		return nil
 	}

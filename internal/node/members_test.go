@@ -25,13 +25,13 @@ func TestNodesAndPodsAreMembers(t *testing.T) {
 	before := map[string]bool{"203.0.113.1": true, "2001:db8:1::5": true, "203.0.113.2": false, "198.51.100.7": false}
 	expect("at the start", before)
 
-	s := model.Empty().With(func(e *model.Edit) { e.SetNode(two) })
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetNode(two) })
 	if err := m.Publish(t.Context(), s, nil); err != nil {
 		t.Fatal(err)
 	}
 	expect("before all nodes are read", before)
 
-	s = s.With(func(e *model.Edit) { e.SetNode(one); e.SetComplete() })
+	s = s.Edit(func(e *model.Editor) { e.SetNode(one); e.SetComplete() })
 	if err := m.Publish(t.Context(), s, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -39,13 +39,13 @@ func TestNodesAndPodsAreMembers(t *testing.T) {
 		"198.51.100.7": true, "198.51.101.7": false, "2001:db8:2::5": false, "8.8.8.8": false})
 
 	self := *one
-	self.Proxy = &model.ProxySettings{ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
-	if err := m.Publish(t.Context(), s.On(&self), nil); err != nil {
+	self.Proxy = &model.KubeProxySettings{ClusterCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+	if err := m.Publish(t.Context(), s.ForNode(&self), nil); err != nil {
 		t.Fatal(err)
 	}
 	expect("with the range of the cluster", map[string]bool{"192.0.2.7": true, "198.51.100.7": true, "8.8.8.8": false})
 
-	s = s.With(func(e *model.Edit) { e.DeleteNode("two") })
+	s = s.Edit(func(e *model.Editor) { e.DeleteNode("two") })
 	if err := m.Publish(t.Context(), s, nil); err != nil {
 		t.Fatal(err)
 	}

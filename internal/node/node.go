@@ -54,73 +54,74 @@ type Config struct {
 	Board   *status.Board
 	Sockets *handover.Set // of the process
 	Log     *slog.Logger
-	// Warn records an Event about a Service. It must not block; nil: no Events are recorded.
-	Warn func(service model.ServiceName, reason, text string)
+	// RecordWarning records an Event about a Service. It must not block; nil: no Events are recorded.
+	RecordWarning func(service model.ServiceName, reason, text string)
 
-	// Except are Services whose addresses the node itself answers, such as DNS. The data path leaves them alone.
-	Except map[model.ServiceName]bool
+	// ExcludedServices are Services whose addresses the node itself answers, such as DNS. The data path leaves them alone.
+	ExcludedServices map[model.ServiceName]bool
 
-	Metrics      []prometheus.Collector // served besides those of the Node
+	Collectors   []prometheus.Collector // served besides those of the Node
 	MetricsAddrs []netip.Addr           // where /metrics answers; nil: at the node's addresses and its loopback
-	// HealthAtAllAddrs serves /healthz and /livez at every address of the machine, as kube-proxy does, and not only at
+	// HealthOnAllAddrs serves /healthz and /livez at every address of the machine, as kube-proxy does, and not only at
 	// those of Node. MetricsAddrs must be set then.
-	HealthAtAllAddrs bool
+	HealthOnAllAddrs bool
 	HealthPort       uint16 // 0: model.HealthPort
-	// Ready says why /readyz must fail although a snapshot is applied. It may be nil.
-	Ready func() error
+	// CheckReady says why /readyz must fail although a snapshot is applied. It may be nil.
+	CheckReady func() error
 
-	KeepDeadConnections bool // see model.NewDrains
+	KeepDeadConnections bool // see model.NewTimers
 
-	Proxy        *Proxy
+	Dataplane    *DataplaneConfig
 	DNS          *DNS
-	LoadBalancer *LoadBalancer
-	Ingress      *Ingress
+	LoadBalancer *LoadBalancerConfig
+	Ingress      *IngressConfig
 }
 
-// Proxy configures the data path.
-type Proxy struct {
+// DataplaneConfig configures the data path.
+type DataplaneConfig struct {
 	// BeforeProgram is called with each snapshot before it is programmed, and may call SetServiceCIDRs. It may be nil.
 	BeforeProgram func(*model.Snapshot)
 	Conntrack     *conntrack.Limits // nil: see kernel.Config
 
-	ServiceCIDRs    []netip.Prefix // packets to unused addresses in them are dropped, to unused ports refused
-	IPv4Only        bool
-	AffinityClients int  // remembered for each IP family; 0: kernel.DefaultAffinityClients
-	Localhost       bool // NodePorts also answer at 127.0.0.1 and ::1
+	ServiceCIDRs       []netip.Prefix // packets to unused addresses in them are dropped, to unused ports refused
+	IPv4Only           bool
+	MaxAffinityClients int  // remembered for each IP family; 0: kernel.DefaultMaxAffinityClients
+	LocalhostNodePorts bool // NodePorts also answer at 127.0.0.1 and ::1
 	// Settings make the data path work as kube-proxy does, on a machine whose network another program has set up.
 	// They are nil in `minato up`.
-	Settings *model.ProxySettings
+	Settings *model.KubeProxySettings
 }
 
-// LoadBalancer configures the announcements on the LAN, in the IP families of the node's addresses, and by BGP.
-type LoadBalancer struct {
-	Alone       bool                                // there are no other nodes, so addresses never move
-	WarnOutside bool                                // record Events about addresses in the network of no link
-	Outlived    bool                                // the node goes on forwarding after this process has ended
-	IsNode      func(net.HardwareAddr) bool         // see lan.Config
-	AwaitTurn   func(context.Context) (done func()) // see bgp.Config
-	Unfit       func() bool                         // of the node's heartbeats; nil without them
-	SetSpreads  func(bool)                          // the same
-	// SessionChanged records an Event about a BGP session. It must not block, and may be nil.
-	SessionChanged func(peer model.ConfigObject, s status.Session)
+// LoadBalancerConfig configures the announcements on the LAN, in the IP families of the node's addresses, and by BGP.
+type LoadBalancerConfig struct {
+	SingleNode        bool                                // there are no other nodes, so addresses never move
+	WarnOffSubnet     bool                                // record Events about addresses in the network of no link
+	ForwardsAfterExit bool                                // the node goes on forwarding after this process has ended
+	IsNodeMAC         func(net.HardwareAddr) bool         // see lan.Config
+	AwaitTurn         func(context.Context) (done func()) // see bgp.Config
+	MayHaveFailedOver func() bool                         // of the node's heartbeats; nil without them
+	SetSupportsDSR    func(bool)                          // the same
+	// OnSessionChange records an Event about a BGP session. It must not block, and may be nil.
+	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
 }
 
-// Ingress configures the HTTP proxy.
-type Ingress struct {
+// IngressConfig configures the HTTP proxy.
+type IngressConfig struct {
 	route.Settings
-	Domain          string            // of the cluster
-	DNS             []netip.AddrPort  // for other names; empty: the servers of resolv.conf
-	CertificateFile string            // for names that have no other certificate, see proxy.DefaultCertificate
-	Shared          bool              // other programs listen in the namespace too, and may have ports 80 and 443
-	FrontPorts      route.Ports       // the proxy also listens there, for the Service in front of it; zero: it does not
-	OnChange        func()            // called when the proxy has begun or ceased to listen; must not block
-	Grace           time.Duration     // see proxy.Config
-	Pod             *proxy.Pod        // the same
-	Spool           *spool.Store      // the same
-	Budget          *connlimit.Budget // the same
-	// Failed and Dial are those of proxy.Config.
-	Failed func(model.Failure)
-	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	ClusterDomain          string           // of the cluster
+	Nameservers            []netip.AddrPort // for other names; empty: the servers of resolv.conf
+	DefaultCertificateFile string           // for names that have no other certificate, see proxy.LoadOrCreateCertificate
+	SharedNetns            bool             // other programs listen in the namespace too, and may have ports 80 and 443
+	// the proxy also listens there, for the Service in front of it; zero: it does not
+	ProxyServicePorts route.Ports
+	OnListenChange    func()            // called when the proxy has begun or ceased to listen; must not block
+	GracePeriod       time.Duration     // see proxy.Config
+	Pod               *proxy.PodConfig  // the same
+	Spool             *spool.Store      // the same
+	Budget            *connlimit.Budget // the same
+	// OnFailure and Dial are those of proxy.Config.
+	OnFailure func(model.BackendFailure)
+	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // BaseMemory is what an agent or a pod needs in a small cluster. The clients of its proxy may use the rest.
@@ -153,9 +154,9 @@ type component struct {
 
 // New makes a Node, and starts nothing of it.
 func New(cfg Config) (*Node, error) {
-	n := &Node{cfg: cfg, netns: netns.At(cfg.Node.Netns)}
-	if cfg.Warn == nil {
-		n.cfg.Warn = func(model.ServiceName, string, string) {}
+	n := &Node{cfg: cfg, netns: netns.FromPath(cfg.Node.Netns)}
+	if cfg.RecordWarning == nil {
+		n.cfg.RecordWarning = func(model.ServiceName, string, string) {}
 	}
 	if err := n.connect(); err != nil {
 		n.Close()
@@ -167,12 +168,13 @@ func New(cfg Config) (*Node, error) {
 // connect makes the parts, and the loop that brings each snapshot to them.
 func (n *Node) connect() error {
 	cfg, progress := &n.cfg, new(apply.Progress)
-	metrics := append([]prometheus.Collector{cfg.Board.Collector(cfg.Node.Name), status.SetAside(cfg.Source.Current),
-		status.Build()}, cfg.Metrics...)
+	metrics := append([]prometheus.Collector{cfg.Board.Collector(cfg.Node.Name),
+		status.QuarantineCollector(cfg.Source.Current),
+		status.BuildInfoCollector()}, cfg.Collectors...)
 	var programmers []apply.Programmer
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
-		d.corefile.Note = func(text string) { cfg.Board.Note(cfg.Node.Name, d.corefile.Name(), text) }
+		d.corefile.ReportDifferences = func(text string) { cfg.Board.SetNote(cfg.Node.Name, d.corefile.Name(), text) }
 		publishers = append(publishers, d.publishers()...)
 		if d.members != nil {
 			publishers = append(publishers, d.members)
@@ -193,16 +195,16 @@ func (n *Node) connect() error {
 		}
 		publishers, metrics = append(publishers, n.ingress), append(metrics, n.ingress)
 	}
-	if cfg.Proxy != nil {
+	if cfg.Dataplane != nil {
 		if err := n.openProxy(); err != nil {
 			return err
 		}
-		programmers, metrics = append(programmers, hooked{n.proxy, cfg.Proxy.BeforeProgram}), append(metrics, n.proxy)
+		programmers, metrics = append(programmers, hooked{n.proxy, cfg.Dataplane.BeforeProgram}), append(metrics, n.proxy)
 	}
 	if n.direct != nil {
 		programmers = append(programmers, n.direct)
 	}
-	if cfg.Proxy != nil && cfg.Proxy.Settings != nil {
+	if cfg.Dataplane != nil && cfg.Dataplane.Settings != nil {
 		openings, err := firewall.New(n.netns, n.proxy.Commit, cfg.Log)
 		if err != nil {
 			return err
@@ -210,19 +212,19 @@ func (n *Node) connect() error {
 		n.close, publishers = append(n.close, openings.Close), append(publishers, openings)
 		n.run("firewall", openings.Run)
 	}
-	if cfg.Proxy != nil || cfg.Ingress != nil {
+	if cfg.Dataplane != nil || cfg.Ingress != nil {
 		n.openDrainer()
 		publishers, metrics = append(publishers, n.drainer), append(metrics, n.drainer)
 	}
 	healthAddrs := cfg.Node.Addrs
-	if cfg.HealthAtAllAddrs {
+	if cfg.HealthOnAllAddrs {
 		healthAddrs = nil
 	}
 	health := healthserver.New(healthserver.Config{Netns: n.netns, Sockets: cfg.Sockets, Addrs: healthAddrs,
-		MetricsAddrs: cfg.MetricsAddrs, Progress: progress, Log: cfg.Log, Figures: metrics, Ready: cfg.Ready,
-		Port: cfg.HealthPort, Eager: cfg.Proxy != nil, NoServices: cfg.Proxy == nil,
-		Failed: func(service model.ServiceName, port uint16, err error) {
-			cfg.Warn(service, "FailedToStartServiceHealthcheck",
+		MetricsAddrs: cfg.MetricsAddrs, Progress: progress, Log: cfg.Log, Collectors: metrics, CheckReady: cfg.CheckReady,
+		Port: cfg.HealthPort, BindEagerly: cfg.Dataplane != nil, SkipServicePorts: cfg.Dataplane == nil,
+		OnListenError: func(service model.ServiceName, port uint16, err error) {
+			cfg.RecordWarning(service, "FailedToStartServiceHealthcheck",
 				fmt.Sprintf("node %s failed to start healthcheck %q on port %d: %v", cfg.Node.Name, service, port, err))
 		}})
 	n.health = health
@@ -247,20 +249,27 @@ func (n *Node) serve(name string, f func(context.Context) error) {
 
 // openProxy opens the data path. Close leaves its table in the kernel, so that connections continue.
 func (n *Node) openProxy() (err error) {
-	p := n.cfg.Proxy
+	p := n.cfg.Dataplane
 	n.cfg.Node.Proxy = p.Settings
-	n.proxy, err = kernel.Open(kernel.Config{Netns: n.netns, ServiceCIDRs: p.ServiceCIDRs, IPv4Only: p.IPv4Only,
-		AffinityClients: p.AffinityClients, AllAddrs: p.Settings != nil, Limits: p.Conntrack, Log: n.cfg.Log})
+	n.proxy, err = kernel.Open(kernel.Config{
+		Netns:               n.netns,
+		ServiceCIDRs:        p.ServiceCIDRs,
+		IPv4Only:            p.IPv4Only,
+		MaxAffinityClients:  p.MaxAffinityClients,
+		NodePortsOnAllAddrs: p.Settings != nil,
+		ConntrackLimits:     p.Conntrack,
+		Log:                 n.cfg.Log,
+	})
 	if err != nil {
 		return err
 	}
 	n.close = append(n.close, n.proxy.Close)
-	if err := n.proxy.CanServe(); err != nil {
+	if err := n.proxy.CheckKernelSupport(); err != nil {
 		return err
 	}
-	n.proxy.Except(slices.Collect(maps.Keys(n.cfg.Except))...)
+	n.proxy.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
 	n.run("flows", n.proxy.Run)
-	if p.Localhost {
+	if p.LocalhostNodePorts {
 		n.loopback = localhost.New(localhost.Config{Netns: n.netns, Sockets: n.cfg.Sockets, Log: n.cfg.Log})
 		n.serve("NodePorts at the loopback", n.loopback.Run)
 	}
@@ -277,7 +286,7 @@ func (n *Node) Commit(b *nfnl.Batch) error { return n.proxy.Commit(b) }
 // relay keeps their connections open; its rules stay after Close.
 func (n *Node) announcers() (all []apply.Publisher, err error) {
 	cfg := n.cfg
-	if !cfg.LoadBalancer.Alone {
+	if !cfg.LoadBalancer.SingleNode {
 		r, err := n.openPassing()
 		if err != nil {
 			return nil, err
@@ -288,11 +297,20 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 		if !addr.IsValid() {
 			continue
 		}
-		c := lan.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: addr, More: cfg.Node.Addrs, Log: cfg.Log,
-			Replaced: cfg.Sockets.Handed, Conflict: n.warn("AddressConflict"), Failed: n.warn("announceFailed"),
-			IsNode: cfg.LoadBalancer.IsNode, Unfit: cfg.LoadBalancer.Unfit}
-		if cfg.LoadBalancer.WarnOutside {
-			c.Outside = n.warn("AddressOutsideNetwork")
+		c := lan.Config{
+			Node:               cfg.Node.Name,
+			Netns:              n.netns,
+			Addr:               addr,
+			ExtraAddrs:         cfg.Node.Addrs,
+			Log:                cfg.Log,
+			HasSuccessor:       cfg.Sockets.HasSuccessor,
+			OnConflict:         n.warn("AddressConflict"),
+			OnMissingInterface: n.warn("announceFailed"),
+			IsNodeMAC:          cfg.LoadBalancer.IsNodeMAC,
+			MayHaveFailedOver:  cfg.LoadBalancer.MayHaveFailedOver,
+		}
+		if cfg.LoadBalancer.WarnOffSubnet {
+			c.OnOutsideSubnet = n.warn("AddressOutsideNetwork")
 		}
 		s := lan.New(c)
 		n.speakers, all = append(n.speakers, s), append(all, s)
@@ -304,10 +322,18 @@ func (n *Node) announcers() (all []apply.Publisher, err error) {
 // openBGP makes the BGP speaker. Its sessions last until the next process is ready to open its own.
 func (n *Node) openBGP() {
 	cfg := n.cfg
-	n.bgp = bgp.New(bgp.Config{Node: cfg.Node.Name, Netns: n.netns, Addrs: cfg.Node.Addrs, Log: cfg.Log,
-		Alone: cfg.Sockets.Alone(), Replaced: cfg.Sockets.Handed, Outlived: cfg.LoadBalancer.Outlived,
-		Changed: cfg.LoadBalancer.SessionChanged, AwaitTurn: cfg.LoadBalancer.AwaitTurn})
-	cfg.Board.WatchSessions(cfg.Node.Name, n.bgp.Sessions)
+	n.bgp = bgp.New(bgp.Config{
+		Node:              cfg.Node.Name,
+		Netns:             n.netns,
+		Addrs:             cfg.Node.Addrs,
+		Log:               cfg.Log,
+		PredecessorDone:   cfg.Sockets.PredecessorDone(),
+		HasSuccessor:      cfg.Sockets.HasSuccessor,
+		ForwardsAfterExit: cfg.LoadBalancer.ForwardsAfterExit,
+		OnSessionChange:   cfg.LoadBalancer.OnSessionChange,
+		AcquireResetLock:  cfg.LoadBalancer.AwaitTurn,
+	})
+	cfg.Board.SetBGPSessionSource(cfg.Node.Name, n.bgp.Sessions)
 	n.serve("BGP", n.bgp.Run)
 }
 
@@ -315,21 +341,36 @@ func (n *Node) openBGP() {
 func (n *Node) warn(reason string) func([]model.ServiceName, string) {
 	return func(services []model.ServiceName, text string) {
 		for _, s := range services {
-			n.cfg.Warn(s, reason, text)
+			n.cfg.RecordWarning(s, reason, text)
 		}
 	}
 }
 
 func (n *Node) openIngress() error {
 	i := n.cfg.Ingress
-	certificate, err := proxy.DefaultCertificate(i.CertificateFile)
+	certificate, err := proxy.LoadOrCreateCertificate(i.DefaultCertificateFile)
 	if err != nil {
 		return err
 	}
-	n.ingress, err = proxy.New(proxy.Config{Settings: i.Settings, Netns: n.netns, Sockets: n.cfg.Sockets,
-		Addrs: n.cfg.Node.Addrs, Shared: i.Shared, Front: i.FrontPorts, Default: certificate, Log: n.cfg.Log,
-		OnChange: i.OnChange, Grace: i.Grace, Domain: i.Domain, DNS: i.DNS,
-		Pod: i.Pod, Spool: i.Spool, Budget: i.Budget, Dial: i.Dial, Failed: i.Failed})
+	n.ingress, err = proxy.New(proxy.Config{
+		Settings:           i.Settings,
+		Netns:              n.netns,
+		Sockets:            n.cfg.Sockets,
+		Addrs:              n.cfg.Node.Addrs,
+		SharedNetns:        i.SharedNetns,
+		ProxyServicePorts:  i.ProxyServicePorts,
+		DefaultCertificate: certificate,
+		Log:                n.cfg.Log,
+		OnChange:           i.OnListenChange,
+		GracePeriod:        i.GracePeriod,
+		ClusterDomain:      i.ClusterDomain,
+		Nameservers:        i.Nameservers,
+		Pod:                i.Pod,
+		Spool:              i.Spool,
+		Budget:             i.Budget,
+		Dial:               i.Dial,
+		OnBackendFailure:   i.OnFailure,
+	})
 	if err != nil {
 		return err
 	}
@@ -337,12 +378,12 @@ func (n *Node) openIngress() error {
 	return nil
 }
 
-// Start starts a component: f runs until its context ends.
-type Start func(name string, f func(context.Context) error)
+// StartFunc starts a component: f runs until its context ends.
+type StartFunc func(name string, f func(context.Context) error)
 
 // Start starts all components but DNS, which has a Start of its own. Those that serve clients are started by serve, and
 // should run until the next process has taken over their sockets.
-func (n *Node) Start(run, serve Start) {
+func (n *Node) Start(run, serve StartFunc) {
 	for _, c := range n.components {
 		if c.serves {
 			serve(c.name, c.run)
@@ -359,20 +400,20 @@ func (n *Node) Close() {
 	}
 }
 
-// Mute makes the Node cease to announce addresses and to repair its rules, or begin again.
-func (n *Node) Mute(muted bool) {
+// SetMuted makes the Node cease to announce addresses and to repair its rules, or begin again.
+func (n *Node) SetMuted(muted bool) {
 	n.muted.Store(muted)
 	for _, s := range n.speakers {
-		s.Mute(muted)
+		s.SetMuted(muted)
 	}
 	if n.bgp != nil {
-		n.bgp.Mute(muted)
+		n.bgp.SetMuted(muted)
 	}
 }
 
-// Leave withdraws the routes of a node that is about to stop, and waits for that; or it advertises them again.
-func (n *Node) Leave(leaving bool) {
+// SetLeaving withdraws the routes of a node that is about to stop, and waits for that; or it advertises them again.
+func (n *Node) SetLeaving(leaving bool) {
 	if n.bgp != nil {
-		n.bgp.Leave(leaving)
+		n.bgp.SetLeaving(leaving)
 	}
 }

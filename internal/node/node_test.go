@@ -26,13 +26,13 @@ func config(t *testing.T) Config {
 	return Config{Source: source.NewBuilder(), Board: new(status.Board), Sockets: handover.New(),
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		Node: model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.11")},
-			Netns: netnstest.Namespace(t, "node1").Path()}}
+			Netns: netnstest.NewNamespace(t, "node1").Path()}}
 }
 
 // started returns the names of the components that a Start method starts, and whether they go on during a takeover.
-func started(start func(run, serve Start)) map[string]bool {
+func started(start func(run, serve StartFunc)) map[string]bool {
 	all := map[string]bool{}
-	add := func(serves bool) Start {
+	add := func(serves bool) StartFunc {
 		return func(name string, _ func(context.Context) error) { all[name] = serves }
 	}
 	start(add(false), add(true))
@@ -43,13 +43,13 @@ func TestOnlyWhatServesClientsGoesOnDuringATakeover(t *testing.T) {
 	cfg := config(t)
 	var err error
 	cfg.DNS, err = NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log,
-		Zone: dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}},
-		File: filepath.Join(t.TempDir(), "node1", "names")})
+		Zone:      dns.Zone{Domain: "cluster.local", Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10")}},
+		StateFile: filepath.Join(t.TempDir(), "node1", "names")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Proxy, cfg.LoadBalancer = &Proxy{Localhost: true}, &LoadBalancer{}
-	cfg.Ingress = &Ingress{CertificateFile: filepath.Join(t.TempDir(), "default.pem")}
+	cfg.Dataplane, cfg.LoadBalancer = &DataplaneConfig{LocalhostNodePorts: true}, &LoadBalancerConfig{}
+	cfg.Ingress = &IngressConfig{DefaultCertificateFile: filepath.Join(t.TempDir(), "default.pem")}
 	n, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestTheCorefileOfASnapshotIsInForceBeforeItsNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := model.Empty().With(func(e *model.Edit) {
+	first := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetDNS(&model.DNSConfig{Corefile: ".:53 {\n kubernetes cluster.local {\n namespaces shown\n }\n}"})
 		for _, namespace := range []string{"shown", "hidden"} {
@@ -105,17 +105,17 @@ func TestANodeWithoutPartsAnswers(t *testing.T) {
 	if got := slices.Sorted(maps.Keys(started(n.Start))); !slices.Equal(got, []string{"data path", "health checks"}) {
 		t.Errorf("it starts %q", got)
 	}
-	n.Mute(true)
-	n.AwaitRelease()
-	if ports, known := n.Listening(); !known || ports.HTTP != 0 || !n.Settled() || len(n.Problems()) > 0 {
-		t.Errorf("ports %v, known: %t, settled: %t, problems: %v", ports, known, n.Settled(), n.Problems())
+	n.SetMuted(true)
+	n.WaitForRelease()
+	if ports, known := n.IngressPorts(); !known || ports.HTTP != 0 || !n.IngressPortsKnown() || len(n.Problems()) > 0 {
+		t.Errorf("ports %v, known: %t, settled: %t, problems: %v", ports, known, n.IngressPortsKnown(), n.Problems())
 	}
 	for _, view := range []string{"nftables", "connections", "routes", "dns"} {
 		if _, err := n.show(view, model.ServiceName{}); err == nil {
 			t.Errorf("it shows %s", view)
 		}
 	}
-	if w := n.World(); w.Nodes != nil || w.Names != nil || n.Snapshot().Node.Name != "node1" {
+	if w := n.ExplainInput(); w.Nodes != nil || w.Names != nil || n.Snapshot().Node.Name != "node1" {
 		t.Errorf("it knows %+v", w)
 	}
 }
@@ -129,8 +129,8 @@ func TestANodeThatCannotBeMadeLeavesNothingOpen(t *testing.T) {
 		return len(files)
 	}
 	cfg := config(t)
-	cfg.LoadBalancer = &LoadBalancer{}
-	cfg.Ingress = &Ingress{CertificateFile: filepath.Join(t.TempDir(), "missing", "default.pem")}
+	cfg.LoadBalancer = &LoadBalancerConfig{}
+	cfg.Ingress = &IngressConfig{DefaultCertificateFile: filepath.Join(t.TempDir(), "missing", "default.pem")}
 	before := open()
 	if _, err := New(cfg); err == nil {
 		t.Fatal("no error without a certificate")

@@ -30,9 +30,9 @@ type Pod struct {
 	metrics  http.Handler
 	progress apply.Progress
 
-	complete atomic.Bool                      // everything has been read and applied, at least once
-	unready  atomic.Bool                      // see SetUnready
-	process  atomic.Pointer[corefile.Process] // never nil
+	complete atomic.Bool                              // everything has been read and applied, at least once
+	unready  atomic.Bool                              // see SetUnready
+	process  atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
 // NewPod makes a Pod, and starts nothing of it. The Config's Node has the pod's addresses and no name, because the
@@ -41,11 +41,11 @@ type Pod struct {
 func NewPod(cfg Config) (*Pod, error) {
 	n := &Node{cfg: cfg}
 	p := &Pod{node: n}
-	p.process.Store(new(corefile.Process))
+	p.process.Store(new(corefile.ProcessSettings))
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		cfg.Board.Collector(""), status.SetAside(cfg.Source.Current), status.Build())
-	metrics.MustRegister(cfg.Metrics...)
+		cfg.Board.Collector(""), status.QuarantineCollector(cfg.Source.Current), status.BuildInfoCollector())
+	metrics.MustRegister(cfg.Collectors...)
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
 		publishers = append(d.publishers(), d.members)
@@ -68,7 +68,7 @@ func NewPod(cfg Config) (*Pod, error) {
 }
 
 // Start starts all components. See Node.Start.
-func (p *Pod) Start(run, serve Start) { p.node.Start(run, serve) }
+func (p *Pod) Start(run, serve StartFunc) { p.node.Start(run, serve) }
 
 // Node returns the part of the Pod that answers questions about its state. It has no Proxy.
 func (p *Pod) Node() *Node { return p.node }
@@ -84,12 +84,12 @@ func (readiness) Withdraw(context.Context, *model.Snapshot) error { return nil }
 func (r readiness) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	complete := next.Complete
 	if r.node.ingress != nil {
-		complete = next.IngressesKnown && next.GatewayAPI.Known
+		complete = next.IngressesSynced && next.GatewayAPI.Synced
 	}
 	if d := r.node.cfg.DNS; d != nil {
-		process := d.corefile.Process()
+		process := d.corefile.ProcessSettings()
 		r.process.Store(&process)
-		complete = d.corefile.HasLoaded()
+		complete = d.corefile.HasValidConfig()
 	}
 	if complete {
 		r.complete.Store(true)
@@ -109,10 +109,10 @@ func (p *Pod) Ready() error {
 		if ok, reason := d.server.Ready(); !ok {
 			return errors.New(reason)
 		}
-	case p.node.ingress != nil && (!p.node.ingress.Listening() || !p.node.ingress.GatewaysSettled()):
+	case p.node.ingress != nil && (!p.node.ingress.Listening() || !p.node.ingress.GatewaysSynced()):
 		return errors.New("the HTTP proxy does not listen; see the log")
 	}
-	if ready := p.node.cfg.Ready; ready != nil {
+	if ready := p.node.cfg.CheckReady; ready != nil {
 		return ready()
 	}
 	return nil
@@ -130,7 +130,7 @@ const stuck = time.Minute
 // probes answers at the paths of the agent and of CoreDNS.
 func (p *Pod) probes() *http.ServeMux {
 	live := func(w http.ResponseWriter, _ *http.Request) {
-		if waiting, reached := p.progress.Read(); !reached.IsZero() && !waiting.IsZero() && time.Since(waiting) > stuck {
+		if waiting, reached := p.progress.Times(); !reached.IsZero() && !waiting.IsZero() && time.Since(waiting) > stuck {
 			http.Error(w, "changes are no longer applied", http.StatusServiceUnavailable)
 			return
 		}
@@ -171,7 +171,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 		port = model.DNSMetricsPort
 	}
 	all := map[string]bool{":" + strconv.Itoa(model.HealthPort): false, net.JoinHostPort(host, strconv.Itoa(port)): true}
-	for _, address := range p.process.Load().HTTP {
+	for _, address := range p.process.Load().HTTPAddrs {
 		_, number, _ := net.SplitHostPort(address) // package corefile has checked it
 		if number != strconv.Itoa(port) && number != strconv.Itoa(model.HealthPort) {
 			all[address] = host == ""
@@ -212,7 +212,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			}
 			serving, stop := context.WithCancel(ctx)
 			open[address] = stop
-			servers.Go(func() { _ = drain.Until(serving, &http.Server{Handler: mux}, l, 0) })
+			servers.Go(func() { _ = drain.ServeUntilDone(serving, &http.Server{Handler: mux}, l, 0) })
 		}
 		select {
 		case <-ctx.Done():

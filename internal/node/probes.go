@@ -21,7 +21,7 @@ import (
 func (d *DNS) serveProbes(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
-	if d.cfg.Port == 0 && !d.cfg.Shared {
+	if d.cfg.Port == 0 && !d.cfg.SharedNetns {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
 		ready.HandleFunc("/ready", d.answerReady)
@@ -44,7 +44,7 @@ func (d *DNS) answerReady(w http.ResponseWriter, _ *http.Request) {
 
 // serveHTTP only logs errors, because DNS works without the port.
 func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) {
-	ns := netns.At(d.cfg.Node.Netns)
+	ns := netns.FromPath(d.cfg.Node.Netns)
 	early := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		// The DNS server may not have added the address yet.
 		failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
@@ -55,7 +55,7 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 		return l, err
 	})
 	if err == nil {
-		err = drain.Until(ctx, &http.Server{Handler: h}, l, 0)
+		err = drain.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
 	}
 	if err != nil && ctx.Err() == nil {
 		d.cfg.Log.Warn("dns: probes are not answered", "address", at, "error", err)

@@ -18,7 +18,7 @@ import (
 func TestTheDNSAddressAnswersTheProbesOfCoreDNS(t *testing.T) {
 	cfg := config(t)
 	d, err := NewDNS(DNSConfig{Node: cfg.Node, Sockets: cfg.Sockets, Log: cfg.Log,
-		File: filepath.Join(t.TempDir(), "names"),
+		StateFile: filepath.Join(t.TempDir(), "names"),
 		Zone: dns.Zone{Domain: "cluster.local",
 			Addrs: []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")}}})
 	if err != nil {
@@ -29,7 +29,7 @@ func TestTheDNSAddressAnswersTheProbesOfCoreDNS(t *testing.T) {
 	start := func(_ string, f func(context.Context) error) { running.Go(func() { _ = f(t.Context()) }) }
 	d.Start(start, start)
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true,
-		DialContext: netns.At(cfg.Node.Netns).DialContext}}
+		DialContext: netns.FromPath(cfg.Node.Netns).DialContext}}
 	for url, want := range map[string]int{
 		"http://10.96.0.10:8080/health": http.StatusOK, "http://[fd00:10:96::a]:8080/health": http.StatusOK,
 		"http://10.96.0.10:8181/ready": http.StatusServiceUnavailable, // no names are known

@@ -12,14 +12,14 @@ import (
 
 // The Loop finds these methods by type assertions, which would fail silently.
 var (
-	_ = []apply.Isolator{(*source.Builder)(nil), (*source.View)(nil)}
+	_ = []apply.Isolator{(*source.Builder)(nil), (*source.NodeView)(nil)}
 	_ = []apply.Resetter{(*kernel.Applier)(nil), (*dns.Table)(nil), (*corefile.Applier)(nil)}
 )
 
 // planner runs the plans of this node, to find the objects for which they panic.
 func (n *Node) planner() model.Planner {
 	if d := n.cfg.DNS; d != nil {
-		return trial.New(trial.Config{Names: d.table.Try, Corefile: d.Check})
+		return trial.NewPlanner(trial.Config{PlanDNS: d.table.DryRun, CheckCorefile: d.ValidateCorefile})
 	}
-	return trial.New(trial.Config{})
+	return trial.NewPlanner(trial.Config{})
 }

@@ -34,7 +34,7 @@ type acceptor struct {
 	endHTTP3  context.CancelFunc          // nil while they are not wanted
 
 	mu       sync.Mutex
-	engines  map[model.Connections]*engines
+	engines  map[model.ClientTimeouts]*engines
 	running  sync.WaitGroup // the engines
 	stopping chan struct{}  // closed by stop, after it has set linger
 	linger   time.Duration
@@ -49,13 +49,20 @@ type acceptor struct {
 
 func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.GatewayPort,
 	plain, secure []net.Listener) *acceptor {
-	a := &acceptor{server: s, listeners: append(plain, secure...), errs: make(chan error, len(plain)+len(secure)),
-		front: s.frontOf(class), gateway: gateway, engines: map[model.Connections]*engines{}, stopping: make(chan struct{})}
+	a := &acceptor{
+		server:    s,
+		listeners: append(plain, secure...),
+		errs:      make(chan error, len(plain)+len(secure)),
+		front:     s.frontOf(class),
+		gateway:   gateway,
+		engines:   map[model.ClientTimeouts]*engines{},
+		stopping:  make(chan struct{}),
+	}
 	a.life, a.endLife = context.WithCancel(context.WithoutCancel(ctx))
 	a.opening, a.endOpening = context.WithCancel(a.life)
 	a.twins = map[netip.AddrPort]*udpTwin{}
 	for _, l := range secure {
-		at := wire.AddrOf(l.Addr())
+		at := wire.ToAddrPort(l.Addr())
 		a.twins[at] = &udpTwin{at: at}
 	}
 	for i, l := range a.listeners {
@@ -74,7 +81,7 @@ func (a *acceptor) accept(l net.Listener, secure bool) {
 			if tcp, ok := c.(*connlimit.TCPConn); ok {
 				limited = &tcp.Slot
 			}
-			limited.Rest(time.Now()) // as in nginx, it is idle until its first request
+			limited.EndRequest(time.Now()) // as in nginx, it is idle until its first request
 			a.served.Go(func() { a.serve(a.server.counted(c, a.controller(secure)), limited, secure) })
 		case errno.Temporary(): // such as too many open files
 			time.Sleep(10 * time.Millisecond)
@@ -101,9 +108,9 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		opened()
 		return
 	}
-	c.about.Limited, c.about.HTTP2 = limited, c.http2
+	c.about.LimitSlot, c.about.HTTP2 = limited, c.http2
 	if c.passthrough == nil && c.engines.standard != nil {
-		c.engines.standard.Add(c.Conn, c.about, c.http2)
+		c.engines.standard.AddConn(c.Conn, c.about, c.http2)
 		opened()
 		return
 	}
@@ -111,7 +118,7 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 	a.served.Add(1)
 	forget := context.AfterFunc(a.life, closeSocket)
 	about := c.about
-	ended := func() { forget(); socket.Close(); about.End(); a.served.Done() }
+	ended := func() { forget(); socket.Close(); about.MarkClosed(); a.served.Done() }
 	switch {
 	case c.passthrough != nil:
 		defer ended()
@@ -136,27 +143,27 @@ type opened struct {
 // open reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
 func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
-	peer, local := wire.AddrOf(socket.RemoteAddr()), wire.AddrOf(socket.LocalAddr())
+	peer, local := wire.ToAddrPort(socket.RemoteAddr()), wire.ToAddrPort(socket.LocalAddr())
 	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: local.Port(),
-		Gateway: a.gateway, Socket: peer.Addr().WithZone("")}
-	if err := a.admit(c.about.Socket, func() bool { return translated(socket) }); err != nil {
+		Gateway: a.gateway, SocketAddr: peer.Addr().WithZone("")}
+	if err := a.admit(c.about.SocketAddr, func() bool { return translated(socket) }); err != nil {
 		return c, err
 	}
 	if twin := a.twins[local]; twin != nil {
-		c.about.HasTwin = &twin.open
+		c.about.HasHTTP3 = &twin.open
 	}
-	if c.Conn, err = wire.New(socket, cfg.Timeouts.Client); err != nil {
+	if c.Conn, err = wire.New(socket, cfg.Timeouts.ClientIO); err != nil {
 		return c, err
 	}
-	var settings model.Connections
+	var settings model.ClientTimeouts
 	class := a.controller(secure)
 	if class != nil {
-		settings = class.Connections
+		settings = class.ClientTimeouts
 	}
 	c.engines = a.enginesFor(settings)
 	if b, expected := a.server.balancerAt(c.about.Peer, class); expected {
-		peer := c.about.Socket
-		b.believedBy = func(now *model.Controller) bool {
+		peer := c.about.SocketAddr
+		b.believedBy = func(now *model.ProxyConfig) bool {
 			b, expected := a.server.balancerAt(peer, now)
 			return expected && b.believed
 		}
@@ -167,13 +174,13 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 			return c, err
 		}
 	}
-	c.about.PeerText = c.about.Peer.String()
-	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Head, cfg.Timeouts.Client))); err != nil {
+	c.about.PeerString = c.about.Peer.String()
+	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(settings.Header, cfg.Timeouts.ClientIO))); err != nil {
 		return c, err
 	}
 	if secure {
 		err = c.engines.tls.handshake(&c)
-	} else if !settings.NoHTTP2 {
+	} else if !settings.DisableHTTP2 {
 		c.Conn, c.http2, err = sniff(c.Conn)
 	}
 	if err != nil {

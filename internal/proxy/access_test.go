@@ -20,21 +20,21 @@ func TestAccess(t *testing.T) {
 		return user == "ada" && password == "secret"
 	})}
 	for name, c := range map[string]struct {
-		access   model.Access
+		access   model.AccessControl
 		password string
 		want     int
 	}{
-		"an allowed address":          {model.Access{Allow: here}, "", 200},
-		"another address":             {model.Access{Allow: elsewhere}, "", 403},
-		"a denied address":            {model.Access{Allow: here, Deny: here}, "", 403},
-		"the password":                {model.Access{Basic: basic}, "secret", 200},
-		"a wrong password":            {model.Access{Basic: basic}, "secrets", 401},
-		"no password":                 {model.Access{Basic: basic}, "", 401},
-		"a Secret that was not read":  {model.Access{Basic: &model.BasicAuth{}}, "secret", 401},
-		"both are needed":             {model.Access{Allow: elsewhere, Basic: basic}, "secret", 403},
-		"one is enough: the password": {model.Access{Allow: elsewhere, Basic: basic, Any: true}, "secret", 200},
-		"one is enough: the address":  {model.Access{Allow: here, Basic: basic, Any: true}, "", 200},
-		"one is enough, but none is":  {model.Access{Allow: elsewhere, Basic: basic, Any: true}, "", 401},
+		"an allowed address":          {model.AccessControl{Allow: here}, "", 200},
+		"another address":             {model.AccessControl{Allow: elsewhere}, "", 403},
+		"a denied address":            {model.AccessControl{Allow: here, Deny: here}, "", 403},
+		"the password":                {model.AccessControl{Basic: basic}, "secret", 200},
+		"a wrong password":            {model.AccessControl{Basic: basic}, "secrets", 401},
+		"no password":                 {model.AccessControl{Basic: basic}, "", 401},
+		"a Secret that was not read":  {model.AccessControl{Basic: &model.BasicAuth{}}, "secret", 401},
+		"both are needed":             {model.AccessControl{Allow: elsewhere, Basic: basic}, "secret", 403},
+		"one is enough: the password": {model.AccessControl{Allow: elsewhere, Basic: basic, SatisfyAny: true}, "secret", 200},
+		"one is enough: the address":  {model.AccessControl{Allow: here, Basic: basic, SatisfyAny: true}, "", 200},
+		"one is enough, but none is":  {model.AccessControl{Allow: elsewhere, Basic: basic, SatisfyAny: true}, "", 401},
 	} {
 		w := policy(t, model.RoutePolicy{Access: &c.access})
 		req := httptest.NewRequest(http.MethodGet, "http://x/", nil)
@@ -76,11 +76,12 @@ func TestExternalAuth(t *testing.T) {
 		i.Rules = []model.IngressRule{{Host: "x",
 			Paths: []model.IngressPath{{Path: "/auth", Backend: i.Rules[0].Paths[0].Backend}}}}
 	})
-	e := &model.ExternalAuth{Path: literal("/auth/check"), Headers: []string{"x-test-user"},
-		Set: []model.Header{{Name: "X-Forwarded-Host", Value: model.Text{{Variable: "http_host"}}}}}
+	e := &model.ExternalAuth{Path: literal("/auth/check"), ResponseHeaders: []string{"x-test-user"},
+		RequestHeaders: []model.Header{{Name: "X-Forwarded-Host", Value: model.Template{{Variable: "http_host"}}}}}
 	i = w.change(i, func(i *model.Ingress) {
-		i.EditPolicy().Access = &model.Access{External: e}
-		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Test-Token", Value: model.Text{{Variable: "upstream_http_x_test_user"}}}}
+		i.EditPolicy().Access = &model.AccessControl{External: e}
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Test-Token",
+			Value: model.Template{{Variable: "upstream_http_x_test_user"}}}}
 	})
 	for cookie, want := range map[string]string{
 		"user=ada": "200 /a host=x X-Test-Token=ada X-Test-User=ada", "user=eve": "403", "broken=1": "500", "": "401",
@@ -97,8 +98,8 @@ func TestExternalAuth(t *testing.T) {
 	}
 	w.change(i, func(i *model.Ingress) {
 		signIn := *e
-		signIn.SignIn = model.Text{{Literal: "https://login?rd="}, {Variable: "escaped_request_uri"}}
-		i.EditPolicy().Access = &model.Access{External: &signIn}
+		signIn.SignInURL = model.Template{{Literal: "https://login?rd="}, {Variable: "escaped_request_uri"}}
+		i.EditPolicy().Access = &model.AccessControl{External: &signIn}
 	})
 	res, _ := w.send(http.MethodGet, "http://x/a?b=c")
 	if to := res.Header.Get("Location"); res.StatusCode != 302 || to != "https://login?rd=%2Fa%3Fb%3Dc" {
@@ -106,8 +107,8 @@ func TestExternalAuth(t *testing.T) {
 	}
 	for _, always := range []bool{false, true} {
 		e := *e
-		e.Cookies = always
-		w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.Access{External: &e} })
+		e.AlwaysSetCookie = always
+		w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.AccessControl{External: &e} })
 		for cookie, want := range map[string]bool{"user=ada": true, "user=eve": always} {
 			res, _ := w.send(http.MethodGet, "http://x/a", "Cookie: "+cookie)
 			if got := res.Header.Get("Set-Cookie") == "seen=1"; got != want {
@@ -122,10 +123,11 @@ func TestAuthenticationIsForThePathOfTheBackend(t *testing.T) {
 	var asked atomic.Pointer[http.Request]
 	server := backend(t, func(_ http.ResponseWriter, r *http.Request) { asked.Store(r) })
 	w := start(t, nil)
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", server)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", server)) })
 	i := w.serve("x", sayingPath(t, ""))
 	w.change(i, func(i *model.Ingress) {
-		i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
+		i.EditPolicy().Access = &model.AccessControl{External: &model.ExternalAuth{Host: "auth.default.svc",
+			Path: literal("/")}}
 	})
 	for _, c := range pathsForBackends {
 		asked.Store(&http.Request{})
@@ -140,8 +142,8 @@ func TestAuthenticationIsForThePathOfTheBackend(t *testing.T) {
 
 func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 	const domain = "K8s.example."
-	w := start(t, func(c *Config) { c.Domain = domain })
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", saying(t, ""))) })
+	w := start(t, func(c *Config) { c.ClusterDomain = domain })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", saying(t, ""))) })
 	w.change(w.serve("x", saying(t, "app")), func(i *model.Ingress) {
 		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc.k8s.example/"})
 	})
@@ -161,7 +163,7 @@ func TestResponsesAreSentAtTheirRate(t *testing.T) {
 	}{{100_000, 0, 500 * time.Millisecond}, {100_000, 30_000, 200 * time.Millisecond}, {1, len(body), 0}} {
 		w.change(i, func(i *model.Ingress) {
 			policy := i.EditPolicy()
-			policy.Rate, policy.RateAfter = c.rate, c.after
+			policy.ResponseRate, policy.ResponseRateAfter = c.rate, c.after
 		})
 		start := time.Now()
 		if got := w.get("http://x/"); got != "200 "+body {
@@ -174,7 +176,7 @@ func TestResponsesAreSentAtTheirRate(t *testing.T) {
 }
 
 func TestAClientThatSendsTooMuchIsRefused(t *testing.T) {
-	w := policy(t, model.RoutePolicy{Limits: &model.Limits{PerMinute: 1}})
+	w := policy(t, model.RoutePolicy{Limits: &model.RateLimits{PerMinute: 1}})
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "200") {
 		t.Error(got)
 	}
@@ -195,7 +197,8 @@ func TestOnlyTheServerForAuthenticationGetsProxyAuthorization(t *testing.T) {
 		}
 	}))
 	w.change(i, func(i *model.Ingress) {
-		i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{Host: "auth.default.svc", Path: literal("/")}}
+		i.EditPolicy().Access = &model.AccessControl{External: &model.ExternalAuth{Host: "auth.default.svc",
+			Path: literal("/")}}
 	})
 	if res, body := w.send(http.MethodGet, "http://x/", "Proxy-Authorization: secret"); body != "[]" {
 		t.Errorf("%d %s", res.StatusCode, body)

@@ -15,12 +15,12 @@ func (s *Server) Name() string { return "ingress" }
 // Plan is what the proxy does now.
 func (s *Server) Plan() *route.Plan { return s.routes.Load().Plan }
 
-// Backends returns the open connections to backends.
-func (s *Server) Backends() *upstream.Sockets { return &s.chain.Names.Dialer.Sockets }
+// BackendConns returns the open connections to backends.
+func (s *Server) BackendConns() *upstream.BackendConns { return &s.chain.Resolver.Dialer.Conns }
 
 // Withdraw stops sending requests to routes and backends that next does not have.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
-	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesKnown {
+	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesSynced {
 		return err
 	}
 	s.mu.Lock()
@@ -33,7 +33,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 
 // Publish takes over next. Pools of held Services keep the backends that they have.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
-	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesKnown {
+	if err := ctx.Err(); err != nil || !next.Complete || !next.IngressesSynced {
 		return err
 	}
 	s.mu.Lock()
@@ -41,10 +41,10 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.newest.Store(next)
 	s.planned = s.planned.Next(next)
 	s.show(s.planned.Hold(held, s.Plan()))
-	s.streams.Follow(s.planned)
+	s.streams.Apply(s.planned)
 	s.fed.Store(true)
 	s.classes.changed.Notify()
-	if next.GatewayAPI.Known { // a part of the routes would give wrong errors 404
+	if next.GatewayAPI.Synced { // a part of the routes would give wrong errors 404
 		s.gateways.changed.Notify()
 	}
 	select {

@@ -11,11 +11,11 @@ import (
 	"minato/internal/proxy/proxytest"
 )
 
-const hello = proxytest.Hello
+const hello = proxytest.HelloResponse
 
 func TestARequestSurvivesTheEndOfAKeptConnection(t *testing.T) {
 	w := start(t, nil)
-	w.serve("x", proxytest.Scripted(t, []string{hello}, []string{hello, hello}))
+	w.serve("x", proxytest.StartScriptedBackend(t, []string{hello}, []string{hello, hello}))
 	for i := range 3 { // the backend ends its first connection when it has read the second request
 		if got := w.get("http://x/"); got != "200 hello" {
 			t.Errorf("request %d: %s", i, got)
@@ -25,7 +25,8 @@ func TestARequestSurvivesTheEndOfAKeptConnection(t *testing.T) {
 
 func TestHeadersOfResponsesAreBounded(t *testing.T) {
 	w := start(t, nil)
-	w.serve("x", proxytest.Scripted(t, []string{"HTTP/1.1 200 OK\r\nA: " + strings.Repeat("x", message.MaxResponseHead) + "\r\n\r\n"}))
+	w.serve("x", proxytest.StartScriptedBackend(t,
+		[]string{"HTTP/1.1 200 OK\r\nA: " + strings.Repeat("x", message.MaxResponseHead) + "\r\n\r\n"}))
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "502 ") {
 		t.Errorf("%.100s", got)
 	}
@@ -42,7 +43,7 @@ func TestABodyMayBeLargerThanHeaders(t *testing.T) {
 
 func TestAnUpgradeSurvivesTheEndOfAKeptConnection(t *testing.T) {
 	w := start(t, nil)
-	w.serve("x", proxytest.Scripted(t, []string{hello},
+	w.serve("x", proxytest.StartScriptedBackend(t, []string{hello},
 		[]string{"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"}))
 	const get = "GET / HTTP/1.1\r\nHost: x\r\n"
 	got := statuses(t, w.plain, get+"\r\n"+get+"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -61,7 +62,7 @@ func TestHeadersOfTheServerForAuthenticationHaveASmallerBound(t *testing.T) {
 	auth := backend(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("A", strings.Repeat("x", int(size.Load())))
 	})
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", auth)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", auth)) })
 	for n, want := range map[int32]string{60 << 10: "200 ", 70 << 10: "500 "} {
 		size.Store(n)
 		if got := w.get("http://x/"); !strings.HasPrefix(got, want) {

@@ -20,10 +20,10 @@ import (
 
 // limited starts a world in a process with so many files and so much memory.
 func limited(t *testing.T, files int, memory int64) (*world, *connlimit.Limits) {
-	limits := connlimit.For(files, memory, slog.New(slog.DiscardHandler))
+	limits := connlimit.NewWithCapacity(files, memory, slog.New(slog.DiscardHandler))
 	return start(t, func(c *Config) {
 		c.Budget, c.Sockets = limits.Budget, handover.New()
-		c.Sockets.Guard(limits.Listener)
+		c.Sockets.WrapListeners(limits.Listener)
 	}), limits
 }
 
@@ -69,8 +69,8 @@ func TestTheStreamsOfOneClientLeaveRoomForOthers(t *testing.T) {
 func TestARequestWithoutRoomGetsNoBody(t *testing.T) {
 	w, _ := limited(t, 256, 1<<40)
 	w.change(w.serve("events", backend(t, endless)), func(i *model.Ingress) {
-		i.Controller = &model.Controller{Headers: model.ClassHeaders{Response: []model.Header{
-			{Name: "X-A", Value: slices.Repeat(model.Text{{Variable: "args"}}, 100)}}}}
+		i.TakenOverConfig = &model.ProxyConfig{Headers: model.ClassHeaders{Response: []model.Header{
+			{Name: "X-A", Value: slices.Repeat(model.Template{{Variable: "args"}}, 100)}}}}
 	})
 	greedy := w.client(true, nil)
 	for _, query := range append(make([]string, 40), strings.Repeat("a", 1000)) {
@@ -95,7 +95,7 @@ func TestAMirrorThatHangsLeavesHalfOfTheRoom(t *testing.T) {
 	for range 48 {
 		begins(t, "a request", askOver(c, "x"), "200")
 	}
-	if n := w.chain.Copies(); n == 0 || n > 6+42/2 {
+	if n := w.chain.MirrorsInFlight(); n == 0 || n > 6+42/2 {
 		t.Errorf("%d copies are on their way", n)
 	}
 }
@@ -140,12 +140,12 @@ func TestTheOldestIdleConnectionMakesRoom(t *testing.T) {
 }
 
 func TestVariablesCannotMultiplyARequest(t *testing.T) {
-	cookie := model.Text{{Variable: "http_cookie"}}
+	cookie := model.Template{{Variable: "http_cookie"}}
 	long := slices.Repeat(cookie, 3000)
 	many := slices.Repeat([]model.Header{{Name: "X-A", Value: cookie}}, 3000)
 	asking := func(e model.ExternalAuth) model.RoutePolicy {
 		e.Host, e.Path = "x.default.svc", literal("/")
-		return model.RoutePolicy{Access: &model.Access{External: &e}}
+		return model.RoutePolicy{Access: &model.AccessControl{External: &e}}
 	}
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "ok"))
@@ -153,12 +153,12 @@ func TestVariablesCannotMultiplyARequest(t *testing.T) {
 		"one header":   {RequestHeaders: []model.Header{{Name: "X-A", Value: long}}},
 		"many headers": {RequestHeaders: many},
 		"the response": {ResponseHeaders: many},
-		"an answer":    {Answer: &model.Answer{Status: 200, Body: long}},
+		"an answer":    {StaticResponse: &model.StaticResponse{Status: 200, Body: long}},
 		"a hash":       {HashBy: long},
-		"auth-url":     asking(model.ExternalAuth{Set: many}),
+		"auth-url":     asking(model.ExternalAuth{RequestHeaders: many}),
 		"its cache":    asking(model.ExternalAuth{Cache: &model.AuthCache{Key: long}}),
 		"many steps": {Snippet: &model.Snippet{Steps: slices.Repeat([]model.SnippetStep{
-			{Set: &model.SnippetSet{Variable: model.SetVariable + "a", Value: cookie}}}, 3000)}},
+			{Set: &model.SnippetSet{Variable: model.SetVariablePrefix + "a", Value: cookie}}}, 3000)}},
 	} {
 		w.change(i, func(i *model.Ingress) { *i.EditPolicy() = p })
 		for size, want := range map[int]int{1: 200, 30_000: 500} {

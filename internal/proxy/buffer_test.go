@@ -22,9 +22,11 @@ import (
 // buffering serves host x with buffered requests. A client can get 2 MB of the folder.
 func buffering(t *testing.T, folder string, backends ...string) (*world, *model.Ingress) {
 	w := start(t, func(c *Config) {
-		c.Spool = spool.New(folder, spool.Limits{Disk: 4 << 20, Spare: 1}, slog.New(slog.DiscardHandler))
+		c.Spool = spool.New(folder, spool.Limits{Disk: 4 << 20, MinFreeDisk: 1}, slog.New(slog.DiscardHandler))
 	})
-	return w, w.change(w.serve("x", backends...), func(i *model.Ingress) { i.EditPolicy().Proxying.Buffer = true })
+	return w, w.change(w.serve("x", backends...), func(i *model.Ingress) {
+		i.EditPolicy().ProxyOptions.BufferRequest = true
+	})
 }
 
 // numbered returns a text in which no part can take the place of another.
@@ -60,7 +62,7 @@ server.serve_forever()
 `
 
 func wsgiref(t *testing.T) (addr string) {
-	cmd := exec.CommandContext(t.Context(), need.Program(t, "python3"), "-c", wsgiProgram)
+	cmd := exec.CommandContext(t.Context(), need.RequireBinary(t, "python3"), "-c", wsgiProgram)
 	out, _ := cmd.StdoutPipe()
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start Python: %v", err)
@@ -197,7 +199,7 @@ func TestDialoguesAreNotBuffered(t *testing.T) {
 func TestAMirrorGetsABufferedBody(t *testing.T) {
 	copies := make(chan string, 1)
 	w, i := buffering(t, t.TempDir(), backend(t, answerWithBody))
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetService(newService("mirror", backend(t, func(_ http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			copies <- string(body)

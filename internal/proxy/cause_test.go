@@ -53,14 +53,14 @@ func TestOnlyTheOperatorLearnsTheCauseOfError502(t *testing.T) {
 		"handshake.*unknown authority":             serviceAt("a", device(t, stranger)) + verified,
 		"common name.*minato.io/pin-certificate":   serviceAt("a", device(t, nameless)) + verified,
 		"does not speak TLS":                       serviceAt("a", saying(t, "plain")) + verified,
-		"no valid response":                        serviceAt("a", proxytest.Scripted(t, banner, banner, banner)),
+		"no valid response":                        serviceAt("a", proxytest.StartScriptedBackend(t, banner, banner, banner)),
 	} {
 		t.Run(want, func(t *testing.T) {
 			var log strings.Builder
-			reports, target := make(chan model.Failure, 3), freeTarget(t)
+			reports, target := make(chan model.BackendFailure, 3), freeTarget(t)
 			s := startSite(t, func(c *Config) {
 				c.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-				c.Failed = func(f model.Failure) { reports <- f }
+				c.OnBackendFailure = func(f model.BackendFailure) { reports <- f }
 			})
 			s.open(target, objects, gatewayAt("g", 80, target, plainListener), routeTo("g", "HTTPRoute", "r", to("a")))
 			for range cap(reports) {

@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// DefaultCertificate is the self-signed one for names without a certificate. It is kept in file, so that an exception
-// in a browser outlives a restart. If the file is missing, expired, or damaged, as by a full disk, a new one is
-// made. Without a file, it is not kept.
-func DefaultCertificate(file string) (*tls.Certificate, error) {
+// LoadOrCreateCertificate is the self-signed one for names without a certificate. It is kept in file, so that an
+// exception in a browser outlives a restart. If the file is missing, expired, or damaged, as by a full disk, a new one
+// is made. Without a file, it is not kept.
+func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
 	if c, err := tls.LoadX509KeyPair(file, file); err == nil && time.Now().Before(c.Leaf.NotAfter) {
 		return &c, nil
 	}

@@ -16,7 +16,7 @@ func TestADefaultCertificateThatAWrongClockHasMadeIsReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := DefaultCertificate(file)
+	c, err := LoadOrCreateCertificate(file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,21 +69,21 @@ func (s *Server) routesAt(class string) func() *filter.Routes {
 		all, v := s.routes.Load(), last.Load()
 		if v == nil || v.of != all {
 			v = &view{*all, all}
-			v.Plan = all.Plan.At(class)
+			v.Plan = all.Plan.ClassView(class)
 			last.Store(v)
 		}
 		return &v.Routes
 	}
 }
 
-// own is for upstream.Names.
+// own is for upstream.Resolver.
 func (s *Server) own(class string, port uint16) netip.AddrPort {
 	ports := s.state.Load().ports
-	at := map[uint16]uint16{route.UsualPorts.HTTP: ports.HTTP, route.UsualPorts.HTTPS: ports.HTTPS}[port]
+	at := map[uint16]uint16{route.DefaultPorts.HTTP: ports.HTTP, route.DefaultPorts.HTTPS: ports.HTTPS}[port]
 	listening := at != 0
 	if class != "" {
-		at = s.newest.Load().ClassTarget(class, port)
-		listening, _ = s.ServesTarget(at)
+		at = s.newest.Load().ClassTargetPort(class, port)
+		listening, _ = s.ListensOnTargetPort(at)
 	}
 	if !listening {
 		return netip.AddrPort{}
@@ -91,22 +91,22 @@ func (s *Server) own(class string, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(s.cfg.Addrs[0], at)
 }
 
-// leadsHere is for upstream.Names.
+// leadsHere is for upstream.Resolver.
 func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
 	now, front := s.newest.Load(), model.ClassService(class)
 	if pod := s.cfg.Pod; pod != nil {
-		if front = pod.Service; pod.RangesOf == front && runsAt(now, front, at.Addr()) { // by its host ports
+		if front = pod.ProxyService; pod.SourceRangesService == front && runsAt(now, front, at.Addr()) { // by its host ports
 			return true
 		}
-	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().AtNode(at.Addr()) {
+	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {
 		return true
 	}
 	has := func(name model.ServiceName) bool {
 		svc := now.Service(name)
 		return svc != nil && slices.ContainsFunc(svc.Frontends, func(f model.Frontend) bool { return f.Addr == at })
 	}
-	return has(front) || slices.ContainsFunc(now.Controllers, func(c *model.Controller) bool {
-		return c.ServedAt(class) && has(c.Front())
+	return has(front) || slices.ContainsFunc(now.TakenOverConfigs, func(c *model.ProxyConfig) bool {
+		return c.IsServedAt(class) && has(c.PublishService())
 	})
 }
 
@@ -114,7 +114,7 @@ func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
 func runsAt(s *model.Snapshot, name model.ServiceName, node netip.Addr) bool {
 	if svc := s.Service(name); svc != nil {
 		for b := range svc.AllBackends() {
-			if n := s.NodeNamed(b.NodeName); n != nil && slices.Contains(n.Addrs, node) {
+			if n := s.NodeByName(b.NodeName); n != nil && slices.Contains(n.Addrs, node) {
 				return true
 			}
 		}
@@ -127,7 +127,7 @@ func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 	uses := map[uint16]*targetUse{}
 	for _, p := range []*route.Plan{last, plan} {
 		for _, class := range p.Classes() {
-			at := p.Targets(class)
+			at := p.TargetPorts(class)
 			if at == (route.Ports{}) {
 				continue
 			}
@@ -145,7 +145,7 @@ func classSockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 // gatewaySockets calls follow for the target ports of Gateways that differ between two plans.
 func gatewaySockets(last, plan *route.Plan, follow func(uint16, *targetUse)) {
 	plan.PortChanges(last, func(number uint16, p *table.Port) {
-		if p == nil || !model.IsTargetPort(int(number)) {
+		if p == nil || !model.IsGatewayTargetPort(int(number)) {
 			follow(number, nil)
 		} else {
 			follow(number, gatewayUse(p))

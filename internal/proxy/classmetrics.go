@@ -45,7 +45,7 @@ func newCollector(s *Server) *collector {
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.Metrics.Collect(out)
 	snapshot, taken := c.server.newest.Load(), map[string]bool{}
-	for _, class := range snapshot.Controllers {
+	for _, class := range snapshot.TakenOverConfigs {
 		if !class.Flags.Metrics.Enabled {
 			continue
 		}
@@ -55,8 +55,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 		taken[controller] = true
 		s := classScrape{collector: c, class: class, snapshot: snapshot, plan: c.server.Plan()}
-		if class.Placement == model.AtOwnAddress {
-			s.plan = s.plan.At(class.Class)
+		if class.Placement == model.AtDedicatedAddress {
+			s.plan = s.plan.ClassView(class.Class)
 		}
 		hostname, _ := os.Hostname() // without one, the label is empty
 		collectWith(out, s.collectController, prometheus.Labels{"controller_class": controller,
@@ -73,7 +73,7 @@ func collectWith(out chan<- prometheus.Metric, collect prometheus.CollectorFunc,
 // classScrape reads the metrics of one class once.
 type classScrape struct {
 	*collector
-	class    *model.Controller
+	class    *model.ProxyConfig
 	snapshot *model.Snapshot
 	plan     *route.Plan
 }
@@ -85,7 +85,7 @@ func send(out chan<- prometheus.Metric, kind prometheus.ValueType, name, help st
 		pairs[labels[n]] = labels[n+1]
 	}
 	// A certificate may have a name that is no UTF-8, and must not spoil the other series.
-	if m, err := prometheus.NewConstMetric(prometheus.NewDesc(record.NginxPrefix+name, help, nil, pairs), kind,
+	if m, err := prometheus.NewConstMetric(prometheus.NewDesc(record.NginxMetricPrefix+name, help, nil, pairs), kind,
 		value); err == nil {
 		out <- m
 	}
@@ -93,10 +93,10 @@ func send(out chan<- prometheus.Metric, kind prometheus.ValueType, name, help st
 
 func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	counted := s.Classes.Of(s.class)
+	counted := s.Classes.Get(s.class)
 	counted.Collect(out)
 	send(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(counted.Requests.Load()))
-	if s.plan.Port(route.IngressPort(false)).Controller.TakenOver() { // else connections belong to no class
+	if s.plan.Port(route.IngressPort(false)).Controller.IsTakenOver() { // else connections belong to no class
 		closed := counted.Closed.Load() // first, so that the difference is never negative
 		accepted := counted.Accepted.Load()
 		send(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
@@ -106,7 +106,8 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 				"state", state)
 		}
 	}
-	collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: record.NginxPrefix + "nginx"}).Collect(out)
+	collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: record.NginxMetricPrefix + "nginx"}).Collect(
+		out)
 	send(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
 
 	now := s.config()
@@ -142,7 +143,7 @@ func (s classScrape) rules(yield func(*table.Rule) bool) {
 	}
 }
 
-func (s classScrape) has(c *model.Controller) bool { return c != nil && c.Class == s.class.Class }
+func (s classScrape) has(c *model.ProxyConfig) bool { return c != nil && c.Class == s.class.Class }
 
 func (s classScrape) config() config {
 	hash := crc32.NewIEEE()
@@ -150,8 +151,8 @@ func (s classScrape) config() config {
 		fmt.Fprintln(hash, r.Host, r)
 	}
 	for i := range s.snapshot.Ingresses() {
-		if s.has(i.Controller) && i.Written != nil {
-			fmt.Fprintln(hash, i.Name, i.Written.Annotations)
+		if s.has(i.TakenOverConfig) && i.Raw != nil {
+			fmt.Fprintln(hash, i.Name, i.Raw.Annotations)
 		}
 	}
 	s.mu.Lock()
@@ -189,7 +190,7 @@ func (s classScrape) collectCertificates(out chan<- prometheus.Metric) {
 		if h.TLS == nil || h.Name == "" || h.Passthrough != nil {
 			continue
 		}
-		if i := s.snapshot.Ingress(h.TLS.Source.ObjectName); i != nil && s.has(i.Controller) {
+		if i := s.snapshot.Ingress(h.TLS.Source.ObjectName); i != nil && s.has(i.TakenOverConfig) {
 			secret, _ := model.ParseObjectName(h.TLS.Secret) // zero if none is named
 			if h.TLS.Certificate == nil || h.TLS.Certificate == s.class.DefaultCertificate {
 				secret = byDefault
@@ -217,12 +218,12 @@ func sendCertificate(out chan<- prometheus.Metric, host string, secret model.Obj
 }
 
 // counted returns a socket that counts as a connection of a class until it is closed. The class may be nil.
-func (s *Server) counted(socket net.Conn, class *model.Controller) net.Conn {
+func (s *Server) counted(socket net.Conn, class *model.ProxyConfig) net.Conn {
 	tcp, is := socket.(connlimit.Socket)
 	if class == nil || !class.Flags.Metrics.Enabled || !is {
 		return socket
 	}
-	counts := s.chain.Metrics.Classes.Of(class)
+	counts := s.chain.Metrics.Classes.Get(class)
 	counts.Accepted.Add(1)
-	return connlimit.OnClose(tcp, func() { counts.Closed.Add(1) })
+	return connlimit.WithCloseHook(tcp, func() { counts.Closed.Add(1) })
 }

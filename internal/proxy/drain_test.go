@@ -14,7 +14,7 @@ import (
 // backendsOf lists the proxy's connections to the backends of a Service.
 func (w *world) backendsOf(service string) (all []model.Connection) {
 	s := newService(service)
-	w.Backends().List(map[model.ServiceName]*model.Service{s.Name: s}, nil,
+	w.BackendConns().List(map[model.ServiceName]*model.Service{s.Name: s}, nil,
 		func(c model.Connection) { all = append(all, c) })
 	return all
 }
@@ -23,8 +23,8 @@ func (w *world) backendsOf(service string) (all []model.Connection) {
 func (w *world) expectDrained(service string, client io.Reader) error {
 	w.t.Helper()
 	eventually(w.t, "one connection to the backend", func() bool { return len(w.backendsOf(service)) == 1 })
-	w.edit(func(e *model.Edit) { e.SetService(newService(service, nobody(w.t))) })
-	w.Backends().End(w.backendsOf(service), func([]model.Connection, error) {})
+	w.edit(func(e *model.Editor) { e.SetService(newService(service, nobody(w.t))) })
+	w.BackendConns().CloseConnections(w.backendsOf(service), func([]model.Connection, error) {})
 	_, err := io.ReadAll(client)
 	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
 		w.t.Errorf("the client still waits: %v", err)
@@ -79,7 +79,7 @@ func TestADrainedResponseDoesNotLookComplete(t *testing.T) {
 }
 
 func TestAConnectionOfTCPServicesIsDrained(t *testing.T) {
-	w := startStream(t, func(c *model.Controller) { c.StreamSettings.Silence = 10 * wait },
+	w := startStream(t, func(c *model.ProxyConfig) { c.StreamSettings.IdleTimeout = 10 * wait },
 		streams(t, func(c net.Conn) { io.Copy(io.Discard, c) }))
 	w.expectDrained("git", w.dial("127.0.0.1"))
 }

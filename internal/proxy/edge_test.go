@@ -21,8 +21,8 @@ import (
 func besideNginx(t *testing.T, client time.Duration, newBackend func(*testing.T) string,
 	check func(t *testing.T, addr string)) {
 	t.Run("minato", func(t *testing.T) {
-		w := start(t, func(c *Config) { c.Timeouts.Client = client })
-		w.change(w.serve("x", newBackend(t)), func(i *model.Ingress) { i.EditPolicy().Upstream.Read = shortTimeout })
+		w := start(t, func(c *Config) { c.Timeouts.ClientIO = client })
+		w.change(w.serve("x", newBackend(t)), func(i *model.Ingress) { i.EditPolicy().Upstream.ReadTimeout = shortTimeout })
 		check(t, w.plain)
 	})
 	if engine == route.EngineMinato { // once is enough
@@ -58,7 +58,9 @@ func counting(t *testing.T) string {
 func TestASmallPUTSurvivesTheEndOfAKeptConnection(t *testing.T) {
 	for method, want := range map[string]string{"PUT": "200 200 200 200", "POST": "200 502 200 502"} {
 		t.Run(method, func(t *testing.T) {
-			closing := func(t *testing.T) string { return proxytest.Scripted(t, slices.Repeat([][]string{{hello}}, 4)...) }
+			closing := func(t *testing.T) string {
+				return proxytest.StartScriptedBackend(t, slices.Repeat([][]string{{hello}}, 4)...)
+			}
 			besideNginx(t, wait, closing, func(t *testing.T, addr string) {
 				var got []string
 				for range 4 {
@@ -177,9 +179,9 @@ func TestAClassThatWasTakenOverUpgradesAWebSocketWithoutConnection(t *testing.T)
 		}
 		fmt.Fprintf(c, "HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
 	}))
-	taken := new(model.Controller)
+	taken := new(model.ProxyConfig)
 	for _, c := range []struct {
-		class   *model.Controller
+		class   *model.ProxyConfig
 		request string
 		want    int
 	}{
@@ -187,7 +189,7 @@ func TestAClassThatWasTakenOverUpgradesAWebSocketWithoutConnection(t *testing.T)
 		{nil, "1.1\r\nUpgrade: websocket", 200}, {taken, "1.0\r\nUpgrade: websocket", 200},
 		{taken, "1.1\r\nUpgrade: h2c", 200}, {taken, "1.1\r\nUpgrade: websocket, h2c", 200},
 	} {
-		w.change(i, func(i *model.Ingress) { i.Controller = c.class })
+		w.change(i, func(i *model.Ingress) { i.TakenOverConfig = c.class })
 		conn := connect(t, w.plain)
 		io.WriteString(conn, "GET / HTTP/"+c.request+"\r\nHost: x\r\n\r\n")
 		if res, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || res.StatusCode != c.want {

@@ -14,11 +14,12 @@ func TestARequestOutlivesThePoolOfItsRule(t *testing.T) {
 	other := w.serve("y", echo(t))
 	checking, edited := make(chan struct{}), make(chan struct{})
 	i = w.change(i, func(i *model.Ingress) {
-		i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Passwords: model.HidePasswords(func(_, _ string) bool {
-			close(checking)
-			<-edited
-			return true
-		})}}
+		i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Passwords: model.HidePasswords(
+			func(_, _ string) bool {
+				close(checking)
+				<-edited
+				return true
+			})}}
 	})
 	go func() {
 		defer close(edited)

@@ -33,11 +33,11 @@ func (a *acceptor) port(secure bool) *table.Port {
 	if a.gateway == nil {
 		return a.front.plan().Port(route.IngressPort(secure))
 	}
-	return filter.PortOf(a.front.plan(), a.gateway, secure)
+	return filter.LookupPort(a.front.plan(), a.gateway, secure)
 }
 
 // controller returns the settings that count for new connections; nil if there are none.
-func (a *acceptor) controller(secure bool) *model.Controller {
+func (a *acceptor) controller(secure bool) *model.ProxyConfig {
 	if port := a.port(secure); port != nil {
 		return port.Controller
 	}
@@ -46,7 +46,7 @@ func (a *acceptor) controller(secure bool) *model.Controller {
 
 // enginesFor returns the engines for some settings, and starts them when they are first needed. The caller must
 // call Done of their opening.
-func (a *acceptor) enginesFor(c model.Connections) *engines {
+func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if e := a.engines[c]; e != nil {
@@ -60,10 +60,10 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 		clear(a.engines)
 	}
 	cfg, chain := &a.server.cfg, a.front.chain
-	silence, idle := cfg.Timeouts.Client, cmp.Or(c.Idle, cfg.Timeouts.Idle)
-	head, window := cmp.Or(c.Head, silence), cfg.Budget.HTTP2Window()
-	e := &engines{tls: newTerminator(a.front.plan, cfg.Default, a.server.staples), retired: make(chan struct{})}
-	if c.NoHTTP2 {
+	silence, idle := cfg.Timeouts.ClientIO, cmp.Or(c.Idle, cfg.Timeouts.Idle)
+	head, window := cmp.Or(c.Header, silence), cfg.Budget.HTTP2Window()
+	e := &engines{tls: newTerminator(a.front.plan, cfg.DefaultCertificate, a.server.staples), retired: make(chan struct{})}
+	if c.DisableHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}
 	}
 	a.engines[c] = e
@@ -74,17 +74,24 @@ func (a *acceptor) enginesFor(c model.Connections) *engines {
 		a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
 		return e
 	}
-	e.http1 = &http1.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Log: cfg.Log,
-		Refusals: a.refusals()}
-	e.http2 = &http2.Server{Handler: chain, Head: head, Silence: silence, Idle: idle, Window: window, Log: cfg.Log,
-		Refusals: a.refusals()}
+	e.http1 = &http1.Server{Handler: chain, ReadHeaderTimeout: head, IOTimeout: silence, IdleTimeout: idle, Log: cfg.Log,
+		Rejections: a.refusals()}
+	e.http2 = &http2.Server{
+		Handler:           chain,
+		ReadHeaderTimeout: head,
+		WriteTimeout:      silence,
+		IdleTimeout:       idle,
+		Window:            window,
+		Log:               cfg.Log,
+		Rejections:        a.refusals(),
+	}
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http1.Shutdown(a.life, linger, lastOpening) })
 	a.atEnd(e, func(linger time.Duration, _ func()) { e.http2.Shutdown(a.life, linger, lastOpening) })
 	return e
 }
 
-func (a *acceptor) refusals() *message.Refusals {
-	return a.front.chain.Metrics.Refusals(a.gateway != nil)
+func (a *acceptor) refusals() *message.RejectionCounter {
+	return a.front.chain.Metrics.Rejections(a.gateway != nil)
 }
 
 // atEnd calls shutdown as soon as the engines are retired, or the acceptor stops, which then waits for it.

@@ -34,7 +34,7 @@ const hints = "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n"
 // A client of HTTP/1.0 would take the hints for the response, and the response for their body.
 func TestHTTP10GetsNoEarlyHints(t *testing.T) {
 	w := start(t, nil)
-	w.serve("x", proxytest.Scripted(t, []string{hints + hello}))
+	w.serve("x", proxytest.StartScriptedBackend(t, []string{hints + hello}))
 	if got := statuses(t, w.plain, "GET / HTTP/1.0\r\nHost: x\r\n\r\n"); got != "200" {
 		t.Error(got)
 	}
@@ -53,7 +53,7 @@ func TestNoTunnelBeginsWithinABody(t *testing.T) {
 		c := connect(t, w.plain)
 		io.WriteString(c, "POST / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+body)
 		line, err := bufio.NewReader(c).ReadString('\n')
-		if c.Close(); strings.Contains(line, " 101 ") != want || wire.Timeout(err) {
+		if c.Close(); strings.Contains(line, " 101 ") != want || wire.IsTimeout(err) {
 			t.Errorf("%q: %q, %v", body, line, err)
 		}
 	}
@@ -63,7 +63,7 @@ func TestNoTunnelBeginsWithinABody(t *testing.T) {
 func TestAResponseWithoutABodyGetsNoLength(t *testing.T) {
 	for _, answer := range []string{"304 Not Modified", "204 No Content", "204 No Content\r\nContent-Length: 0"} {
 		w := start(t, nil)
-		w.serve("x", proxytest.Scripted(t, []string{"HTTP/1.1 " + answer + "\r\n\r\n"}))
+		w.serve("x", proxytest.StartScriptedBackend(t, []string{"HTTP/1.1 " + answer + "\r\n\r\n"}))
 		res, err := w.client(true, nil).Get("https://x/")
 		if err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func TestAnIdempotencyKeyRepeatsNoPOST(t *testing.T) {
 // Over HTTP/2, the client goes on reading its connection, and only stops the stream by flow control.
 func TestAClientThatTakesNothingLosesItsResponse(t *testing.T) {
 	eachProtocol(t, func(t *testing.T, http2 bool) {
-		w := start(t, func(c *Config) { c.Timeouts.Client = shortTimeout })
+		w := start(t, func(c *Config) { c.Timeouts.ClientIO = shortTimeout })
 		i := w.serve("x", backend(t, func(w http.ResponseWriter, _ *http.Request) { io.Copy(w, zeros{}) }))
 		client := w.client(http2, nil)
 		client.Timeout = 0 // only the proxy may end the request

@@ -33,10 +33,10 @@ func withErrorPages(t *testing.T) (*world, *model.Ingress) {
 		fmt.Fprint(w, r.Method, r.RequestURI, string(body), " for ", h.Get("X-Original-Uri"), " as ", h.Get("X-Format"), " of ",
 			h.Get("X-Namespace"), "/", h.Get("X-Ingress-Name"), " ", h.Get("X-Service-Name"), ":", h.Get("X-Service-Port"))
 	})
-	w.edit(func(e *model.Edit) { e.SetService(newService("pages", pages)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("pages", pages)) })
 	return w, w.change(i, func(i *model.Ingress) {
 		policy := i.EditPolicy()
-		policy.DefaultBackend.Service, policy.Errors = "pages", []int{401, 404, 413, 502}
+		policy.DefaultBackend.Service, policy.CustomErrors = "pages", []int{401, 404, 413, 502}
 		i.EditPolicy().MaxBody = 5
 	})
 }
@@ -79,13 +79,13 @@ func TestAnErrorPageStillAsksForThePassword(t *testing.T) {
 		}
 	}
 	check("the backend")
-	w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{}} })
 	check("the proxy")
 }
 
 func TestWithoutReadyBackendsTheDefaultBackendGetsTheRequests(t *testing.T) {
 	w, _ := withErrorPages(t)
-	w.edit(func(e *model.Edit) { e.SetService(newService("x")) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
 	_, body := w.send(http.MethodGet, "http://x/style.css")
 	if want := "GET/style.css for /style.css as  of default/i-x x:80"; body != want {
 		t.Errorf("%q, want %q", body, want)
@@ -95,13 +95,13 @@ func TestWithoutReadyBackendsTheDefaultBackendGetsTheRequests(t *testing.T) {
 func TestAnErrorStaysIfTheDefaultBackendFailsToo(t *testing.T) {
 	w, i := withErrorPages(t)
 	for _, pages := range [][]string{{nobody(t)}, {}} {
-		w.edit(func(e *model.Edit) { e.SetService(newService("pages", pages...)) })
+		w.edit(func(e *model.Editor) { e.SetService(newService("pages", pages...)) })
 		w.change(i, func(i *model.Ingress) {})
 		if got := w.get("http://x/404"); !strings.HasPrefix(got, "404 404 ") {
 			t.Errorf("default backend at %v: %s", pages, got)
 		}
 	}
-	w.edit(func(e *model.Edit) { e.SetService(newService("x", nobody(t))) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x", nobody(t))) })
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "502 ") {
 		t.Error(got)
 	}
@@ -110,7 +110,7 @@ func TestAnErrorStaysIfTheDefaultBackendFailsToo(t *testing.T) {
 func TestTheDefaultBackendAnswersAnErrorDuringAnUpload(t *testing.T) {
 	w, i := withErrorPages(t)
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().MaxBody = 0 })
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetService(newService("x", streams(t, func(c net.Conn) {
 			if req, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 				io.CopyN(io.Discard, req.Body, 4)

@@ -41,8 +41,8 @@ func replying(t testing.TB) string {
 
 // startReaders serves readingIngresses and a Gateway, and returns the address for each host.
 func startReaders(t testing.TB) map[string]string {
-	s, target := startSite(t, func(c *Config) { c.LogWriter = io.Discard }), freeTarget(t)
-	s.builder.Update(func(b *source.Batch) { b.Policy.TakeOverClass = "nginx" })
+	s, target := startSite(t, func(c *Config) { c.AccessLogWriter = io.Discard }), freeTarget(t)
+	s.builder.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass = "nginx" })
 	const keys = "use-forwarded-headers: 'true', use-gzip: 'true'" + ofLoopback
 	documents := []string{serviceAt("web", replying(t)), withParameters(gatewayAt("g", 80, target, plainListener), keys),
 		inNamespace("ingress-nginx", configMap("ingress-nginx-controller", keys+", allow-snippet-annotations: 'true'")),

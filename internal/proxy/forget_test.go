@@ -15,14 +15,14 @@ func (w *world) remembers(name model.IngressName) bool {
 
 func TestADeletedIngressIsForgotten(t *testing.T) {
 	w := start(t, nil)
-	limited := func(i *model.Ingress) { i.EditPolicy().Limits = &model.Limits{Connections: 5} }
+	limited := func(i *model.Ingress) { i.EditPolicy().Limits = &model.RateLimits{Connections: 5} }
 	gone := w.change(w.serve("x", saying(t, "x")), limited)
 	stays := w.change(w.serve("y", saying(t, "y")), limited)
 	w.get("http://x/")
 	w.get("http://y/")
 	eventually(t, "the requests to be counted", func() bool { return w.remembers(gone.Name) && w.remembers(stays.Name) })
-	w.change(stays, func(i *model.Ingress) { i.EditPolicy().Unlogged = true })
-	w.edit(func(e *model.Edit) { e.DeleteIngress(gone.Name) })
+	w.change(stays, func(i *model.Ingress) { i.EditPolicy().SkipAccessLog = true })
+	w.edit(func(e *model.Editor) { e.DeleteIngress(gone.Name) })
 	if w.remembers(gone.Name) || !w.remembers(stays.Name) {
 		t.Errorf("the metrics are %v", metrics(t, w.Server))
 	}
@@ -39,10 +39,10 @@ func TestARequestThatOutlivesItsIngressLeavesNoMetrics(t *testing.T) {
 	go func() {
 		defer close(deleted)
 		<-arrived
-		w.edit(func(e *model.Edit) { e.DeleteIngress(i.Name) })
+		w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	}()
 	w.get("http://x/")
-	eventually(t, "the request to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	if w.remembers(i.Name) {
 		t.Error("the metrics of the deleted Ingress are kept")
 	}

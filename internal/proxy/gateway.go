@@ -17,11 +17,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ServesTarget reports whether the Server listens at a target port of a Gateway or a class. known is false until it has
-// tried all ports of that kind once, and again when it stops.
-func (s *Server) ServesTarget(port uint16) (listening, known bool) {
+// ListensOnTargetPort reports whether the Server listens at a target port of a Gateway or a class. known is false until
+// it has tried all ports of that kind once, and again when it stops.
+func (s *Server) ListensOnTargetPort(port uint16) (listening, known bool) {
 	g := s.gateways
-	if model.IsClassTarget(int(port)) {
+	if model.IsClassTargetPort(int(port)) {
 		g = s.classes
 	}
 	g.mu.Lock()
@@ -30,10 +30,10 @@ func (s *Server) ServesTarget(port uint16) (listening, known bool) {
 	return tried && problem == "", g.settled
 }
 
-// GatewaysSettled reports whether the Server has tried the target ports of all Gateways and classes once.
-func (s *Server) GatewaysSettled() bool {
-	_, gateways := s.ServesTarget(model.FirstTargetPort)
-	_, classes := s.ServesTarget(model.FirstClassTarget)
+// GatewaysSynced reports whether the Server has tried the target ports of all Gateways and classes once.
+func (s *Server) GatewaysSynced() bool {
+	_, gateways := s.ListensOnTargetPort(model.FirstGatewayTargetPort)
+	_, classes := s.ListensOnTargetPort(model.FirstClassTargetPort)
 	return gateways && classes
 }
 
@@ -64,7 +64,7 @@ type targetUse struct {
 
 func gatewayUse(p *table.Port) *targetUse {
 	return &targetUse{secure: p.TLS, gateway: message.GatewayPort{Name: p.Owner, Target: p.Number, Public: p.Public,
-		PublicText: strconv.Itoa(int(p.Public))}}
+		PublicString: strconv.Itoa(int(p.Public))}}
 }
 
 func (u targetUse) String() string {
@@ -92,7 +92,7 @@ func newTargetPorts(s *Server, changes socketChanges) *targetPorts {
 func (g *targetPorts) run(ctx context.Context) {
 	defer g.serving.Wait()
 	defer g.setSettled(false)
-	for followed := route.New(model.Empty()); ; {
+	for followed := route.New(model.EmptySnapshot()); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -144,7 +144,7 @@ func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried fun
 			tried()
 		}
 		open.followHTTP3()
-		grace, linger := min(g.server.cfg.Grace, leastGrace), time.Duration(0)
+		grace, linger := min(g.server.cfg.GracePeriod, leastGrace), time.Duration(0)
 		select {
 		case <-again:
 			continue

@@ -95,16 +95,17 @@ func TestOnlyAnIngressJoinsTheRepeatedHeadersOfAuthentication(t *testing.T) {
 	})
 	forged := []string{"X-Group: forged", "Cookie: c=3", "X-Empty: forged"}
 	w := start(t, nil)
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", auth)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", auth)) })
 	i := w.change(w.serve("x", app), func(i *model.Ingress) {
 		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/",
 			"auth-response-headers": "X-Group,Cookie,X-Empty,x-group"})
-		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Variable", Value: model.Text{{Variable: "upstream_http_x_group"}}}}
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Variable",
+			Value: model.Template{{Variable: "upstream_http_x_group"}}}}
 	})
 	res, body := w.send(http.MethodGet, "http://x/", forged...)
 	begins(t, "an Ingress", fmt.Sprintf("%s %q", body, res.Header["Set-Cookie"]),
 		`["a, b"] ["a=1; b=2"] [] ["a, b"] ["s=1; Path=/" "t=2"]`)
-	w.change(i, func(i *model.Ingress) { i.Controller = new(model.Controller) })
+	w.change(i, func(i *model.Ingress) { i.TakenOverConfig = new(model.ProxyConfig) })
 	_, body = w.send(http.MethodGet, "http://x/", forged...)
 	begins(t, "a class that was taken over", body, `["a, b"] ["a=1, b=2"] [] ["a, b"]`)
 	w.stop()

@@ -128,7 +128,7 @@ func TestRoutesMirrorToPools(t *testing.T) {
 		serviceAt("a", echo(t)), copying("m"), copying("never"))
 	begins(t, "answer", do(t, s.client(false, nil), http.MethodPost, "http://x/p?q", strings.NewReader("body")),
 		"200 /p?q host=x X-Test=share")
-	eventually(t, "the copies to end", func() bool { return s.chain.Copies() == 0 })
+	eventually(t, "the copies to end", func() bool { return s.chain.MirrorsInFlight() == 0 })
 	if len(copies) != 1 {
 		t.Fatalf("%d copies", len(copies))
 	}

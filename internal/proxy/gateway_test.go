@@ -19,7 +19,7 @@ import (
 func TestPortsOfGatewaysOpenAndCloseOneByOne(t *testing.T) {
 	var changes atomic.Int32
 	s := startSite(t, func(c *Config) { c.OnChange = func() { changes.Add(1) } })
-	if _, known := s.ServesTarget(model.FirstTargetPort); known {
+	if _, known := s.ListensOnTargetPort(model.FirstGatewayTargetPort); known {
 		t.Error("it knows its ports before it has a snapshot")
 	}
 	other, taken := takeTarget(t)
@@ -95,8 +95,8 @@ func TestAConnectionStaysWithItsPort(t *testing.T) {
 func TestOnlyTheClusterReachesATargetPortDirectly(t *testing.T) {
 	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDRs: [127.0.3.0/24]}, " +
 		"status: {addresses: [{type: InternalIP, address: 127.0.4.7}]}}\n"
-	for _, pod := range []*Pod{nil, {}} {
-		s, target := startSite(t, func(c *Config) { c.Pod, c.Front = pod, freePorts(t) }), freeTarget(t)
+	for _, pod := range []*PodConfig{nil, {}} {
+		s, target := startSite(t, func(c *Config) { c.Pod, c.ProxyServicePorts = pod, freePorts(t) }), freeTarget(t)
 		s.open(target, node, gatewayAt("g", 80, target, plainListener), routeTo("g", "HTTPRoute", "r", to("a")),
 			serviceAt("a", saying(t, "a")))
 		for from, want := range map[string]bool{"127.0.2.7": pod != nil, "127.0.3.7": true, "127.0.4.7": true} {
@@ -109,12 +109,12 @@ func TestOnlyTheClusterReachesATargetPortDirectly(t *testing.T) {
 }
 
 func TestAClientFromOutsideComesThroughTheService(t *testing.T) {
-	node, outside := netnstest.Namespace(t, "node"), netnstest.Namespace(t, "outside")
-	netnstest.Link(t, node, "v4", "192.0.2.1/24", outside, "v4", "192.0.2.2/24")
-	netnstest.Link(t, node, "v6", "2001:db8::1/64", outside, "v6", "2001:db8::2/64")
-	netnstest.Settle(t, node)
-	netnstest.Settle(t, outside)
-	const target = model.FirstTargetPort
+	node, outside := netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "outside")
+	netnstest.AddVethPair(t, node, "v4", "192.0.2.1/24", outside, "v4", "192.0.2.2/24")
+	netnstest.AddVethPair(t, node, "v6", "2001:db8::1/64", outside, "v6", "2001:db8::2/64")
+	netnstest.WaitForIPv6Addrs(t, node)
+	netnstest.WaitForIPv6Addrs(t, outside)
+	const target = model.FirstGatewayTargetPort
 	netnstest.Run(t, node, "nft", fmt.Sprintf("table inet test { chain in { type nat hook prerouting priority -100; "+
 		"tcp dport 80 redirect to :%d; }; }", target))
 	addrs := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}
@@ -171,7 +171,7 @@ func (l lines) Write(p []byte) (int, error) {
 
 func TestARouteAndAnIngressOfOneNameAreRecordedApart(t *testing.T) {
 	log := make(lines, 10)
-	s, target := startSite(t, func(c *Config) { c.AccessLog, c.LogWriter = route.LogJSON, log }), freeTarget(t)
+	s, target := startSite(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = route.LogJSON, log }), freeTarget(t)
 	fixed := gatewayAt("g", 80, target, plainListener) + serviceAt("a", saying(t, "a")) + `---
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: minato}, spec: {controller: minato.io/ingress}}
 ---
@@ -191,7 +191,7 @@ func TestARouteAndAnIngressOfOneNameAreRecordedApart(t *testing.T) {
 			t.Errorf("the line is %s, want %s", line, c[2])
 		}
 	}
-	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.Active() == 0 })
+	eventually(t, "the requests to end", func() bool { return s.chain.Metrics.ActiveRequests() == 0 })
 	const ofIngress, ofRoute = "requests_total r default 2xx", "minato_gateway_requests_total HTTPRoute default r 2xx"
 	if s.metric(ofIngress) != 1 || s.metric(ofRoute) != 1 || s.metric("minato_gateway_requests_total    4xx") != 1 {
 		t.Errorf("the metrics are %v", metrics(t, s.Server))
@@ -229,17 +229,17 @@ func TestProxiesInFrontOfAGateway(t *testing.T) {
 // A successor that answered before it has read all routes would send wrong errors 404.
 func TestPortsOfGatewaysWaitForAllObjects(t *testing.T) {
 	s, target := startSite(t, nil), freeTarget(t)
-	s.snapshot = s.load(gatewayAt("g", 80, target, plainListener)).With(func(e *model.Edit) {
-		e.GatewayAPI().Known = false
+	s.snapshot = s.load(gatewayAt("g", 80, target, plainListener)).Edit(func(e *model.Editor) {
+		e.GatewayAPI().Synced = false
 	})
 	s.serve("x", saying(t, "x"))
 	begins(t, "the Ingress", s.get("http://x/"), "200 x")
-	if listening, known := s.ServesTarget(target); listening || known || s.GatewaysSettled() {
+	if listening, known := s.ListensOnTargetPort(target); listening || known || s.GatewaysSynced() {
 		t.Errorf("listening: %t, known: %t", listening, known)
 	}
-	s.edit(func(e *model.Edit) { e.GatewayAPI().Known = true })
+	s.edit(func(e *model.Editor) { e.GatewayAPI().Synced = true })
 	s.await(target, true)
-	if s.stop(); s.GatewaysSettled() {
+	if s.stop(); s.GatewaysSynced() {
 		t.Error("a proxy that has stopped speaks for the ports, which a successor may have")
 	}
 }

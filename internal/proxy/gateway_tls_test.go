@@ -146,7 +146,7 @@ func TestBackendsAreVerified(t *testing.T) {
 
 func TestOpenConnectionsOutliveTheOnlyCertificate(t *testing.T) {
 	cert, _ := newCertificate(t, "x")
-	s, target := startSite(t, func(c *Config) { c.Grace = time.Nanosecond }), freeTarget(t)
+	s, target := startSite(t, func(c *Config) { c.GracePeriod = time.Nanosecond }), freeTarget(t)
 	rest := gatewayAt("g", 443, target, httpsListener("", "cert")) + routeTo("g", "HTTPRoute", "r", to("a")) +
 		serviceAt("a", echoUpgrade(t))
 	s.open(target, rest, secretOf(t, "cert", cert))

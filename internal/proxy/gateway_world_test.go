@@ -37,7 +37,7 @@ func (s *site) load(documents ...string) *model.Snapshot {
 	if err := objects.Parse("test", []byte(all)); err != nil {
 		s.t.Fatal(err)
 	}
-	objects.Fill(s.builder)
+	objects.Populate(s.builder)
 	return s.builder.Current()
 }
 
@@ -45,7 +45,7 @@ func (s *site) load(documents ...string) *model.Snapshot {
 func (s *site) apply(documents ...string) {
 	s.t.Helper()
 	s.snapshot = s.load(documents...)
-	s.edit(func(*model.Edit) {})
+	s.edit(func(*model.Editor) {})
 }
 
 // open is apply, and waits until the server listens at a target port. The world's clients then connect to that port.
@@ -59,7 +59,7 @@ func (s *site) open(target uint16, documents ...string) {
 func (s *site) await(target uint16, want bool) {
 	s.t.Helper()
 	eventually(s.t, fmt.Sprintf("listening at %d: %t", target, want), func() bool {
-		listening, known := s.ServesTarget(target)
+		listening, known := s.ListensOnTargetPort(target)
 		return known && listening == want
 	})
 }
@@ -78,7 +78,7 @@ func at(port uint16) string { return netip.AddrPortFrom(loopback, port).String()
 func takeTarget(t testing.TB) (net.Listener, uint16) {
 	t.Helper()
 	for range 100 {
-		port := uint16(model.FirstTargetPort + rand.IntN(model.LastTargetPort-model.FirstTargetPort))
+		port := uint16(model.FirstGatewayTargetPort + rand.IntN(model.LastGatewayTargetPort-model.FirstGatewayTargetPort))
 		if l, err := net.Listen("tcp", at(port)); err == nil {
 			t.Cleanup(func() { l.Close() })
 			return l, port
@@ -120,7 +120,7 @@ func gatewayWith(tls, name string, port, target uint16, listeners ...string) str
 {apiVersion: v1, kind: Service, metadata: {name: %s, ownerReferences: [
   {apiVersion: %s/v1, kind: Gateway, name: %s, uid: %[3]s, controller: true}]},
  spec: {type: LoadBalancer, ports: [{name: %s, port: %d, targetPort: %d}]}}
-`, model.FrontOf(model.ObjectName{Namespace: "default", Name: name}).Name, model.GatewayGroup, name,
+`, model.GatewayService(model.ObjectName{Namespace: "default", Name: name}).Name, model.GatewayGroup, name,
 		model.GatewayPort{Number: port, Protocol: model.TCP}.Name(), port, target)
 }
 

@@ -23,20 +23,20 @@ var errUnknownName = errors.New("the Gateway does not serve the server name")
 // requests.
 func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
 	plan, at, name := t.plan(), c.gateway, c.name
-	l := filter.PortOf(plan, at, true).Listener(name)
-	if l == nil || !l.Of.Valid {
+	l := filter.LookupPort(plan, at, true).Listener(name)
+	if l == nil || !l.Spec.Valid {
 		return nil, nil, errUnknownName
 	}
-	rule := plan.Passthrough(at.Target, name)
+	rule := plan.PassthroughRule(at.Target, name)
 	switch {
-	case (l.TakesStreams() || c.postgres) && rule == nil:
+	case (l.ForwardsStreams() || c.postgres) && rule == nil:
 		return nil, nil, errUnknownName
-	case l.Of.Passthrough:
+	case l.Spec.Passthrough:
 		return nil, rule, errPassedThrough
-	case len(l.Of.Certificates) == 0:
+	case len(l.Spec.Certificates) == 0:
 		return nil, nil, errUnknownName
 	}
-	config := t.listeners.of(l.Of)
+	config := t.listeners.of(l.Spec)
 	if rule != nil && slices.Contains(protocols, postgres.ALPN) { // crypto/tls would refuse clients with other protocols
 		config = config.Clone()
 		config.NextProtos = []string{postgres.ALPN}
@@ -47,8 +47,8 @@ func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Co
 // acceptPostgres lets a client of PostgreSQL ask for TLS, at a port with TLSRoutes.
 func (t *terminator) acceptPostgres(c *opened) (err error) {
 	if at := c.about.Gateway; at != nil {
-		if port := filter.PortOf(t.plan(), at, true); port != nil && port.HasPassthrough {
-			c.Conn, c.about.Postgres, err = postgres.Accept(c.Conn)
+		if port := filter.LookupPort(t.plan(), at, true); port != nil && port.HasPassthrough {
+			c.Conn, c.about.Postgres, err = postgres.AcceptSSLRequest(c.Conn)
 		}
 	}
 	return err
@@ -84,8 +84,8 @@ func (c *listenerConfigs) forget(key weak.Pointer[model.Listener]) {
 // listenerConfig prefers a certificate with the server name itself to one with a wildcard. Otherwise crypto/tls chooses
 // the first one that fits the name and the client, or else the first one.
 func listenerConfig(l *model.Listener) *tls.Config {
-	config := &tls.Config{CipherSuites: cmp.Or(l.Handshake.Suites, model.ClientSuites).IDs()}
-	config.MinVersion, config.MaxVersion = l.Handshake.Versions.Range()
+	config := &tls.Config{CipherSuites: cmp.Or(l.TLSOptions.Suites, model.ClientCipherSuites).IDs()}
+	config.MinVersion, config.MaxVersion = l.TLSOptions.Versions.Range()
 	if l.Protocol == model.ListenHTTPS {
 		config.NextProtos = []string{"h2", "http/1.1"}
 	}
@@ -97,15 +97,15 @@ func listenerConfig(l *model.Listener) *tls.Config {
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		for i := range config.Certificates {
 			c := &config.Certificates[i]
-			if len(config.Certificates) > 1 && slices.Contains(c.Leaf.DNSNames, table.Hostname(hello.ServerName)) &&
+			if len(config.Certificates) > 1 && slices.Contains(c.Leaf.DNSNames, table.NormalizeHost(hello.ServerName)) &&
 				hello.SupportsCertificate(c) == nil {
 				return c, nil
 			}
 		}
 		return nil, nil
 	}
-	if v := l.Clients; v != nil {
-		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, upstream.CertPool(v.CAs)
+	if v := l.ClientValidation; v != nil {
+		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, upstream.NewCertPool(v.CAs)
 		config.SessionTicketsDisabled = true // a session may come from another listener, or from before a change of CAs
 		if v.Optional {
 			config.ClientAuth = tls.RequestClientCert

@@ -45,7 +45,7 @@ X-Original-Forwarded-Host: evil
 X-Real-Ip: 127.0.0.1
 X-Request-Id: mine
 X-Scheme: http
-`, w.cfg.Ports.HTTP, w.chain.Mark)
+`, w.cfg.Ports.HTTP, w.chain.LoopToken)
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -109,7 +109,7 @@ func TestATypeIsNeverGuessed(t *testing.T) {
 		w.Header()["Content-Type"] = nil
 		io.WriteString(w, "<html><script>")
 	}))
-	w.change(i, func(i *model.Ingress) { i.EditPolicy().HTTPS = model.RedirectNever })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().HTTPSRedirect = model.RedirectNever })
 	for _, scheme := range []string{"http", "https"} {
 		if res, body := w.send(http.MethodGet, scheme+"://x/"); body == "" || len(res.Header["Content-Type"]) > 0 {
 			t.Errorf("%s: %q as %q", scheme, body, res.Header["Content-Type"])
@@ -121,7 +121,7 @@ func TestOnlyIngressesOfIngressNginxInsistOnHTTPS(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", seen(t))
 	for _, adopted := range []bool{true, false} {
-		i = w.change(i, func(i *model.Ingress) { i.Adopted, i.EditPolicy().HTTPS = adopted, model.RedirectNever })
+		i = w.change(i, func(i *model.Ingress) { i.TakenOver, i.EditPolicy().HTTPSRedirect = adopted, model.RedirectNever })
 		for scheme, want := range map[string]bool{"https": adopted, "http": false} {
 			res, _ := w.send(http.MethodGet, scheme+"://x/")
 			if got := res.Header.Get("Strict-Transport-Security") != ""; got != want {

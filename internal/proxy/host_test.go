@@ -38,7 +38,7 @@ func TestARedirectKeepsTheBracketsOfAnAddress(t *testing.T) {
 	w := start(t, nil)
 	w.change(w.serve("x", saying(t, "x")), func(i *model.Ingress) {
 		i.Rules = []model.IngressRule{{Paths: i.Rules[0].Paths}}
-		i.EditPolicy().HTTPS = model.RedirectAlways
+		i.EditPolicy().HTTPSRedirect = model.RedirectAlways
 	})
 	want := fmt.Sprintf("\r\nLocation: https://[::1]:%d/a\r\n", w.cfg.Ports.HTTPS)
 	for _, host := range []string{"[::1]", "[::1]:80"} {

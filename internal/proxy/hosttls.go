@@ -7,28 +7,28 @@ import (
 )
 
 // configFor returns the configuration for a handshake at a port of Ingresses; nil if the usual one will do.
-func (t *terminator) configFor(h model.Handshake, clients *model.ClientAuth) *tls.Config {
-	if h.IsZero() && !clients.Asks() {
+func (t *terminator) configFor(h model.TLSOptions, clients *model.ClientAuth) *tls.Config {
+	if h.IsZero() && !clients.RequestsCertificate() {
 		return nil
 	}
 	config := t.config.Clone()
 	config.MinVersion, config.MaxVersion = h.Versions.Range()
-	config.CurvePreferences, config.SessionTicketsDisabled = h.Curves, h.NoTickets
+	config.CurvePreferences, config.SessionTicketsDisabled = h.Curves, h.NoSessionTickets
 	if h.Suites != 0 {
 		config.CipherSuites = h.Suites.IDs()
 	}
-	if h.Staple {
+	if h.OCSPStapling {
 		config.GetCertificate = t.stapledCertificate
 	}
-	if h.RejectUnknown { // without a certificate, crypto/tls sends the same alert as nginx
+	if h.RejectUnknownSNI { // without a certificate, crypto/tls sends the same alert as nginx
 		config.GetCertificate, config.SessionTicketsDisabled = nil, true
 	}
-	if clients.Asks() {
+	if clients.RequestsCertificate() {
 		// The handshake accepts any certificate, so that a filter can answer with an error that people can read. A resumed
 		// session may come from a host that has not asked for one.
 		config.ClientAuth, config.SessionTicketsDisabled = tls.RequestClientCert, true
-		if clients.Authorities != nil {
-			config.ClientCAs = clients.Authorities.All
+		if clients.CAs != nil {
+			config.ClientCAs = clients.CAs.All
 		}
 	}
 	return config

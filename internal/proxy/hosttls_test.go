@@ -41,11 +41,11 @@ func caSecret(ca *model.Certificate) string {
 
 // startClasses has the class minato, and has taken over the class nginx.
 func startClasses(t *testing.T, keys map[string]string, documents ...string) *site {
-	s := startSite(t, func(c *Config) { c.LogWriter = io.Discard })
+	s := startSite(t, func(c *Config) { c.AccessLogWriter = io.Discard })
 	s.builder.Update(func(b *source.Batch) {
-		b.Policy.TakeOverClass = "nginx"
+		b.Restrictions.TakeOverClass = "nginx"
 		for key, value := range keys {
-			if err := b.Policy.AddTakeOverDefault(key + "=" + value); err != nil {
+			if err := b.Restrictions.AddTakeOverDefault(key + "=" + value); err != nil {
 				t.Fatal(err)
 			}
 		}

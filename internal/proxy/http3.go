@@ -70,7 +70,7 @@ func (a *acceptor) keepUDP(wanted context.Context, twin *udpTwin) {
 	defer s.udp.report(s, twin, nil)
 	for began := time.Now(); wanted.Err() == nil; _ = wake.Sleep(wanted, relisten) {
 		err := a.serveUDP(wanted, twin)
-		if !errors.Is(err, unix.EADDRINUSE) || !s.cfg.Sockets.Succeeding() || time.Since(began) > predecessorTime {
+		if !errors.Is(err, unix.EADDRINUSE) || !s.cfg.Sockets.HasPredecessor() || time.Since(began) > predecessorTime {
 			s.udp.report(s, twin, err)
 		}
 	}
@@ -93,16 +93,22 @@ func (a *acceptor) serveUDP(wanted context.Context, twin *udpTwin) error {
 		select {
 		case <-a.stopping: // it has its own grace
 		default:
-			time.AfterFunc(min(cfg.Grace, leastGrace), end) // the Service is about to lose its port
+			time.AfterFunc(min(cfg.GracePeriod, leastGrace), end) // the Service is about to lose its port
 		}
 	})()
-	key, _ := x509.MarshalPKCS8PrivateKey(cfg.Default.PrivateKey) // New has checked it
-	engine := nethttp.HTTP3{Handler: a.front.chain, Silence: cfg.Timeouts.Client, Log: cfg.Log, Budget: cfg.Budget,
-		TLS: newTerminator(a.front.plan, cfg.Default, a.server.staples).forQUIC(), Refusals: a.refusals(),
-		Key: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.at)),
+	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has checked it
+	engine := nethttp.HTTP3Server{
+		Handler:           a.front.chain,
+		IOTimeout:         cfg.Timeouts.ClientIO,
+		Log:               cfg.Log,
+		Budget:            cfg.Budget,
+		TLS:               newTerminator(a.front.plan, cfg.DefaultCertificate, a.server.staples).forQUIC(),
+		Rejections:        a.refusals(),
+		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", twin.at)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
 			return a.admitQUIC(ctx, twin, peer, closeConn)
-		}}
+		},
+	}
 	return engine.Serve(life, wanted, socket)
 }
 
@@ -115,26 +121,29 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 	if err := a.admit(from, func() bool { return s.udp.translated(s, twin.at, peer) }); err != nil {
 		return nil, err
 	}
-	slot := s.cfg.Budget.Connect(from, closeConn)
+	slot := s.cfg.Budget.AdmitQUIC(from, closeConn)
 	if slot == nil {
 		return nil, errTooManyConnections
 	}
 	context.AfterFunc(ctx, slot.Release)
-	var settings model.Connections
+	var settings model.ClientTimeouts
 	if c := a.controller(true); c != nil {
-		settings = c.Connections
+		settings = c.ClientTimeouts
 	}
 	hello := &helloConn{gateway: a.gateway}
-	return &nethttp.QUICClient{Context: context.WithValue(ctx, helloKey{}, hello),
-		Head: cmp.Or(settings.Head, s.cfg.Timeouts.Client), Idle: cmp.Or(settings.Idle, s.cfg.Timeouts.Idle),
-		Describe: func(state tls.ConnectionState) *message.Conn {
-			slot.Opened(time.Now())
-			about := &message.Conn{Socket: from, Peer: peer.Addr(), PeerText: peer.Addr().String(), PeerPort: peer.Port(),
-				LocalPort: twin.at.Port(), Gateway: a.gateway, TLS: true, HTTP2: true, HasTwin: &twin.open,
-				Limited: &slot.Slot}
+	return &nethttp.QUICClient{
+		Context:           context.WithValue(ctx, helloKey{}, hello),
+		ReadHeaderTimeout: cmp.Or(settings.Header, s.cfg.Timeouts.ClientIO),
+		IdleTimeout:       cmp.Or(settings.Idle, s.cfg.Timeouts.Idle),
+		DescribeConn: func(state tls.ConnectionState) *message.Conn {
+			slot.FinishHandshake(time.Now())
+			about := &message.Conn{SocketAddr: from, Peer: peer.Addr(), PeerString: peer.Addr().String(), PeerPort: peer.Port(),
+				LocalPort: twin.at.Port(), Gateway: a.gateway, TLS: true, HTTP2: true, HasHTTP3: &twin.open,
+				LimitSlot: &slot.Slot}
 			hello.describe(about, &state)
 			return about
-		}}, nil
+		},
+	}, nil
 }
 
 // forQUIC returns a configuration that decides as for TCP. It refuses the names whose connections go to a backend as a
@@ -156,9 +165,9 @@ func (s *Server) missingUDPPort() string {
 	if s.cfg.Pod == nil || !s.Plan().Port(route.IngressPort(true)).HTTP3 {
 		return ""
 	}
-	front := s.newest.Load().Service(s.cfg.Pod.Service)
+	front := s.newest.Load().Service(s.cfg.Pod.ProxyService)
 	if front == nil || slices.ContainsFunc(front.Ports, func(p model.Port) bool {
-		return p.Protocol == model.UDP && p.Port == route.UsualPorts.HTTPS
+		return p.Protocol == model.UDP && p.Port == route.DefaultPorts.HTTPS
 	}) {
 		return ""
 	}

@@ -43,7 +43,7 @@ func beginHead(t *testing.T, c *quic.Conn) *quic.Stream {
 }
 
 func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
-	limits := connlimit.For(1<<10, 16<<20, slog.New(slog.DiscardHandler))
+	limits := connlimit.NewWithCapacity(1<<10, 16<<20, slog.New(slog.DiscardHandler))
 	s := startSite(t, func(c *Config) { c.Budget = limits.Budget })
 	s.apply(classSite(t, saying(t, "web"), withHTTP3))
 	greedy := mustDialQUIC(t, s.secure)
@@ -70,7 +70,7 @@ func TestUnfinishedHeadsOfHTTP3UseUpOnlyTheShareOfTheirClient(t *testing.T) {
 		}
 		last.Read(make([]byte, 1)) // until it is rejected
 	}
-	if _, ok := limits.Budget.TakeMemory(connlimit.Holder{Client: netip.MustParseAddr("192.0.2.1")}, 1); !ok {
+	if _, ok := limits.Budget.AcquireMemory(connlimit.Holder{Client: netip.MustParseAddr("192.0.2.1")}, 1); !ok {
 		t.Error("twenty clients of HTTP/3 leave nothing for the clients of TCP")
 	}
 	greedy.CloseWithError(0, "")
@@ -83,7 +83,7 @@ func answerEndlessly(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
-	budget := connlimit.For(1<<10, 16<<20, slog.New(slog.DiscardHandler)).Budget
+	budget := connlimit.NewWithCapacity(1<<10, 16<<20, slog.New(slog.DiscardHandler)).Budget
 	s := startSite(t, func(c *Config) { c.Budget = budget })
 	s.apply(classSite(t, backend(t, answerEndlessly), withHTTP3))
 	res, err := overQUIC(mustDialQUIC(t, s.secure)).Get("https://a.test/")
@@ -91,16 +91,16 @@ func TestARunningRequestOfHTTP3LeavesTheShareOfHeadsFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
-	for i := 0; i < 1<<10 && !budget.Crowds("(HTTP/3)"); i++ { // until no more is free than the heads hold
-		budget.TakeMemory(connlimit.Holder{Namespace: fmt.Sprint(i)}, 16<<10)
+	for i := 0; i < 1<<10 && !budget.IsOverFairShare("(HTTP/3)"); i++ { // until no more is free than the heads hold
+		budget.AcquireMemory(connlimit.Holder{Namespace: fmt.Sprint(i)}, 16<<10)
 	}
-	if !budget.Crowds("empty") {
+	if !budget.IsOverFairShare("empty") {
 		t.Error("the heads hold more than a namespace without requests")
 	}
 }
 
 func TestTheEndOfAResponseThatTheClientDoesNotTakeIsGivenUp(t *testing.T) {
-	s := startSite(t, func(c *Config) { c.Timeouts.Client, c.Timeouts.Idle = time.Second, time.Second })
+	s := startSite(t, func(c *Config) { c.Timeouts.ClientIO, c.Timeouts.Idle = time.Second, time.Second })
 	s.apply(classSite(t, backend(t, func(w http.ResponseWriter, r *http.Request) {
 		long := strings.Repeat("a", 3000)
 		if r.URL.Path == "/0" {
@@ -175,7 +175,9 @@ func TestAnEndlessResponseDoesNotKeepHTTP3On(t *testing.T) {
 }
 
 func TestAPodReportsThatItsServiceLacksTheUDPPort(t *testing.T) {
-	s := startSite(t, func(c *Config) { c.Pod = &Pod{Service: model.ServiceName{Namespace: "default", Name: "front"}} })
+	s := startSite(t, func(c *Config) {
+		c.Pod = &PodConfig{ProxyService: model.ServiceName{Namespace: "default", Name: "front"}}
+	})
 	for ports, lacks := range map[string]bool{"": true, ", {name: b, port: 443, protocol: UDP}": false} {
 		s.apply(classSite(t, saying(t, "web"), withHTTP3), "---\n{apiVersion: v1, kind: Service, metadata: {name: front}, "+
 			"spec: {clusterIP: 10.96.0.9, ports: [{name: a, port: 443}"+ports+"]}}\n")

@@ -29,7 +29,7 @@ const withHTTP3 = "use-http3: 'true'"
 func awaitUDP(t *testing.T, addr string, want bool) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("UDP at %s: %t", addr, want), func() bool {
-		listens, err := netns.NS{}.Listens(netip.MustParseAddrPort(addr), syscall.IPPROTO_UDP)
+		listens, err := netns.NS{}.IsListening(netip.MustParseAddrPort(addr), syscall.IPPROTO_UDP)
 		return err == nil && listens == want
 	})
 }
@@ -115,7 +115,7 @@ func TestHTTP3IsOfferedOnlyOnRequest(t *testing.T) {
 
 func TestHTTP3PassesTheSameFilters(t *testing.T) {
 	log := make(lines, 10)
-	s, target := startSite(t, func(c *Config) { c.AccessLog, c.LogWriter = "json", log }), freeTarget(t)
+	s, target := startSite(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = "json", log }), freeTarget(t)
 	s.open(target, withParameters(secureSite(t, target, backend(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		fmt.Fprintln(w, r.Method, r.URL.Path, r.Header.Get("X-Forwarded-For"), r.ContentLength, len(body))
@@ -193,17 +193,17 @@ func TestHTTP3ResumesSessionsWithoutEarlyData(t *testing.T) {
 }
 
 func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
-	limits := connlimit.For(1<<10, 1<<30, slog.New(slog.DiscardHandler))
+	limits := connlimit.NewWithCapacity(1<<10, 1<<30, slog.New(slog.DiscardHandler))
 	s, target := startSite(t, func(c *Config) { c.Budget = limits.Budget }), freeTarget(t)
 	s.open(target, withParameters(secureSite(t, target, saying(t, "web")), withHTTP3))
 	idle := mustDialQUIC(t, s.secure)
 	begins(t, "before", do(t, overQUIC(idle), http.MethodGet, "https://a.test/", nil), "200 web")
-	var others []*connlimit.Handshake
+	var others []*connlimit.QUICSlot
 	eventually(t, "the idle connection makes room", func() bool {
 		from := netip.AddrFrom4([4]byte{192, 0, 2, byte(len(others))})
-		if slot := limits.Budget.Connect(from, func() {}); slot != nil {
-			slot.Opened(time.Now())
-			slot.Use()
+		if slot := limits.Budget.AdmitQUIC(from, func() {}); slot != nil {
+			slot.FinishHandshake(time.Now())
+			slot.BeginRequest()
 			others = append(others, slot)
 			return false
 		}
@@ -217,7 +217,7 @@ func TestHTTP3CountsForTheLimitOfConnections(t *testing.T) {
 }
 
 func TestAStoppingProxyFinishesItsRequestsOverHTTP3(t *testing.T) {
-	s, target := startSite(t, func(c *Config) { c.Grace = wait }), freeTarget(t)
+	s, target := startSite(t, func(c *Config) { c.GracePeriod = wait }), freeTarget(t)
 	proceed, large := make(chan struct{}), strings.Repeat("x", 1<<20)
 	s.open(target, withParameters(secureSite(t, target, backend(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.(http.Flusher).Flush()

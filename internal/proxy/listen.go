@@ -14,11 +14,11 @@ import (
 
 // open listens on every address and begins to serve.
 func (s *Server) open(ctx context.Context) (*acceptor, error) {
-	plain, http, err := s.listen(ctx, s.cfg.Ports.HTTP, s.cfg.Front.HTTP)
+	plain, http, err := s.listen(ctx, s.cfg.Ports.HTTP, s.cfg.ProxyServicePorts.HTTP)
 	if err != nil {
 		return nil, err
 	}
-	secure, https, err := s.listen(ctx, s.cfg.Ports.HTTPS, s.cfg.Front.HTTPS)
+	secure, https, err := s.listen(ctx, s.cfg.Ports.HTTPS, s.cfg.ProxyServicePorts.HTTPS)
 	if err != nil {
 		closeAll(plain)
 		return nil, err
@@ -34,7 +34,7 @@ func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.List
 		return s.listenAt(ctx, front, front)
 	}
 	all, at, err = s.listenAt(ctx, port, port)
-	taken := s.cfg.Shared && errors.Is(err, ErrPortTaken)
+	taken := s.cfg.SharedNetns && errors.Is(err, ErrPortInUse)
 	switch {
 	case taken && front == 0:
 		return s.listenAt(ctx, port, 0)
@@ -44,7 +44,7 @@ func (s *Server) listen(ctx context.Context, port, front uint16) (all []net.List
 		return all, at, err
 	}
 	more, _, err := s.listenAt(ctx, front, front)
-	if s.cfg.Shared && errors.Is(err, ErrPortTaken) {
+	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		s.cfg.Log.Warn("ingress: the Service in front does not lead to this node; free the port and restart minato",
 			"error", err)
 		return all, at, nil
@@ -67,7 +67,7 @@ func (s *Server) listenAt(ctx context.Context, port, at uint16) (all []net.Liste
 			closeAll(all)
 			if errors.Is(err, unix.EADDRINUSE) {
 				return nil, 0, fmt.Errorf("%w: another program has %s; `ss -lntp 'sport = %d'` on the node names it: "+
-					"stop it, or let it listen on addresses of its own only", ErrPortTaken, netip.AddrPortFrom(a, at), at)
+					"stop it, or let it listen on addresses of its own only", ErrPortInUse, netip.AddrPortFrom(a, at), at)
 			}
 			return nil, 0, fmt.Errorf("listen on %s: %w", netip.AddrPortFrom(a, at), err)
 		}

@@ -63,7 +63,7 @@ func TestCertificateBySNI(t *testing.T) {
 		do(t, w.client(true, trust), "GET", url, nil)
 	}
 	byDefault, _ := newCertificate(t, "elsewhere.org")
-	for _, want := range [][]byte{w.cfg.Default.Certificate[0], byDefault.Chain[0]} {
+	for _, want := range [][]byte{w.cfg.DefaultCertificate.Certificate[0], byDefault.Chain[0]} {
 		c, err := tls.Dial("tcp", w.secure, &tls.Config{ServerName: "elsewhere.org", InsecureSkipVerify: true})
 		if err != nil {
 			t.Fatal(err)
@@ -72,7 +72,7 @@ func TestCertificateBySNI(t *testing.T) {
 		if got := c.ConnectionState().PeerCertificates[0]; !bytes.Equal(got.Raw, want) {
 			t.Errorf("an unknown name gets the certificate of %v", got.DNSNames)
 		}
-		w.edit(func(e *model.Edit) { e.SetDefaultCertificate(byDefault, "") })
+		w.edit(func(e *model.Editor) { e.SetDefaultCertificate(byDefault, "") })
 	}
 }
 
@@ -137,13 +137,13 @@ func TestOldTLSIsRefused(t *testing.T) {
 func TestThePortsAreTakenOnlyWhileThereIsAnIngress(t *testing.T) {
 	var changes atomic.Int32
 	w := start(t, func(c *Config) { c.OnChange = func() { changes.Add(1) } })
-	if _, known := w.ListensAt(); known || w.Listening() || w.Problem() != "" {
+	if _, known := w.ListenPorts(); known || w.Listening() || w.Problem() != "" {
 		t.Errorf("at first: known %t, listening %t, problem %q", known, w.Listening(), w.Problem())
 	}
 	i := w.serve("x", saying(t, "x"))
-	w.edit(func(e *model.Edit) { e.DeleteIngress(i.Name) })
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	eventually(t, "no listening any more", func() bool {
-		at, known := w.ListensAt()
+		at, known := w.ListenPorts()
 		return known && at == route.Ports{}
 	})
 	eventually(t, "the port to be free", func() bool {
@@ -170,9 +170,9 @@ func TestATakenPortIsAProblemUntilItIsFree(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetIngress(&model.Ingress{Name: model.IngressName{Namespace: "d", Name: "i"}, Served: true,
-			Default: &model.IngressBackend{Service: "s", Port: 80}})
+			DefaultBackend: &model.IngressBackend{Service: "s", Port: 80}})
 	})
 	eventually(t, "the problem", func() bool { return w.Problem() != "" })
 	if p := w.Problem(); w.Listening() || !strings.Contains(p, "another program has "+w.plain) {
@@ -189,7 +189,7 @@ func TestATakenPortIsAProblemUntilItIsFree(t *testing.T) {
 
 func TestWherePortsAreSharedATakenOneIsReplaced(t *testing.T) {
 	w := start(t, func(c *Config) {
-		c.Shared = true
+		c.SharedNetns = true
 		l, err := net.Listen("tcp", netip.AddrPortFrom(loopback, c.Ports.HTTP).String())
 		if err != nil {
 			t.Fatal(err)
@@ -197,7 +197,7 @@ func TestWherePortsAreSharedATakenOneIsReplaced(t *testing.T) {
 		t.Cleanup(func() { l.Close() })
 	})
 	w.serve("x", saying(t, "x"))
-	at, known := w.ListensAt()
+	at, known := w.ListenPorts()
 	if !known || at.HTTP == 0 || at.HTTP == w.cfg.Ports.HTTP || at.HTTPS != w.cfg.Ports.HTTPS {
 		t.Errorf("it listens at %v, and should at %v", at, w.cfg.Ports)
 	}
@@ -211,7 +211,7 @@ func TestThePortsForTheServiceInFrontAreServedEvenIfTheUsualOnesAreTaken(t *test
 	var other net.Listener
 	for _, taken := range []bool{false, true} {
 		w := start(t, func(c *Config) {
-			c.Shared, c.Front = true, freePorts(t)
+			c.SharedNetns, c.ProxyServicePorts = true, freePorts(t)
 			if !taken {
 				return
 			}
@@ -224,15 +224,15 @@ func TestThePortsForTheServiceInFrontAreServedEvenIfTheUsualOnesAreTaken(t *test
 		w.serve("x", saying(t, "x"))
 		want := w.cfg.Ports
 		if taken {
-			want.HTTP = w.cfg.Front.HTTP
+			want.HTTP = w.cfg.ProxyServicePorts.HTTP
 		} else if got := w.get("http://x/"); got != "200 x" {
 			t.Errorf("at the usual port: %s", got)
 		}
-		if at, known := w.ListensAt(); !known || at != want {
+		if at, known := w.ListenPorts(); !known || at != want {
 			t.Errorf("taken %t: it listens at %v, want %v", taken, at, want)
 		}
-		w.plain = netip.AddrPortFrom(loopback, w.cfg.Front.HTTP).String()
-		w.secure = netip.AddrPortFrom(loopback, w.cfg.Front.HTTPS).String()
+		w.plain = netip.AddrPortFrom(loopback, w.cfg.ProxyServicePorts.HTTP).String()
+		w.secure = netip.AddrPortFrom(loopback, w.cfg.ProxyServicePorts.HTTPS).String()
 		for _, url := range []string{"http://x/", "https://x/"} {
 			if got := w.get(url); got != "200 x" {
 				t.Errorf("taken %t: %s: %s", taken, url, got)
@@ -244,8 +244,8 @@ func TestThePortsForTheServiceInFrontAreServedEvenIfTheUsualOnesAreTaken(t *test
 
 func TestTheUsualPortsAreServedEvenIfThoseForTheServiceInFrontAreTaken(t *testing.T) {
 	w := start(t, func(c *Config) {
-		c.Shared, c.Front = true, freePorts(t)
-		other, err := net.Listen("tcp", netip.AddrPortFrom(loopback, c.Front.HTTP).String())
+		c.SharedNetns, c.ProxyServicePorts = true, freePorts(t)
+		other, err := net.Listen("tcp", netip.AddrPortFrom(loopback, c.ProxyServicePorts.HTTP).String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -260,7 +260,7 @@ func TestTheUsualPortsAreServedEvenIfThoseForTheServiceInFrontAreTaken(t *testin
 func TestNothingIsServedBeforeIngressesAreKnown(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "x"))
-	partial := model.Empty().With(func(e *model.Edit) { e.SetComplete() })
+	partial := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetComplete() })
 	if err := w.Withdraw(t.Context(), partial); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestNothingIsServedBeforeIngressesAreKnown(t *testing.T) {
 func TestHeldServicesKeepTheirBackends(t *testing.T) {
 	w := start(t, nil)
 	w.serve("x", saying(t, "old"))
-	next := w.snapshot.With(func(e *model.Edit) { e.SetService(newService("x", saying(t, "new"))) })
+	next := w.snapshot.Edit(func(e *model.Editor) { e.SetService(newService("x", saying(t, "new"))) })
 	for _, c := range []struct {
 		held func(model.ServiceName) bool
 		want string
@@ -290,11 +290,11 @@ func TestHeldServicesKeepTheirBackends(t *testing.T) {
 
 func TestTheDefaultCertificateIsMadeOnce(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "default.pem")
-	one, err := DefaultCertificate(file)
+	one, err := LoadOrCreateCertificate(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	two, err := DefaultCertificate(file)
+	two, err := LoadOrCreateCertificate(file)
 	if err != nil || !one.Leaf.Equal(two.Leaf) {
 		t.Errorf("another one the second time: %v", err)
 	}
@@ -304,11 +304,11 @@ func TestTheDefaultCertificateIsMadeOnce(t *testing.T) {
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	fresh, err := DefaultCertificate(file)
+	fresh, err := LoadOrCreateCertificate(file)
 	if err != nil {
 		t.Fatalf("of a broken file: %v", err)
 	}
-	if kept, err := DefaultCertificate(file); err != nil || !fresh.Leaf.Equal(kept.Leaf) {
+	if kept, err := LoadOrCreateCertificate(file); err != nil || !fresh.Leaf.Equal(kept.Leaf) {
 		t.Errorf("the one made for a broken file is not kept: %v", err)
 	}
 }

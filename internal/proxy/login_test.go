@@ -64,7 +64,9 @@ func TestALoginOfAConnectionServesOnlyItsClient(t *testing.T) {
 	var open atomic.Int32
 	s := startSite(t, nil)
 	s.apply(classSite(t, nobody(t), withHTTP3))
-	s.edit(func(e *model.Edit) { e.SetService(newService("web", bindingLogins(t, &open), bindingLogins(t, &open))) })
+	s.edit(func(e *model.Editor) {
+		e.SetService(newService("web", bindingLogins(t, &open), bindingLogins(t, &open)))
+	})
 	for protocol, scheme := range map[string]string{"HTTP/1.1": "NTLM", "HTTP/2": "Negotiate", "HTTP/3": "ntlm"} {
 		ann, leave := s.connectWith(t, protocol)
 		stranger, _ := s.connectWith(t, protocol)
@@ -104,7 +106,7 @@ func TestALoginAtTheServerOfAuthURLLetsNobodyElseIn(t *testing.T) {
 	w.change(w.serve("a.test", saying(t, "app")), func(i *model.Ingress) {
 		*i.EditPolicy() = annotated(t, map[string]string{"auth-url": "http://auth.default.svc/"})
 	})
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", bindingLogins(t, new(atomic.Int32)))) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", bindingLogins(t, new(atomic.Int32)))) })
 	begins(t, "the login", whoAmI(t, w.client(false, nil), "Authorization", "Negotiate ann"), "200 app")
 	begins(t, "another client", whoAmI(t, w.client(false, nil)), "401")
 }

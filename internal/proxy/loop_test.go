@@ -19,7 +19,7 @@ func TestALoopEnds(t *testing.T) {
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "508 ") {
 		t.Errorf("got %s", got)
 	}
-	eventually(t, "all requests to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "all requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	// The last one is refused before its Ingress is known.
 	if n := w.metric("requests_total "+i.Name.Name+" default 5xx") + w.metric("requests_total   5xx"); n != maxPasses+1 {
 		t.Errorf("the request passed %d times, want %d", n, maxPasses+1)
@@ -58,7 +58,7 @@ func TestMarksOfALoop(t *testing.T) {
 	w.serve("loop", w.plain)
 	w.serve("x", backend(t, func(_ http.ResponseWriter, r *http.Request) {
 		asked.Add(1)
-		if marks := r.Header[passesHeader]; len(marks) != 11 || marks[10] != w.chain.Mark {
+		if marks := r.Header[passesHeader]; len(marks) != 11 || marks[10] != w.chain.LoopToken {
 			t.Errorf("marks %q", marks)
 		}
 	}))

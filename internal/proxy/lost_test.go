@@ -72,7 +72,7 @@ func dropAt(s syscall.Conn, on bool) {
 // startPatient starts a proxy whose backends may be silent for an hour. Keepalive has its usual share of ackTimeout.
 func startPatient(t *testing.T) *world {
 	return start(t, func(c *Config) {
-		c.Timeouts.Backend, c.Timeouts.Client, c.Timeouts.Ack = time.Hour, time.Hour, *ackTimeout
+		c.Timeouts.BackendIO, c.Timeouts.ClientIO, c.Timeouts.TCPAck = time.Hour, time.Hour, *ackTimeout
 		c.Dial = (&net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: *ackTimeout / 4,
 			Interval: *ackTimeout / 4, Count: 127}}).DialContext
 	})
@@ -180,10 +180,10 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 		"gRPC": {"backend-protocol": "GRPC"}, "HTTP/1.1 with a hash": {"upstream-hash-by": "$request_id"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var report atomic.Pointer[model.Failure]
+			var report atomic.Pointer[model.BackendFailure]
 			l, w := listenLossy(t), start(t, func(c *Config) {
-				c.Timeouts.Connect, c.Timeouts.Backend = shortTimeout, time.Hour
-				c.Failed = func(f model.Failure) { report.Store(&f) }
+				c.Timeouts.Connect, c.Timeouts.BackendIO = shortTimeout, time.Hour
+				c.OnBackendFailure = func(f model.BackendFailure) { report.Store(&f) }
 			})
 			w.change(w.serve("x", naming(t, l, "lossy"), naming(t, listenTCP(t), "other")),
 				func(i *model.Ingress) { *i.EditPolicy() = annotated(t, annotations) })
@@ -211,7 +211,7 @@ func TestABackendWhosePacketsAreDroppedIsAvoidedUntilItReturns(t *testing.T) {
 
 // A firewall that has lost its state drops only the connections that exist.
 func TestAStalledConnectionGetsNoNewRequests(t *testing.T) {
-	l, w := listenLossy(t), start(t, func(c *Config) { c.Timeouts.Backend, c.Timeouts.Ack = time.Hour, time.Hour })
+	l, w := listenLossy(t), start(t, func(c *Config) { c.Timeouts.BackendIO, c.Timeouts.TCPAck = time.Hour, time.Hour })
 	w.serveGRPC(naming(t, l, "a"))
 	client := w.client(true, nil)
 	begins(t, "before", do(t, client, http.MethodGet, "https://x/", nil), "200 a")
@@ -229,19 +229,19 @@ func TestShortDeadlinesDoNotEjectAHealthyBackend(t *testing.T) {
 	var probed atomic.Bool
 	l := listenLossy(t)
 	w := start(t, func(c *Config) {
-		c.Failed = func(f model.Failure) { t.Error(f.Text) }
+		c.OnBackendFailure = func(f model.BackendFailure) { t.Error(f.Text) }
 		c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}
-			return connlimit.OnClose(conn.(connlimit.Socket), func() { probed.Store(true) }), nil // HTTP/2 keeps its own
+			return connlimit.WithCloseHook(conn.(connlimit.Socket), func() { probed.Store(true) }), nil // HTTP/2 keeps its own
 		}
 	})
 	w.serveGRPC(naming(t, l, "slow"))
 	client := w.client(true, nil)
 	eventually(t, "a probe", func() bool { askBriefly(*client, "https://x/slow"); return probed.Load() })
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetService(newService("x", l.Addr().String(), naming(t, listenTCP(t), "other")))
 	})
 	for range 60 {

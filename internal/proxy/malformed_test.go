@@ -21,15 +21,15 @@ import (
 func askFrames(t *testing.T, addr string, id uint32, fields ...string) string {
 	c := connect(t, addr)
 	defer c.Close()
-	frames := proxytest.NewFrames(c, c)
-	frames.Headers(id, true, fields...)
+	frames := proxytest.NewFrameClient(c, c)
+	frames.SendHeaders(id, true, fields...)
 	for {
 		frame, err := frames.ReadFrame()
 		if err != nil {
 			t.Fatal(err)
 		}
 		if frame.Header().StreamID == id || frame.Header().Type == h2.FrameGoAway {
-			return proxytest.Describe(frame)
+			return proxytest.DescribeFrame(frame)
 		}
 	}
 }
@@ -39,11 +39,11 @@ func TestFiltersGetValuesOfHTTP2WithoutWhiteSpace(t *testing.T) {
 	w.change(w.serve("x", backend(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprintf("%q %s", r.Header.Get("Authorization"), r.Header.Get("X-Read")))
 	})), func(i *model.Ingress) {
-		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Read", Value: model.Text{{Literal: "<"},
+		i.EditPolicy().RequestHeaders = []model.Header{{Name: "X-Read", Value: model.Template{{Literal: "<"},
 			{Variable: "http_user_agent"}, {Literal: "|"}, {Variable: "cookie_b"}, {Literal: ">"}}}}
 	})
 	got := askFrames(t, w.plain, 1,
-		proxytest.Fields("GET", "/", "authorization=Bearer ", "user-agent=\tx/1 ", "cookie=a=1 ", "cookie=b=2 ")...)
+		proxytest.RequestFields("GET", "/", "authorization=Bearer ", "user-agent=\tx/1 ", "cookie=a=1 ", "cookie=b=2 ")...)
 	if !strings.Contains(got, `seen="Bearer" <x/1|2>`) {
 		t.Error(got)
 	}
@@ -94,7 +94,7 @@ func TestMalformedRequestsOfHTTP2AreCounted(t *testing.T) {
 	s := startRoutes(t, to("a"), serviceAt("a", saying(t, "a")))
 	expect := func(reason string, id uint32, path string, fields ...string) {
 		s.expectRefusal("minato_gateway_", reason,
-			func() { askFrames(t, s.plain, id, proxytest.Fields("GET", path, fields...)...) })
+			func() { askFrames(t, s.plain, id, proxytest.RequestFields("GET", path, fields...)...) })
 	}
 	expect("request_line", 1, "")
 	expect("frame", 2, "/")

@@ -47,7 +47,7 @@ func TestRequestsAreCountedForEachIngress(t *testing.T) {
 		do(t, w.client(false, nil), http.MethodPost, "http://x/", strings.NewReader("abc"))
 	}
 	w.get("http://y/")
-	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	got := metrics(t, w.Server)
 	for name, want := range map[string]float64{
 		"requests_total i-x default 2xx": 8, "requests_total   4xx": 1, "request_duration_seconds i-x default": 8,
@@ -58,7 +58,7 @@ func TestRequestsAreCountedForEachIngress(t *testing.T) {
 			t.Errorf("%s is %g, want %g; all are %v", name, n, want, got)
 		}
 	}
-	w.edit(func(e *model.Edit) { e.DeleteIngress(i.Name) })
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	for name := range metrics(t, w.Server) {
 		if strings.Contains(name, i.Name.Name) {
 			t.Errorf("after the end of the Ingress, there is %s", name)
@@ -75,7 +75,7 @@ func TestResponsesAreCountedByTheirCode(t *testing.T) {
 	for _, url := range []string{"x/200", "x/200", "x/204", "x/404", "x/599", "x/600", "x/999", "y/"} {
 		w.get("http://" + url)
 	}
-	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "the requests to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	got := metrics(t, w.Server)
 	maps.DeleteFunc(got, func(name string, _ float64) bool { return !strings.HasPrefix(name, "responses_total") })
 	want := map[string]float64{
@@ -95,17 +95,17 @@ func TestTheAccessLogHasALineForEachRequest(t *testing.T) {
 			`"requestID":"7","ingress":"default/i-x","backend":"BACKEND"}` + "\n",
 	} {
 		lines := new(bytes.Buffer)
-		w := start(t, func(c *Config) { c.AccessLog, c.LogWriter = format, lines })
+		w := start(t, func(c *Config) { c.AccessLog, c.AccessLogWriter = format, lines })
 		at := backend(t, func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			io.WriteString(w, "four")
 		})
 		w.serve("x", at)
-		w.change(w.serve("quiet", at), func(i *model.Ingress) { i.EditPolicy().Unlogged = true })
+		w.change(w.serve("quiet", at), func(i *model.Ingress) { i.EditPolicy().SkipAccessLog = true })
 		w.get("http://quiet/")
 		w.raw("POST /a?b=%22&c HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nUser-Agent: say \"hello\"\r\nX-Request-Id: 7\r\n" +
 			"Authorization: Basic bWU6c2VjcmV0\r\nConnection: close\r\n\r\nabc")
-		eventually(t, "the request to end", func() bool { return w.chain.Metrics.Active() == 0 })
+		eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 		got := lines.String()
 		if format == route.LogJSON {
 			var line struct {

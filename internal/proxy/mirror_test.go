@@ -28,13 +28,13 @@ func mirrored(t *testing.T, m model.Mirror) (w *world, copies <-chan string) {
 		io.Copy(io.Discard, r.Body)
 		io.WriteString(w, "real")
 	}))
-	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", mirror)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("mirror", mirror)) })
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{m} })
 	return w, got
 }
 
 func TestAMirrorGetsCopies(t *testing.T) {
-	uri := model.Text{{Literal: "/copy"}, {Variable: "request_uri"}}
+	uri := model.Template{{Literal: "/copy"}, {Variable: "request_uri"}}
 	for name, c := range map[string]struct {
 		mirror       model.Mirror
 		method, body string
@@ -65,8 +65,8 @@ const (
 
 // sent waits for all copies of the requests that were answered, and returns how many have arrived.
 func (w *world) sent(copies <-chan string) int {
-	eventually(w.t, "the end of all requests", func() bool { return w.chain.Metrics.Active() == 0 })
-	eventually(w.t, "the end of all copies", func() bool { return w.chain.Copies() == 0 })
+	eventually(w.t, "the end of all requests", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
+	eventually(w.t, "the end of all copies", func() bool { return w.chain.MirrorsInFlight() == 0 })
 	return len(copies)
 }
 
@@ -120,7 +120,7 @@ func TestASlowMirrorMissesRequests(t *testing.T) {
 		<-wake
 	})
 	t.Cleanup(func() { close(wake) }) // before the mirror is closed
-	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", slow)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("mirror", slow)) })
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	c := w.client(false, nil)
 	for range 2 * maxCopies {
@@ -131,14 +131,14 @@ func TestASlowMirrorMissesRequests(t *testing.T) {
 	for range maxCopies {
 		<-reached
 	}
-	if n := w.chain.Copies(); n != maxCopies || len(reached) > 0 {
+	if n := w.chain.MirrorsInFlight(); n != maxCopies || len(reached) > 0 {
 		t.Errorf("%d copies wait for the mirror, want %d", n, maxCopies)
 	}
 }
 
 func TestAMirrorThatDoesNotExistDisturbsNobody(t *testing.T) {
 	w, copies := mirrored(t, model.Mirror{})
-	w.edit(func(e *model.Edit) { e.DeleteService(newService("mirror").Name) })
+	w.edit(func(e *model.Editor) { e.DeleteService(newService("mirror").Name) })
 	if got := do(t, w.client(false, nil), http.MethodPost, "http://x/", strings.NewReader("a")); got != "200 real" {
 		t.Error(got)
 	}
@@ -164,7 +164,7 @@ func TestCopiesAreNotCopiedAgain(t *testing.T) {
 
 func TestAMirrorGetsRequestsThatFindNoBackend(t *testing.T) {
 	w, copies := mirrored(t, model.Mirror{})
-	w.edit(func(e *model.Edit) { e.SetService(newService("x")) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "503 ") || w.sent(copies) != 1 {
 		t.Errorf("%d copies, and the client gets %s", len(copies), got)
 	}

@@ -127,7 +127,7 @@ func pathsAt(t *testing.T, addr, path string) string {
 func TestPathsForBackends(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("plain", sayingPath(t, ""))
-	w.edit(func(e *model.Edit) { e.SetService(newService("exact", sayingPath(t, "exact:"))) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("exact", sayingPath(t, "exact:"))) })
 	w.change(i, func(i *model.Ingress) {
 		i.Rules = append(i.Rules, model.IngressRule{Host: "plain", Paths: []model.IngressPath{
 			{Path: "/exact", Type: model.PathExact, Backend: model.IngressBackend{Service: "exact", Port: 80}},
@@ -138,7 +138,7 @@ func TestPathsForBackends(t *testing.T) {
 		i.Rules = []model.IngressRule{{Host: "rewritten", Paths: []model.IngressPath{
 			{Path: "/(.*)", Backend: model.IngressBackend{Service: "rewritten", Port: 80}},
 		}}}
-		i.EditPolicy().Rewrite = model.Text{{Literal: "/"}, {Variable: "1"}}
+		i.EditPolicy().Rewrite = model.Template{{Literal: "/"}, {Variable: "1"}}
 	})
 	for _, c := range pathsForBackends {
 		if got := pathsAt(t, w.plain, c.sent); got != c.want {

@@ -139,7 +139,8 @@ func TestParametersOfTheIngressClass(t *testing.T) {
 func TestMistakesInTheParametersOfAClassTrustNobodyAndAnOldReferenceClosesNothing(t *testing.T) {
 	s, web := startSite(t, nil), saying(t, "web")
 	s.apply(classSite(t, web, "use-proxy-protocol: 'true'"))
-	if edge := s.Plan().Port(route.IngressPort(false)).Controller.Edge; edge.ProxyProtocol || len(edge.Trusted) > 0 {
+	if edge := s.Plan().Port(route.IngressPort(false)).Controller.TrustedProxies; edge.ProxyProtocol ||
+		len(edge.Ranges) > 0 {
 		t.Errorf("without ranges, the shared port has %+v", edge)
 	}
 	s.apply(strings.Replace(classSite(t, web, ""), "scope: Namespace, namespace: default, ", "", 1))
@@ -172,7 +173,9 @@ func TestAHeaderOfThePROXYProtocolCountsOnlyWhileItsSenderIsTrusted(t *testing.T
 }
 
 func TestTimeoutsOfParameters(t *testing.T) {
-	s := startSite(t, func(c *Config) { c.Timeouts = Timeouts{Client: time.Hour, Idle: time.Hour, Backend: time.Hour} })
+	s := startSite(t, func(c *Config) {
+		c.Timeouts = Timeouts{ClientIO: time.Hour, Idle: time.Hour, BackendIO: time.Hour}
+	})
 	target := freeTarget(t)
 	silent := streams(t, func(c net.Conn) { io.Copy(io.Discard, c) })
 	s.open(target, withParameters(gatewayAt("g", 80, target, plainListener),
@@ -201,7 +204,7 @@ func TestTheTimeoutsOfARuleComeBeforeThoseOfParameters(t *testing.T) {
 			"{timeouts: {request: 5m}, "+refs("c")+"}"), serviceAt("a"), serviceAt("b"), serviceAt("c"))
 	var got []time.Duration
 	for _, p := range s.Plan().Pools() {
-		got = append(got, cmp.Or(p.Name.Upstream.Read, time.Minute))
+		got = append(got, cmp.Or(p.Name.Upstream.ReadTimeout, time.Minute))
 	}
 	begins(t, "the silence of backends", fmt.Sprint(got), "[7s 1m0s 5m0s]")
 }

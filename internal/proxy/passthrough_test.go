@@ -93,7 +93,7 @@ func TestABackendEndsTLS(t *testing.T) {
 	if got := w.get("https://y/"); got != "200 y" {
 		t.Errorf("another host at the same port: %s", got)
 	}
-	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 func TestConnectionsWithPassthroughOutliveTheirBackend(t *testing.T) {
@@ -103,25 +103,25 @@ func TestConnectionsWithPassthroughOutliveTheirBackend(t *testing.T) {
 	w.change(w.serve("x", a), passing)
 	old := w.dialX(t, trustA, "")
 	old.expect("a x me")
-	w.edit(func(e *model.Edit) { e.SetService(newService("x", b)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x", b)) })
 	w.dialX(t, trustB, "").expect("b x me")
 	io.WriteString(old, "still\n")
 	old.expect("echo still")
-	w.edit(func(e *model.Edit) { e.SetService(newService("x")) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
 	if err := w.dialX(t, trustB, "").Handshake(); err == nil {
 		t.Error("a connection without a backend")
 	}
 }
 
 func TestConnectionsWithPassthroughEndAWhileAfterTheServer(t *testing.T) {
-	w := start(t, func(c *Config) { c.Grace = 500 * time.Millisecond })
+	w := start(t, func(c *Config) { c.GracePeriod = 500 * time.Millisecond })
 	at, trust := tlsBackend(t, "a")
 	w.change(w.serve("x", at), passing)
 	c := w.dialX(t, trust, "")
 	c.expect("a x me")
 	stopping := time.Now()
 	w.stop()
-	if took := time.Since(stopping); took < w.cfg.Grace {
+	if took := time.Since(stopping); took < w.cfg.GracePeriod {
 		t.Errorf("it had only %s", took)
 	}
 	if _, err := c.r.ReadByte(); err == nil {
@@ -131,7 +131,7 @@ func TestConnectionsWithPassthroughEndAWhileAfterTheServer(t *testing.T) {
 
 // TestAConnectionWithPassthroughEndsWithItsBackend: a client that never closes its side cannot keep it.
 func TestAConnectionWithPassthroughEndsWithItsBackend(t *testing.T) {
-	w := start(t, func(c *Config) { c.Timeouts.Client, c.Grace = 5*time.Second, time.Hour })
+	w := start(t, func(c *Config) { c.Timeouts.ClientIO, c.GracePeriod = 5*time.Second, time.Hour })
 	at, trust := tlsBackend(t, "a")
 	w.change(w.serve("x", at), passing)
 	c := w.dialX(t, trust, "")
@@ -186,17 +186,17 @@ func TestAddressesAreCheckedBeforePassthrough(t *testing.T) {
 	var lines bytes.Buffer
 	w := start(t, func(c *Config) {
 		c.ProxyProtocol = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-		c.AccessLog, c.LogWriter = route.LogCombined, &lines
+		c.AccessLog, c.AccessLogWriter = route.LogCombined, &lines
 	})
 	at, trust := tlsBackend(t, "a")
 	w.change(w.serve("x", at), func(i *model.Ingress) {
 		i.Passthrough = true
-		i.EditPolicy().Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix("1.1.1.1/32")}}
+		i.EditPolicy().Access = &model.AccessControl{Allow: []netip.Prefix{netip.MustParsePrefix("1.1.1.1/32")}}
 	})
 	welcome := w.dialX(t, trust, "PROXY TCP4 1.1.1.1 2.2.2.2 1000 443\r\n")
 	welcome.expect("a x me")
 	welcome.Close()
-	eventually(t, "the connection to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "the connection to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 	if err := w.dialX(t, trust, "PROXY TCP4 3.3.3.3 2.2.2.2 1000 443\r\n").Handshake(); err == nil {
 		t.Error("another address is let in")
 	}

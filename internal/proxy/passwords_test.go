@@ -52,7 +52,7 @@ func TestPasswordFilesAsInNginx(t *testing.T) {
 	for n, c := range cases {
 		passwords, directives := withPasswords(t, c.file)
 		w.change(w.serve(fmt.Sprint("h", n), app), func(i *model.Ingress) {
-			i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Passwords: passwords}}
+			i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Passwords: passwords}}
 		})
 		hosts[fmt.Sprint("h", n)] = "location / {" + directives + "proxy_pass http://" + app + ";}"
 	}

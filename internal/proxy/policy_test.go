@@ -27,7 +27,7 @@ func echo(t testing.TB) string {
 	})
 }
 
-func literal(s string) model.Text { return model.Text{{Literal: s}} }
+func literal(s string) model.Template { return model.Template{{Literal: s}} }
 
 // policy serves host x with a policy, by a backend that echoes requests.
 func policy(t testing.TB, p model.RoutePolicy) *world {
@@ -65,16 +65,18 @@ func TestAnswersOfTheProxyItself(t *testing.T) {
 		policy     model.RoutePolicy
 		path, want string
 	}{
-		"redirect": {model.RoutePolicy{Answer: &model.Answer{Status: 301,
-			Location: model.Text{{Literal: "https://new.example.com"}, {Variable: "request_uri"}}}}, "/a%20b?c=d",
+		"redirect": {model.RoutePolicy{StaticResponse: &model.StaticResponse{Status: 301,
+			Location: model.Template{{Literal: "https://new.example.com"}, {Variable: "request_uri"}}}}, "/a%20b?c=d",
 			"301 https://new.example.com/a%20b?c=d "},
-		"redirect with a part of the path": {model.RoutePolicy{Answer: &model.Answer{Status: 302,
-			Location: model.Text{{Literal: "https://new.example.com"}, {Variable: "uri"}, {Literal: "?a=b"}, {Variable: "and_args"}}}},
+		"redirect with a part of the path": {model.RoutePolicy{StaticResponse: &model.StaticResponse{Status: 302,
+			Location: model.Template{{Literal: "https://new.example.com"}, {Variable: "uri"},
+				{Literal: "?a=b"}, {Variable: "and_args"}}}},
 			"/a%20b?c=d", "302 https://new.example.com/a%20b?a=b&c=d "},
-		"redirect with a part of the path in the query": {model.RoutePolicy{Answer: &model.Answer{Status: 302,
-			Location: model.Text{{Literal: "https://new.example.com/?a="}, {Variable: "uri"}}}},
+		"redirect with a part of the path in the query": {model.RoutePolicy{StaticResponse: &model.StaticResponse{Status: 302,
+			Location: model.Template{{Literal: "https://new.example.com/?a="}, {Variable: "uri"}}}},
 			"/x&b=%20", "302 https://new.example.com/?a=/x%26b=%20 "},
-		"text":                {model.RoutePolicy{Answer: &model.Answer{Status: 403, Body: literal("no")}}, "/", "403  no"},
+		"text": {model.RoutePolicy{StaticResponse: &model.StaticResponse{Status: 403, Body: literal("no")}},
+			"/", "403  no"},
 		"app root":            {model.RoutePolicy{AppRoot: "/app"}, "/", "302 http://x/app "},
 		"app root, elsewhere": {model.RoutePolicy{AppRoot: "/app"}, "/a", "200  /a host=x"},
 	} {
@@ -90,7 +92,7 @@ func TestAnswersOfTheProxyItself(t *testing.T) {
 func TestAResponseCanNameTheRequestID(t *testing.T) {
 	w := start(t, nil)
 	w.change(w.serve("x", seen(t)), func(i *model.Ingress) {
-		i.EditPolicy().ResponseHeaders = []model.Header{{Name: "Request-Id", Value: model.Text{{Variable: "req_id"}}}}
+		i.EditPolicy().ResponseHeaders = []model.Header{{Name: "Request-Id", Value: model.Template{{Variable: "req_id"}}}}
 	})
 	res, body := w.send(http.MethodGet, "http://x/")
 	if id := res.Header.Get("Request-Id"); id == "" || !strings.Contains(body, "X-Request-Id: "+id+"\n") {
@@ -101,9 +103,9 @@ func TestAResponseCanNameTheRequestID(t *testing.T) {
 func TestHeaders(t *testing.T) {
 	w := policy(t, model.RoutePolicy{
 		Host: literal("inner"),
-		RequestHeaders: []model.Header{{Name: "X-Test", Value: model.Text{{Variable: "request_method"}}},
-			{Name: "X-Test-Empty"}, {Name: "X-Test-For", Value: model.Text{{Variable: "proxy_add_x_forwarded_for"}}},
-			{Name: "X-Test-Route", Value: model.Text{{Variable: "namespace"}, {Literal: "/"}, {Variable: "ingress_name"},
+		RequestHeaders: []model.Header{{Name: "X-Test", Value: model.Template{{Variable: "request_method"}}},
+			{Name: "X-Test-Empty"}, {Name: "X-Test-For", Value: model.Template{{Variable: "proxy_add_x_forwarded_for"}}},
+			{Name: "X-Test-Route", Value: model.Template{{Variable: "namespace"}, {Literal: "/"}, {Variable: "ingress_name"},
 				{Variable: "location_path"}, {Variable: "service_name"}, {Literal: ":"}, {Variable: "service_port"}}}},
 		ResponseHeaders: []model.Header{{Name: "X-Set", Value: literal("a")}, {Name: "Date"},
 			{Name: "X-Add", Value: literal("b"), Add: true}},
@@ -117,7 +119,7 @@ func TestHeaders(t *testing.T) {
 func TestCORS(t *testing.T) {
 	w := policy(t, model.RoutePolicy{CORS: &model.CORS{Origins: []string{"https://*.example.com"}, Methods: "GET",
 		Headers: "X-A", MaxAge: 5, Credentials: true},
-		Access: &model.Access{Basic: &model.BasicAuth{}}}) // browsers send no password with the question
+		Access: &model.AccessControl{Basic: &model.BasicAuth{}}}) // browsers send no password with the question
 	for _, c := range []struct {
 		method, origin string
 		status         int
@@ -140,7 +142,7 @@ func TestACookieKeepsTheBackend(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "a"), saying(t, "b"), saying(t, "c"))
 	w.change(i, func(i *model.Ingress) {
-		i.EditPolicy().Affinity = &model.Affinity{Cookie: "route", SameSite: "Lax", MaxAge: 60}
+		i.EditPolicy().Affinity = &model.CookieAffinity{Cookie: "route", SameSite: "Lax", MaxAge: 60}
 	})
 	res, first := w.send(http.MethodGet, "http://x/")
 	cookie := res.Cookies()[0]
@@ -154,7 +156,7 @@ func TestACookieKeepsTheBackend(t *testing.T) {
 			t.Fatalf("%s after %s, cookies %v", body, first, res.Cookies())
 		}
 	}
-	w.edit(func(e *model.Edit) { e.SetService(newService("x", saying(t, "new"))) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x", saying(t, "new"))) })
 	res, body := w.send(http.MethodGet, "http://x/", "Cookie: route="+cookie.Value)
 	if body != "new" || len(res.Cookies()) != 1 {
 		t.Errorf("the backend is gone: %s, cookies %v", body, res.Cookies())
@@ -164,7 +166,7 @@ func TestACookieKeepsTheBackend(t *testing.T) {
 func TestTheSameTextGoesToTheSameBackend(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x", saying(t, "a"), saying(t, "b"), saying(t, "c"))
-	w.change(i, func(i *model.Ingress) { i.EditPolicy().HashBy = model.Text{{Variable: "request_uri"}} })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().HashBy = model.Template{{Variable: "request_uri"}} })
 	used := map[string]bool{}
 	for n := range 30 {
 		url := fmt.Sprintf("http://x/%d", n)
@@ -181,7 +183,7 @@ func TestTheSameTextGoesToTheSameBackend(t *testing.T) {
 func TestACanaryGetsItsShare(t *testing.T) {
 	w := start(t, nil)
 	main := w.serve("x", saying(t, "main"))
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		canary := *main
 		canary.Name.Name = "canary"
 		canary.Rules = []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/",
@@ -195,7 +197,7 @@ func TestACanaryGetsItsShare(t *testing.T) {
 			t.Errorf("%q: %s", header, got)
 		}
 	}
-	w.edit(func(e *model.Edit) { e.SetService(newService("new")) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("new")) })
 	if _, got := w.send(http.MethodGet, "http://x/", "X-New: always"); got != "main" {
 		t.Errorf("a canary without backends: %s", got)
 	}
@@ -256,7 +258,7 @@ func TestProtocolsOfBackends(t *testing.T) {
 }
 
 func TestTheTimeoutsOfARoute(t *testing.T) {
-	w := start(t, func(c *Config) { c.Timeouts.Backend = 100 * time.Millisecond })
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = 100 * time.Millisecond })
 	i := w.serve("x", backend(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/never" {
 			<-r.Context().Done()
@@ -269,7 +271,7 @@ func TestTheTimeoutsOfARoute(t *testing.T) {
 	}
 	w.change(i, func(i *model.Ingress) {
 		policy := i.EditPolicy()
-		policy.Upstream.Read, policy.Upstream.Send = wait, wait
+		policy.Upstream.ReadTimeout, policy.Upstream.SendTimeout = wait, wait
 	})
 	if got := w.get("http://x/"); got != "200 late" {
 		t.Errorf("with it: %s", got)
@@ -282,7 +284,7 @@ func TestTheBackendGetsTheRewrittenPath(t *testing.T) {
 	i = w.change(i, func(i *model.Ingress) {
 		i.Rules = []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/api(/|$)(.*)",
 			Backend: i.Rules[0].Paths[0].Backend}}}}
-		i.EditPolicy().Rewrite = model.Text{{Literal: "/"}, {Variable: "2"}}
+		i.EditPolicy().Rewrite = model.Template{{Literal: "/"}, {Variable: "2"}}
 	})
 	for path, want := range map[string]string{
 		"/api/v1/a%20b?q=/x": "200 /v1/a%20b?q=/x host=x", "/api": "200 / host=x", "/": "404",
@@ -293,7 +295,7 @@ func TestTheBackendGetsTheRewrittenPath(t *testing.T) {
 	}
 	w.change(i, func(i *model.Ingress) {
 		i.EditPolicy().Rewrite = literal("/x.php")
-		i.EditPolicy().RewriteQuery = model.Text{{Literal: "?path="}, {Variable: "2"}, {Variable: "and_args"}}
+		i.EditPolicy().RewriteQuery = model.Template{{Literal: "?path="}, {Variable: "2"}, {Variable: "and_args"}}
 	})
 	for path, want := range map[string]string{
 		"/api/v1/a%20b?q=1": "path=v1/a%20b&q=1", "/api/100%25": "path=100%25", "/api/a%2Fb": "path=a/b",

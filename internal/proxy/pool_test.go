@@ -132,7 +132,7 @@ func TestRequestsUnderWayOutliveTheirBackend(t *testing.T) {
 	svc := newService("x", old, saying(t, "new"))
 	b := &svc.Slices[0].Backends[0]
 	b.Ready, b.Terminating = false, true // serving: as a pod that is being deleted
-	w.edit(func(e *model.Edit) { e.SetService(svc) })
+	w.edit(func(e *model.Editor) { e.SetService(svc) })
 	for range 20 {
 		if got := w.get("http://x/"); got != "200 new" {
 			t.Errorf("a new request: %s", got)
@@ -150,7 +150,7 @@ func TestTerminatingBackendsServeWhenThereIsNoOther(t *testing.T) {
 	w.serve("x", old)
 	svc := newService("x", old)
 	svc.Slices[0].Backends[0].Ready, svc.Slices[0].Backends[0].Terminating = false, true
-	w.edit(func(e *model.Edit) { e.SetService(svc) })
+	w.edit(func(e *model.Editor) { e.SetService(svc) })
 	if got := w.get("http://x/"); got != "200 last" {
 		t.Error(got)
 	}
@@ -184,11 +184,11 @@ func TestConnectionsAreReusedAndEndWithTheirBackend(t *testing.T) {
 	if n := open.Load(); n != 1 {
 		t.Errorf("%d connections after 20 requests, one after the other", n)
 	}
-	w.edit(func(e *model.Edit) { e.SetService(newService("x")) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x")) })
 	eventually(t, "the idle connection to be closed", func() bool { return open.Load() == 0 })
-	w.edit(func(e *model.Edit) { e.SetService(newService("x", addr)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("x", addr)) })
 	w.get("http://x/")
-	w.edit(func(e *model.Edit) { e.DeleteIngress(i.Name) })
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	eventually(t, "the idle connection to be closed with the route", func() bool { return open.Load() == 0 })
 }
 
@@ -262,7 +262,7 @@ func replaceBackends(t *testing.T, w *world, clients *answered, goesOn bool) {
 			r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 		}))
-		w.edit(func(e *model.Edit) { e.SetService(newService("x", s.Listener.Addr().String())) })
+		w.edit(func(e *model.Editor) { e.SetService(newService("x", s.Listener.Addr().String())) })
 		if goesOn {
 			clients.more(t, 1)
 		}

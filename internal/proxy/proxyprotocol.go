@@ -25,27 +25,28 @@ const proxyHeaderTime = 5 * time.Second
 type balancer struct {
 	limit      time.Duration // for the header
 	believed   bool
-	optional   bool                         // the header may be missing
-	believedBy func(*model.Controller) bool // see message.Conn.Believes
+	optional   bool                          // the header may be missing
+	believedBy func(*model.ProxyConfig) bool // see message.Conn.Believes
 }
 
 // balancerAt says whether a peer must send a header at the port of a class, which may be nil. The peer's address or the
 // port decides that, because guessing would let clients choose their address.
-func (s *Server) balancerAt(peer netip.Addr, class *model.Controller) (b balancer, expected bool) {
+func (s *Server) balancerAt(peer netip.Addr, class *model.ProxyConfig) (b balancer, expected bool) {
 	b.limit = proxyHeaderTime
 	if class != nil {
-		b.limit = cmp.Or(class.Connections.ProxyHeader, b.limit)
+		b.limit = cmp.Or(class.ClientTimeouts.ProxyHeader, b.limit)
 	}
 	if ranges := s.cfg.ProxyProtocol; len(ranges) > 0 || class == nil || class.Placement == model.AtSharedAddress {
 		b.believed = true
-		return b, model.Within(ranges, peer)
+		return b, model.PrefixesContain(ranges, peer)
 	}
 	// The proxy itself sends none when it asks one of its own hosts for auth-url.
-	b.believed, b.optional = model.Within(class.Edge.Trusted, peer.WithZone("")), slices.Contains(s.cfg.Addrs, peer)
-	if !class.TakenOver() { // as with the flag, other clients connect directly
-		return b, class.Edge.ProxyProtocol && b.believed
+	b.believed, b.optional = model.PrefixesContain(class.TrustedProxies.Ranges, peer.WithZone("")),
+		slices.Contains(s.cfg.Addrs, peer)
+	if !class.IsTakenOver() { // as with the flag, other clients connect directly
+		return b, class.TrustedProxies.ProxyProtocol && b.believed
 	}
-	return b, class.Edge.ProxyProtocol
+	return b, class.TrustedProxies.ProxyProtocol
 }
 
 // read reads the header, and returns the connection without it.
@@ -58,7 +59,7 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 		var from, to netip.AddrPort
 		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
 			about.Peer, about.PeerPort, about.LocalPort = from.Addr().Unmap(), from.Port(), to.Port()
-			about.Believes = b.believedBy
+			about.TrustsProxyHeader = b.believedBy
 		}
 	}
 	buffered, _ := r.Peek(r.Buffered())

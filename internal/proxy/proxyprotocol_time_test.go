@@ -19,8 +19,9 @@ func TestTheTimeForTheHeaderOfTheProxyProtocol(t *testing.T) {
 	for value, want := range map[string]time.Duration{"": 5 * time.Second, "300ms": 300 * time.Millisecond,
 		"1m": time.Minute, "soon": 5 * time.Second, "-1s": 5 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			g := keys.ReadConfigMap(model.ObjectName{Name: "m"}, map[string]string{"proxy-protocol-header-timeout": value})
-			b, _ := new(Server).balancerAt(netip.MustParseAddr("192.0.2.1"), &model.Controller{Connections: g.Connections})
+			g := keys.ParseConfigMap(model.ObjectName{Name: "m"}, map[string]string{"proxy-protocol-header-timeout": value})
+			b, _ := new(Server).balancerAt(netip.MustParseAddr("192.0.2.1"),
+				&model.ProxyConfig{ClientTimeouts: g.ClientTimeouts})
 			client, server := net.Pipe()
 			defer client.Close()
 			// Further bytes do not extend the time.

@@ -37,9 +37,9 @@ func (a *acceptor) admit(peer netip.Addr, translated func() bool) error {
 func (s *Server) admitsPeer(class string, peer netip.Addr) bool {
 	front := model.ClassService(class)
 	if s.cfg.Pod != nil {
-		front = s.cfg.Pod.RangesOf
+		front = s.cfg.Pod.SourceRangesService
 	}
-	return s.newest.Load().FrontAdmits(front, peer) || slices.Contains(s.cfg.Addrs, peer)
+	return s.newest.Load().ProxyServiceAdmits(front, peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
 // inCluster reports whether a peer is a node or a pod. Another node may have translated their connections.
@@ -57,7 +57,7 @@ func translated(socket net.Conn) bool {
 	if err != nil {
 		return false
 	}
-	local := wire.AddrOf(socket.LocalAddr())
+	local := wire.ToAddrPort(socket.LocalAddr())
 	var original netip.AddrPort
 	_ = raw.Control(func(fd uintptr) { original = originalDestination(int(fd), local.Addr().Is6()) }) // or it is closed
 	return original.IsValid() && original != netip.AddrPortFrom(local.Addr().WithZone(""), local.Port())

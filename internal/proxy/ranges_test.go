@@ -38,7 +38,7 @@ func TestSourceRangesOfTheServiceInFront(t *testing.T) {
 	const listedBalancer, otherBalancer = "127.0.1.8", "127.0.2.8"
 	front := freePorts(t)
 	w := start(t, func(c *Config) {
-		c.Front, c.TrustedProxies = front, ranges("127.0.0.0/8")
+		c.ProxyServicePorts, c.TrustedProxies = front, ranges("127.0.0.0/8")
 		c.ProxyProtocol = append(ranges(listedBalancer+"/32"), ranges(otherBalancer+"/32")...)
 	})
 	w.serve("x", saying(t, "app"))
@@ -46,7 +46,7 @@ func TestSourceRangesOfTheServiceInFront(t *testing.T) {
 	defer secure.Close()
 	w.change(w.serve("passed", secure.Listener.Addr().String()), func(i *model.Ingress) { i.Passthrough = true })
 	for _, allowed := range [][]netip.Prefix{ranges("127.0.1.0/24"), nil} {
-		w.edit(func(e *model.Edit) {
+		w.edit(func(e *model.Editor) {
 			svc := newService("")
 			svc.Name, svc.SourceRanges = model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"}, allowed
 			e.SetService(svc)

@@ -41,8 +41,8 @@ func TestCompressedEventsArriveOneByOne(t *testing.T) {
 				}
 			}
 		})), func(i *model.Ingress) {
-			i.Controller = &model.Controller{
-				Compression: &model.Compression{Gzip: &model.Encoding{Level: 1, MinLength: 256, Types: []string{"*"}}}}
+			i.TakenOverConfig = &model.ProxyConfig{
+				Compression: &model.Compression{Gzip: &model.CompressionOptions{Level: 1, MinLength: 256, Types: []string{"*"}}}}
 		})
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://x/", nil)
 		req.Header.Set("Accept-Encoding", "gzip")
@@ -71,7 +71,7 @@ func TestABackendCanGetAConnectionForEachRequest(t *testing.T) {
 		if io.WriteString(w, r.RemoteAddr); !r.Close {
 			t.Error("the backend is not told that the connection ends")
 		}
-	})), func(i *model.Ingress) { i.EditPolicy().Proxying.CloseBackend = true })
+	})), func(i *model.Ingress) { i.EditPolicy().ProxyOptions.DisableKeepAlive = true })
 	if peers[w.get("http://x/")] = true; peers[w.get("http://x/")] {
 		t.Error("two requests have the same connection")
 	}

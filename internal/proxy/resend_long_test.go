@@ -9,6 +9,6 @@ import (
 )
 
 func TestNoneOf100000CallsOfGRPCIsLostOrRepeated(t *testing.T) {
-	need.Time(t)
+	need.SkipIfShort(t)
 	callAcrossRenewals(t, 100_000)
 }

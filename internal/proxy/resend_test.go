@@ -40,7 +40,7 @@ func callAcrossRenewals(t *testing.T, calls int64) {
 		return stream.SendMsg(&message)
 	}
 	aging := grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionAge: 50 * time.Millisecond})
-	w := start(t, func(c *Config) { c.Failed = func(f model.Failure) { t.Error(f.Text) } })
+	w := start(t, func(c *Config) { c.OnBackendFailure = func(f model.BackendFailure) { t.Error(f.Text) } })
 	w.serveGRPC(startGRPC(t, listenTCP(t), count, aging),
 		startGRPC(t, listenTCP(t), count, aging, grpc.MaxConcurrentStreams(10)),
 		startGRPC(t, listenTCP(t), count, aging, grpc.MaxConcurrentStreams(2)))

@@ -34,7 +34,7 @@ func TestNoRequestShowsInAnother(t *testing.T) {
 		io.WriteString(w, strings.Repeat(letter, size)) // in chunks, unless it is short
 	}))
 	mirror := backend(t, func(_ http.ResponseWriter, r *http.Request) { pure("mirror", r); copies.Add(1) })
-	w.edit(func(e *model.Edit) { e.SetService(newService("mirror", mirror)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("mirror", mirror)) })
 	w.change(i, func(i *model.Ingress) { i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://mirror.default.svc"}} })
 	var clients sync.WaitGroup
 	for n := range 8 {

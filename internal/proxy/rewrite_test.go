@@ -31,7 +31,7 @@ func TestGroupsInAQueryAsInNginx(t *testing.T) {
 			i.Rules = []model.IngressRule{{Host: host,
 				Paths: []model.IngressPath{{Path: "/(.*)", Backend: model.IngressBackend{Service: host, Port: 80}}}}}
 			i.SetPolicy(annotated(t, map[string]string{"rewrite-target": target}))
-			i.Regex = true
+			i.UseRegex = true
 		})
 		hosts[host] = fmt.Sprintf(`location ~* "^/(.*)" { rewrite "(?i)/(.*)" %s break; proxy_pass http://%s; }`, target, app)
 	}

@@ -21,11 +21,11 @@ func annotated(t *testing.T, annotations map[string]string) model.RoutePolicy {
 	t.Helper()
 	all := map[string]string{}
 	for name, value := range annotations {
-		all[annotation.Prefix+name] = value
+		all[annotation.AnnotationPrefix+name] = value
 	}
-	s := annotation.ReadFor(nil, "default", all)
-	if len(s.Closed)+len(s.Findings) > 0 {
-		t.Fatalf("%q: closed %q, problems %q", annotations, s.Closed, s.Findings)
+	s := annotation.ParseAnnotations(nil, "default", all)
+	if len(s.FailClosed)+len(s.Findings) > 0 {
+		t.Fatalf("%q: closed %q, problems %q", annotations, s.FailClosed, s.Findings)
 	}
 	return s.Policy
 }
@@ -37,7 +37,7 @@ func withPasswords(t *testing.T, file string) (_ model.Passwords, directives str
 	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	users, _ := annotation.ReadUsers(file)
+	users, _ := annotation.ParseHtpasswd(file)
 	return model.HidePasswords(users.Match),
 		fmt.Sprintf(`auth_basic "Staff"; auth_basic_user_file %s; proxy_set_header Authorization "";`, path)
 }
@@ -102,7 +102,7 @@ func TestSatisfyAsInNginx(t *testing.T) {
 		combinations = next
 	}
 	w, hosts := start(t, nil), map[string]string{}
-	w.edit(func(e *model.Edit) { e.SetService(newService("auth", server)) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("auth", server)) })
 	for n, c := range combinations {
 		host, policy := fmt.Sprint("h", n), annotated(t, c.annotations)
 		if policy.Access != nil && policy.Access.Basic != nil {

@@ -21,7 +21,7 @@ func TestRequestsGoByHostAndPath(t *testing.T) {
 	w := start(t, nil)
 	i := w.serve("x.example.com", saying(t, "root"))
 	w.serve("y.example.com", saying(t, "other"))
-	w.edit(func(e *model.Edit) { e.SetService(newService("api", saying(t, "api"))) })
+	w.edit(func(e *model.Editor) { e.SetService(newService("api", saying(t, "api"))) })
 	w.change(i, func(i *model.Ingress) {
 		i.Rules = append(i.Rules, model.IngressRule{Host: "x.example.com", Paths: []model.IngressPath{
 			{Path: "/api", Backend: model.IngressBackend{Service: "api", Port: 80}},
@@ -48,7 +48,7 @@ func TestErrorsOfBackends(t *testing.T) {
 	w := start(t, nil)
 	release := make(chan struct{})
 	w.change(w.serve("slow", backend(t, func(http.ResponseWriter, *http.Request) { <-release })),
-		func(i *model.Ingress) { i.EditPolicy().Upstream.Read = 150 * time.Millisecond })
+		func(i *model.Ingress) { i.EditPolicy().Upstream.ReadTimeout = 150 * time.Millisecond })
 	defer close(release)
 	w.serve("none")
 	w.serve("dead", nobody(t))
@@ -74,7 +74,7 @@ func rubbish(t *testing.T, answer string) string {
 }
 
 func TestABackendThatKeepsSendingIsNotCutOff(t *testing.T) {
-	w := start(t, func(c *Config) { c.Timeouts.Backend = shortTimeout })
+	w := start(t, func(c *Config) { c.Timeouts.BackendIO = shortTimeout })
 	w.serve("x", backend(t, func(w http.ResponseWriter, _ *http.Request) {
 		for range 15 {
 			time.Sleep(shortTimeout / 10)
@@ -102,7 +102,7 @@ func TestRedirectToHTTPS(t *testing.T) {
 	if got := w.get("https://x.example.com/"); got != "200 x" {
 		t.Errorf("over HTTPS: %s", got)
 	}
-	w.change(i, func(i *model.Ingress) { i.EditPolicy().HTTPS = model.RedirectNever })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().HTTPSRedirect = model.RedirectNever })
 	if got := w.get("http://x.example.com/"); got != "200 x" {
 		t.Errorf("where the annotation forbids it: %s", got)
 	}
@@ -114,9 +114,9 @@ func TestAClosedRouteReachesNoBackend(t *testing.T) {
 	var reached atomic.Int32
 	i := w.serve("x", backend(t, func(http.ResponseWriter, *http.Request) { reached.Add(1) }))
 	cp := *i
-	cp.SetProtection(model.Protection{Annotations: []string{"auth-url"}})
+	cp.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth-url"}})
 	cp.TLS = []model.IngressTLS{{Hosts: []string{"x"}}}
-	next := w.snapshot.With(func(e *model.Edit) { e.SetIngress(&cp) })
+	next := w.snapshot.Edit(func(e *model.Editor) { e.SetIngress(&cp) })
 	want := "503 503 Service Unavailable\nThis address asks for a protection that is not available here.\n"
 	for _, step := range []func() error{
 		func() error { return w.Withdraw(t.Context(), next) },
@@ -226,7 +226,7 @@ func TestLimitOfBodies(t *testing.T) {
 }
 
 func TestAClientThatStopsInABodyIsAnsweredAndLosesItsConnection(t *testing.T) {
-	w := start(t, func(c *Config) { c.Timeouts.Client = shortTimeout })
+	w := start(t, func(c *Config) { c.Timeouts.ClientIO = shortTimeout })
 	w.serve("none")
 	w.serve("x", backend(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }))
 	for host, status := range map[string]string{"x": "408", "none": "503", "unknown": "404"} {
@@ -246,7 +246,7 @@ func (w *world) gets(request, want string) {
 }
 
 func TestAResponseMayTakeLongerThanAClientMayBeSilent(t *testing.T) {
-	w := start(t, func(c *Config) { c.Timeouts.Client = shortTimeout })
+	w := start(t, func(c *Config) { c.Timeouts.ClientIO = shortTimeout })
 	w.serve("x", backend(t, func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
 		time.Sleep(shortTimeout * 3 / 2)
@@ -266,7 +266,7 @@ func TestASilentBackendGetsARequestOnce(t *testing.T) {
 			<-r.Context().Done()
 		}
 	}))
-	w.change(i, func(i *model.Ingress) { i.EditPolicy().Upstream.Read = 200 * time.Millisecond })
+	w.change(i, func(i *model.Ingress) { i.EditPolicy().Upstream.ReadTimeout = 200 * time.Millisecond })
 	w.get("http://x/")
 	got := w.get("http://x/silent")
 	eventually(t, "a request", func() bool { return requests.Load() > 0 })

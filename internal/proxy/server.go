@@ -51,55 +51,57 @@ import (
 // Config is what a Server needs. Netns, Addrs and Default are required.
 type Config struct {
 	route.Settings
-	Netns   netns.NS         // in which it listens, and from which it reaches backends
-	Sockets *handover.Set    // of the process; nil: none are handed over
-	Addrs   []netip.Addr     // addresses to listen on; never a wildcard, so that other programs keep theirs
-	Ports   route.Ports      // zero: 80 and 443
-	Front   route.Ports      // it also listens there, for a Service in front of the proxies; zero: it does not
-	Domain  string           // of the cluster, for the names of Services in auth-url and mirror-target
-	DNS     []netip.AddrPort // for names outside of the cluster; empty: those of resolv.conf
+	Netns             netns.NS         // in which it listens, and from which it reaches backends
+	Sockets           *handover.Set    // of the process; nil: none are handed over
+	Addrs             []netip.Addr     // addresses to listen on; never a wildcard, so that other programs keep theirs
+	Ports             route.Ports      // zero: 80 and 443
+	ProxyServicePorts route.Ports      // it also listens there, for a Service in front of the proxies; zero: it does not
+	ClusterDomain     string           // of the cluster, for the names of Services in auth-url and mirror-target
+	Nameservers       []netip.AddrPort // for names outside of the cluster; empty: those of resolv.conf
 	// other programs listen in the namespace too: where one has a port, the Server takes that of Front, or else a free one
-	Shared    bool
-	Default   *tls.Certificate  // for names that have no other
-	Log       *slog.Logger      // nil: slog.Default()
-	LogWriter io.Writer         // takes whole lines of the access log, from several goroutines; nil: standard output
-	OnChange  func()            // called when it has begun or ceased to listen; may be nil, must not block
-	Spool     *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
-	Budget    *connlimit.Budget // of the process; nil: the Server has it alone
-	Pod       *Pod              // nil: it runs in the namespace of a node
-	// Failed is told why a backend gave no response, at a limited rate. It may be nil, and must not block.
-	Failed func(model.Failure)
+	SharedNetns        bool
+	DefaultCertificate *tls.Certificate // for names that have no other
+	Log                *slog.Logger     // nil: slog.Default()
+	// takes whole lines of the access log, from several goroutines; nil: standard output
+	AccessLogWriter io.Writer
+	OnChange        func()            // called when it has begun or ceased to listen; may be nil, must not block
+	Spool           *spool.Store      // of the process, for buffered requests; nil: one in os.TempDir()
+	Budget          *connlimit.Budget // of the process; nil: the Server has it alone
+	Pod             *PodConfig        // nil: it runs in the namespace of a node
+	// OnBackendFailure is told why a backend gave no response, at a limited rate. It may be nil, and must not block.
+	OnBackendFailure func(model.BackendFailure)
 	// Dial connects to backends; nil: as any program in Netns does.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	Timeouts Timeouts      // zero: those of ingress-nginx
-	Grace    time.Duration // for requests and WebSockets when Run ends; 0: 2 s. A minute where a successor has the ports
+	Timeouts Timeouts // zero: those of ingress-nginx
+	// for requests and WebSockets when Run ends; 0: 2 s. A minute where a successor has the ports
+	GracePeriod time.Duration
 }
 
-// Pod configures a Server that has a network namespace of its own. It listens only at the ports of Front, and also
-// while there is no Ingress.
-type Pod struct {
-	Service model.ServiceName // in front of the pods
-	// RangesOf is the Service whose source ranges the Server applies itself, because clients can also come through host
-	// ports. Zero: all come through a Service, and the nodes apply its ranges.
-	RangesOf model.ServiceName
+// PodConfig configures a Server that has a network namespace of its own. It listens only at the ports of Front, and
+// also while there is no Ingress.
+type PodConfig struct {
+	ProxyService model.ServiceName // in front of the pods
+	// SourceRangesService is the Service whose source ranges the Server applies itself, because clients can also come
+	// through host ports. Zero: all come through a Service, and the nodes apply its ranges.
+	SourceRangesService model.ServiceName
 }
 
 // Timeouts bound how long others may be silent. The zero value of each is ingress-nginx's default.
 type Timeouts struct {
-	Connect time.Duration // to a backend: 5 s
-	Backend time.Duration // in which a backend sends or takes nothing: 60 s
-	Ack     time.Duration // in which the machine of a backend acknowledges nothing: 60 s
-	Client  time.Duration // in which a client sends or takes nothing of a request: 60 s
-	Idle    time.Duration // of a client's connection between requests: 75 s
+	Connect   time.Duration // to a backend: 5 s
+	BackendIO time.Duration // in which a backend sends or takes nothing: 60 s
+	TCPAck    time.Duration // in which the machine of a backend acknowledges nothing: 60 s
+	ClientIO  time.Duration // in which a client sends or takes nothing of a request: 60 s
+	Idle      time.Duration // of a client's connection between requests: 75 s
 }
 
 func (c *Config) defaults() error {
-	if len(c.Addrs) == 0 || c.Default == nil {
+	if len(c.Addrs) == 0 || c.DefaultCertificate == nil {
 		return errors.New("ingress proxy: an address and a default certificate are needed")
 	}
 	if c.Ports == (route.Ports{}) {
-		c.Ports = route.UsualPorts
+		c.Ports = route.DefaultPorts
 	}
 	if c.Dial == nil {
 		c.Dial = c.Netns.DialContext
@@ -111,20 +113,23 @@ func (c *Config) defaults() error {
 		c.Budget = connlimit.New(c.Log, 0).Budget
 	}
 	if c.Spool == nil {
-		c.Spool = spool.New(os.TempDir(), spool.Limits{Files: c.Budget.Spare}, c.Log)
+		c.Spool = spool.New(os.TempDir(), spool.Limits{Files: c.Budget.SpareFiles}, c.Log)
 	}
-	if c.LogWriter == nil {
-		c.LogWriter = os.Stdout
+	if c.AccessLogWriter == nil {
+		c.AccessLogWriter = os.Stdout
 	}
-	if c.Failed == nil {
-		c.Failed = func(model.Failure) {}
+	if c.OnBackendFailure == nil {
+		c.OnBackendFailure = func(model.BackendFailure) {}
 	}
 	if c.OnChange == nil {
 		c.OnChange = func() {}
 	}
 	for d, value := range map[*time.Duration]time.Duration{
-		&c.Timeouts.Connect: 5 * time.Second, &c.Timeouts.Backend: time.Minute, &c.Timeouts.Client: model.DefaultSilence,
-		&c.Timeouts.Idle: model.DefaultIdle, &c.Grace: leastGrace,
+		&c.Timeouts.Connect:   5 * time.Second,
+		&c.Timeouts.BackendIO: time.Minute,
+		&c.Timeouts.ClientIO:  model.DefaultReadTimeout,
+		&c.Timeouts.Idle:      model.DefaultIdleTimeout,
+		&c.GracePeriod:        leastGrace,
 	} {
 		if *d == 0 {
 			*d = value
@@ -139,8 +144,8 @@ const leastGrace = 2 * time.Second
 // linger is how long responses tell clients to open a new connection, if another proxy will take it.
 const linger = time.Second
 
-// ErrPortTaken says that another program has a port of the proxy on one of the addresses.
-var ErrPortTaken = errors.New("port in use")
+// ErrPortInUse says that another program has a port of the proxy on one of the addresses.
+var ErrPortInUse = errors.New("port in use")
 
 // relisten is how often a port that was taken is tried again.
 const relisten = 2 * time.Second
@@ -182,29 +187,52 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.defaults(); err != nil {
 		return nil, err
 	}
-	mark, err := filter.LoopMark(cfg.Default)
+	mark, err := filter.LoopToken(cfg.DefaultCertificate)
 	if err != nil {
 		return nil, err
 	}
 	life, end := context.WithCancel(context.Background())
-	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.Empty())}
+	s := &Server{cfg: cfg, wake: make(chan struct{}, 1), end: end, planned: route.New(model.EmptySnapshot())}
 	s.gateways, s.classes = newTargetPorts(s, gatewaySockets), newTargetPorts(s, classSockets)
-	dialer := &upstream.Dialer{Dial: cfg.Dial, Life: life, Connect: cfg.Timeouts.Connect, Silence: cfg.Timeouts.Backend,
-		Standard: cfg.Engine == route.EngineStandard, Budget: cfg.Budget, Lookup: upstream.LookupAt(cfg.DNS),
-		Ack: cfg.Timeouts.Ack}
-	dialer.Names = &upstream.Names{Dialer: dialer, Domain: cfg.Domain, Addrs: cfg.Addrs, Plan: s.Plan, Own: s.own,
-		LeadsHere: s.leadsHere}
-	s.chain = filter.New(filter.Config{Settings: cfg.Settings, Ports: cfg.Ports, Routes: s.routes.Load, Mark: mark,
-		Spool: cfg.Spool, Budget: cfg.Budget, Names: dialer.Names, Failed: cfg.Failed,
-		Metrics: record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
-		Access:  record.Log{Format: cfg.AccessLog, Writer: cfg.LogWriter}, Silence: cfg.Timeouts.Client, Log: cfg.Log})
-	dialer.Ejected = s.chain.ReportEjection
+	dialer := &upstream.Dialer{
+		Dial:           cfg.Dial,
+		BaseContext:    life,
+		ConnectTimeout: cfg.Timeouts.Connect,
+		IOTimeout:      cfg.Timeouts.BackendIO,
+		UseNetHTTP:     cfg.Engine == route.EngineStandard,
+		Budget:         cfg.Budget,
+		Lookup:         upstream.NewLookupFunc(cfg.Nameservers),
+		AckTimeout:     cfg.Timeouts.TCPAck,
+	}
+	dialer.Resolver = &upstream.Resolver{
+		Dialer:          dialer,
+		ClusterDomain:   cfg.ClusterDomain,
+		ProxyAddrs:      cfg.Addrs,
+		Plan:            s.Plan,
+		LocalListenAddr: s.own,
+		IsProxyAddr:     s.leadsHere,
+	}
+	s.chain = filter.New(filter.Config{
+		Settings:         cfg.Settings,
+		Ports:            cfg.Ports,
+		Routes:           s.routes.Load,
+		LoopToken:        mark,
+		Spool:            cfg.Spool,
+		Budget:           cfg.Budget,
+		Resolver:         dialer.Resolver,
+		OnBackendFailure: cfg.OnBackendFailure,
+		Metrics:          record.NewMetrics(func(r model.ObjectRef) bool { return s.Plan().HasSource(r) }),
+		AccessLogger:     record.AccessLogger{Format: cfg.AccessLog, Writer: cfg.AccessLogWriter},
+		BodyReadTimeout:  cfg.Timeouts.ClientIO,
+		Log:              cfg.Log,
+	})
+	dialer.OnEject = s.chain.ReportEjection
 	s.streams, s.udp.problems = newStreams(s), map[*udpTwin]string{}
-	s.staples = &stapler{life: life, post: s.chain.Names.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
+	s.staples = &stapler{life: life, post: s.chain.Resolver.Post, log: cfg.Log, all: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
 	s.routes.Store(&filter.Routes{Plan: s.planned, Pools: upstream.NewPools(dialer)})
 	s.state.Store(&state{})
-	s.newest.Store(model.Empty())
+	s.newest.Store(model.EmptySnapshot())
 	return s, nil
 }
 
@@ -212,9 +240,9 @@ func New(cfg Config) (*Server, error) {
 // ports are free for others until then.
 func (s *Server) Listening() bool { return s.state.Load().listening() }
 
-// ListensAt returns the ports at which requests are accepted, zero while none are. known is false while the Server has
-// not decided that yet, as after a start.
-func (s *Server) ListensAt() (ports route.Ports, known bool) {
+// ListenPorts returns the ports at which requests are accepted, zero while none are. known is false while the Server
+// has not decided that yet, as after a start.
+func (s *Server) ListenPorts() (ports route.Ports, known bool) {
 	now := s.state.Load()
 	// It listens exactly if there is something to serve, unless it cannot.
 	settled := now.problem != "" || now.listening() != s.idle()
@@ -235,7 +263,7 @@ func (s *Server) Problem() string {
 	all = append(append(all, s.streams.Problems()...), s.udp.allProblems()...)
 	plan := s.Plan()
 	for _, class := range plan.Classes() {
-		if problem := plan.Unreachable(class); problem != "" && !plan.At(class).Empty() {
+		if problem := plan.UnreachableReason(class); problem != "" && !plan.ClassView(class).Empty() {
 			all = append(all, problem)
 		}
 	}
@@ -275,7 +303,7 @@ func (s *Server) Run(ctx context.Context) error {
 			s.setState(state{ports: open.ports})
 		case empty && open != nil:
 			s.setState(state{})
-			open.stop(min(s.cfg.Grace, leastGrace), 0)
+			open.stop(min(s.cfg.GracePeriod, leastGrace), 0)
 			open = nil
 		case empty:
 			s.setState(state{})
@@ -301,12 +329,12 @@ const noIngress = "no Ingress is served: "
 // lastTimes returns the arguments of acceptor.stop for the end of Run.
 func (s *Server) lastTimes() (grace, lingering time.Duration) {
 	switch {
-	case s.cfg.Sockets.Handed():
-		return max(s.cfg.Grace, time.Minute), linger
+	case s.cfg.Sockets.HasSuccessor():
+		return max(s.cfg.GracePeriod, time.Minute), linger
 	case s.cfg.Pod != nil:
-		return s.cfg.Grace, linger
+		return s.cfg.GracePeriod, linger
 	}
-	return s.cfg.Grace, 0
+	return s.cfg.GracePeriod, 0
 }
 
 // close ends every connection to backends.
@@ -317,7 +345,7 @@ func (s *Server) close() {
 	for _, chain := range s.chains() {
 		chain.Close()
 	}
-	s.chain.Names.Close()
+	s.chain.Resolver.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.routes.Load().Pools.Close()

@@ -17,7 +17,7 @@ import (
 	"minato/internal/sys/need"
 )
 
-const next = proxytest.Next
+const next = proxytest.ClosingRequest
 
 var statusLine = regexp.MustCompile(`HTTP/1\.[01] (\d{3}) `)
 
@@ -73,8 +73,8 @@ func (c *requestCounter) take() string {
 // startProgram runs a program until the test ends, and skips the test if it is not installed.
 func startProgram(t *testing.T, name string, args ...string) io.Reader {
 	t.Helper()
-	need.Time(t) // `make test` installs no servers
-	cmd := exec.Command(need.Program(t, name), args...)
+	need.SkipIfShort(t) // `make test` installs no servers
+	cmd := exec.Command(need.RequireBinary(t, name), args...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()
 	if err == nil {

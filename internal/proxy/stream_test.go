@@ -79,7 +79,7 @@ func TestWebSocket(t *testing.T) {
 		}
 		c.Close()
 	}
-	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "both ends to be closed", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 // TestASwitchThatNobodyAskedForEndsTheConnection: requests behind it would not be checked any more.
@@ -101,7 +101,7 @@ func TestAWebSocketOutlivesItsRoute(t *testing.T) {
 	}
 	defer c.Close()
 	r := upgrade(t, c)
-	w.edit(func(e *model.Edit) { e.DeleteIngress(i.Name) })
+	w.edit(func(e *model.Editor) { e.DeleteIngress(i.Name) })
 	if got := w.get("http://x/"); !strings.HasPrefix(got, "404 ") {
 		t.Errorf("a new request: %s", got)
 	}
@@ -112,7 +112,7 @@ func TestAWebSocketOutlivesItsRoute(t *testing.T) {
 }
 
 func TestWebSocketsEndAWhileAfterTheServer(t *testing.T) {
-	w := start(t, func(c *Config) { c.Grace = 500 * time.Millisecond })
+	w := start(t, func(c *Config) { c.GracePeriod = 500 * time.Millisecond })
 	w.serve("x", echoUpgrade(t))
 	c, err := net.Dial("tcp", w.plain)
 	if err != nil {
@@ -122,7 +122,7 @@ func TestWebSocketsEndAWhileAfterTheServer(t *testing.T) {
 	r := upgrade(t, c)
 	stopping := time.Now()
 	w.stop()
-	if took := time.Since(stopping); took < w.cfg.Grace {
+	if took := time.Since(stopping); took < w.cfg.GracePeriod {
 		t.Errorf("it had only %s", took)
 	}
 	if _, err := r.ReadByte(); err == nil {
@@ -131,7 +131,7 @@ func TestWebSocketsEndAWhileAfterTheServer(t *testing.T) {
 }
 
 func TestTheServerEndsWithTheLastWebSocket(t *testing.T) {
-	w := start(t, func(c *Config) { c.Grace = time.Hour })
+	w := start(t, func(c *Config) { c.GracePeriod = time.Hour })
 	w.serve("x", echoUpgrade(t))
 	c, err := net.Dial("tcp", w.plain)
 	if err != nil {
@@ -204,14 +204,14 @@ func TestAShortAnswerIsWrittenOnce(t *testing.T) {
 
 // overPipe gives a connection to an engine of its own, with the filters of the world.
 func (w *world) overPipe(c net.Conn) {
-	about := &message.Conn{Peer: loopback, PeerText: loopback.String()}
+	about := &message.Conn{Peer: loopback, PeerString: loopback.String()}
 	if engine != route.EngineStandard {
-		engine := &http1.Server{Handler: w.chain, Silence: wait, Idle: wait, Log: w.cfg.Log}
+		engine := &http1.Server{Handler: w.chain, IOTimeout: wait, IdleTimeout: wait, Log: w.cfg.Log}
 		go engine.Serve(w.t.Context(), c, about, func() {})
 		return
 	}
 	s := nethttp.NewServer(w.t.Context(), w.chain, wait, wait, wait, w.cfg.Budget.HTTP2Window(), nil, w.cfg.Log)
-	s.Add(c, about, false)
+	s.AddConn(c, about, false)
 	w.t.Cleanup(func() { s.Shutdown(w.t.Context(), 0, func() {}) })
 }
 
@@ -267,7 +267,7 @@ func TestAnAnswerBeforeTheEndOfTheBodyArrives(t *testing.T) {
 	if err != nil || res.StatusCode != http.StatusForbidden {
 		t.Fatalf("%v %v", res, err)
 	}
-	eventually(t, "the request to end", func() bool { return w.chain.Metrics.Active() == 0 })
+	eventually(t, "the request to end", func() bool { return w.chain.Metrics.ActiveRequests() == 0 })
 }
 
 func TestTrailersAndEarlyHints(t *testing.T) {

@@ -16,13 +16,22 @@ import (
 
 // newStreams returns the server for the ports of tcp-services and udp-services.
 func newStreams(s *Server) *stream.Server {
-	return stream.New(stream.Config{Netns: s.cfg.Netns, Sockets: s.cfg.Sockets, Addrs: s.cfg.Addrs,
-		Dial:    s.chain.Names.Dialer.DialBackend,
-		Connect: s.cfg.Timeouts.Connect, Admit: s.admitsStream, ReadProxyHeader: readStreamHeader,
-		External: s.chain.Names.External, Budget: s.cfg.Budget, OnChange: s.cfg.OnChange, Log: s.cfg.Log,
-		Target: func(to *route.Stream) uint16 {
-			return model.StreamTarget(s.newest.Load().Controllers, to.Class.Class, to.Stream, s.cfg.Pod != nil)
-		}})
+	return stream.New(stream.Config{
+		Netns:               s.cfg.Netns,
+		Sockets:             s.cfg.Sockets,
+		Addrs:               s.cfg.Addrs,
+		Dial:                s.chain.Resolver.Dialer.DialBackend,
+		ConnectTimeout:      s.cfg.Timeouts.Connect,
+		Admit:               s.admitsStream,
+		ReadProxyHeader:     readStreamHeader,
+		ResolveExternalName: s.chain.Resolver.ResolveExternalName,
+		Budget:              s.cfg.Budget,
+		OnChange:            s.cfg.OnChange,
+		Log:                 s.cfg.Log,
+		TargetPort: func(to *route.Stream) uint16 {
+			return model.StreamTargetPort(s.newest.Load().TakenOverConfigs, to.Class.Class, to.Stream, s.cfg.Pod != nil)
+		},
+	})
 }
 
 // streamGrace is how long open streams go on when Run ends.
@@ -33,23 +42,23 @@ func (s *Server) streamGrace() time.Duration {
 
 // admitsStream applies the source ranges of the Service in front of a class. On a node, connections from outside must
 // also have come through a Service. The kernel does not say that of a datagram, whose socket is nil.
-func (s *Server) admitsStream(class *model.Controller, peer netip.Addr, socket net.Conn) bool {
+func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool {
 	front := model.IngressService
 	switch {
 	case slices.Contains(s.cfg.Addrs, peer):
 		return true
 	case s.cfg.Pod != nil:
-		front = s.cfg.Pod.RangesOf
+		front = s.cfg.Pod.SourceRangesService
 	case socket != nil && !translated(socket) && !s.inCluster(peer):
 		return false
-	case class.Placement == model.AtOwnAddress:
+	case class.Placement == model.AtDedicatedAddress:
 		front = model.ClassService(class.Class)
 	}
-	return s.newest.Load().FrontAdmits(front, peer)
+	return s.newest.Load().ProxyServiceAdmits(front, peer)
 }
 
-func readStreamHeader(c net.Conn, class *model.Controller) (rest net.Conn, client netip.AddrPort, err error) {
-	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.Connections.ProxyHeader, proxyHeaderTime))); err != nil {
+func readStreamHeader(c net.Conn, class *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error) {
+	if err := c.SetReadDeadline(time.Now().Add(cmp.Or(class.ClientTimeouts.ProxyHeader, proxyHeaderTime))); err != nil {
 		return nil, client, err
 	}
 	r := bufio.NewReaderSize(c, 128)

@@ -23,24 +23,25 @@ import (
 // streamWorld is an Ingress pod whose class has one port of tcp-services, and no Ingress.
 type streamWorld struct {
 	*world
-	class model.Controller
+	class model.ProxyConfig
 	addr  string
 }
 
-func startStream(t *testing.T, change func(*model.Controller), backends ...string) *streamWorld {
+func startStream(t *testing.T, change func(*model.ProxyConfig), backends ...string) *streamWorld {
 	return startStreamWith(t, nil, change, backends...)
 }
 
-func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.Controller),
+func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.ProxyConfig),
 	backends ...string) *streamWorld {
 	w := &streamWorld{world: start(t, func(c *Config) {
-		c.Pod, c.Front, c.Grace = &Pod{RangesOf: model.IngressService}, c.Ports, time.Millisecond
+		c.Pod, c.ProxyServicePorts, c.GracePeriod = &PodConfig{SourceRangesService: model.IngressService},
+			c.Ports, time.Millisecond
 		c.Sockets = sockets
 	})}
-	w.edit(func(*model.Edit) {})
+	w.edit(func(*model.Editor) {})
 	eventually(t, "listening", w.Listening)
 	w.addr = nobody(t)
-	w.class = model.Controller{Class: "nginx", StreamSettings: model.StreamSettings{Silence: wait, Tries: 3},
+	w.class = model.ProxyConfig{Class: "nginx", StreamSettings: model.StreamSettings{IdleTimeout: wait, MaxAttempts: 3},
 		Streams: []model.Stream{{Protocol: model.TCP, Port: netip.MustParseAddrPort(w.addr).Port(), ServicePort: 80,
 			Service: model.ServiceName{Namespace: "default", Name: "git"}}}}
 	if change != nil {
@@ -52,8 +53,8 @@ func startStreamWith(t *testing.T, sockets *handover.Set, change func(*model.Con
 
 func (w *streamWorld) publish(backends ...string) {
 	class := w.class
-	w.edit(func(e *model.Edit) {
-		e.SetControllers([]*model.Controller{&class})
+	w.edit(func(e *model.Editor) {
+		e.SetTakenOverConfigs([]*model.ProxyConfig{&class})
 		e.SetService(newService("git", backends...))
 	})
 }
@@ -118,7 +119,9 @@ func TestStreamsFollowChangesAndKeepTheirConnections(t *testing.T) {
 func TestStreamsTryTheNextBackend(t *testing.T) {
 	for tries, want := range map[int]int{0: 4, 1: 2, 3: 4} {
 		t.Run(fmt.Sprint(tries), func(t *testing.T) {
-			w := startStream(t, func(c *model.Controller) { c.StreamSettings.Tries = tries }, "127.0.0.1:1", greeting(t, "up"))
+			w := startStream(t, func(c *model.ProxyConfig) {
+				c.StreamSettings.MaxAttempts = tries
+			}, "127.0.0.1:1", greeting(t, "up"))
 			served := 0
 			for range 4 {
 				served += strings.Count(w.finish(w.dial("127.0.0.1"), ""), "up")
@@ -131,7 +134,9 @@ func TestStreamsTryTheNextBackend(t *testing.T) {
 }
 
 func TestSilentStreamsEnd(t *testing.T) {
-	w := startStream(t, func(c *model.Controller) { c.StreamSettings.Silence = 10 * time.Millisecond }, greeting(t, "a"))
+	w := startStream(t, func(c *model.ProxyConfig) {
+		c.StreamSettings.IdleTimeout = 10 * time.Millisecond
+	}, greeting(t, "a"))
 	if _, err := io.ReadAll(w.dial("127.0.0.1")); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the connection stays open")
 	}
@@ -153,14 +158,14 @@ func TestStreamsSpeakTheProxyProtocol(t *testing.T) {
 		"no enable-real-ip": {true, true, "", header + "x", "a\nPROXY TCP4 127.0.0.2 127.0.0.1 PEER PORT\r\nx"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := startStream(t, func(class *model.Controller) {
-				class.Streams[0].Decode, class.Streams[0].Encode = c.decode, c.encode
-				if class.Edge.Trusted = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}; c.trusted != "" {
-					class.Forwarding, class.Edge.Trusted[0] = []string{"enable-real-ip"}, netip.MustParsePrefix(c.trusted)
+			w := startStream(t, func(class *model.ProxyConfig) {
+				class.Streams[0].AcceptProxyProtocol, class.Streams[0].SendProxyProtocol = c.decode, c.encode
+				if class.TrustedProxies.Ranges = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}; c.trusted != "" {
+					class.ClientIPKeys, class.TrustedProxies.Ranges[0] = []string{"enable-real-ip"}, netip.MustParsePrefix(c.trusted)
 				}
 			}, greeting(t, "a"))
 			client := w.dial("127.0.0.2")
-			want := strings.NewReplacer("PEER", fmt.Sprint(wire.AddrOf(client.LocalAddr()).Port()),
+			want := strings.NewReplacer("PEER", fmt.Sprint(wire.ToAddrPort(client.LocalAddr()).Port()),
 				"PORT", fmt.Sprint(w.class.Streams[0].Port)).Replace(c.want)
 			if got := w.finish(client, c.send); got != want {
 				t.Errorf("got %q, want %q", got, want)
@@ -171,7 +176,7 @@ func TestStreamsSpeakTheProxyProtocol(t *testing.T) {
 
 func TestStreamsHaveTheSourceRangesOfTheirService(t *testing.T) {
 	w := startStream(t, nil, greeting(t, "a"))
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetService(&model.Service{Name: model.IngressService,
 			SourceRanges: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}})
 	})
@@ -184,7 +189,7 @@ func TestStreamsHaveTheSourceRangesOfTheirService(t *testing.T) {
 
 func TestAStreamWaitsForItsPort(t *testing.T) {
 	var other net.Listener
-	w := startStream(t, func(c *model.Controller) {
+	w := startStream(t, func(c *model.ProxyConfig) {
 		var err error
 		if other, err = net.Listen("tcp", netip.AddrPortFrom(loopback, c.Streams[0].Port).String()); err != nil {
 			t.Fatal(err)
@@ -202,16 +207,16 @@ func TestAStreamWaitsForItsPort(t *testing.T) {
 
 func TestASuccessorTakesOverTheSocketsOfStreams(t *testing.T) {
 	udp, path, sockets := nobody(t), filepath.Join(t.TempDir(), "handover"), handover.New()
-	w := startStreamWith(t, sockets, func(c *model.Controller) {
+	w := startStreamWith(t, sockets, func(c *model.ProxyConfig) {
 		c.Streams = append(c.Streams, model.Stream{Protocol: model.UDP, Port: netip.MustParseAddrPort(udp).Port()})
 	}, greeting(t, "old"))
 	ctx, cancel := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer cancel()
-	serving.Go(func() { sockets.Serve(ctx, path, func() {}, func() {}) })
+	serving.Go(func() { sockets.AwaitSuccessor(ctx, path, func() {}, func() {}) })
 	eventually(t, "the socket for a successor", func() bool { _, err := os.Stat(path); return err == nil })
-	inherited, err := handover.Take(t.Context(), path)
+	inherited, err := handover.Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -233,15 +238,15 @@ func TestStreamsOfANodeAreOnlyForItsService(t *testing.T) {
 	w := &streamWorld{world: start(t, nil)}
 	// The port of the stream decides its target, which another test may have.
 	for port := uint16(22); w.addr == ""; port++ {
-		w.class = model.Controller{Class: "nginx", StreamSettings: model.StreamSettings{Silence: wait},
+		w.class = model.ProxyConfig{Class: "nginx", StreamSettings: model.StreamSettings{IdleTimeout: wait},
 			Streams: []model.Stream{{Protocol: model.TCP, Port: port,
 				Service: model.ServiceName{Namespace: "default", Name: "git"}}}}
 		if w.publish(greeting(t, "a")); w.Problem() == "" || port == 30 {
-			target := model.StreamTarget(w.snapshot.Controllers, "nginx", w.class.Streams[0], false)
+			target := model.StreamTargetPort(w.snapshot.TakenOverConfigs, "nginx", w.class.Streams[0], false)
 			w.addr = netip.AddrPortFrom(loopback, target).String()
 		}
 	}
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "other", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.2")}})
 	})
 	for from, want := range map[string]string{"127.0.0.2": "a\n", "127.0.0.3": ""} {

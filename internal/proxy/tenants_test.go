@@ -57,14 +57,14 @@ const (
 type lab struct{ *site }
 
 func startLab(t *testing.T, dns map[string]string) lab {
-	ns := netnstest.Namespace(t, "proxy")
+	ns := netnstest.NewNamespace(t, "proxy")
 	for _, a := range []string{labNode, labOutside, labPod, labClusterIP} {
 		netnstest.Run(t, ns, "ip", "addr", "add", a+"/32", "dev", "lo")
 	}
 	l := lab{startSite(t, func(c *Config) {
-		c.Netns, c.Addrs, c.Ports = ns, []netip.Addr{netip.MustParseAddr(labNode)}, route.UsualPorts
+		c.Netns, c.Addrs, c.Ports = ns, []netip.Addr{netip.MustParseAddr(labNode)}, route.DefaultPorts
 	})}
-	l.chain.Names.Dialer.Lookup = func(_ context.Context, host string) ([]netip.Addr, error) {
+	l.chain.Resolver.Dialer.Lookup = func(_ context.Context, host string) ([]netip.Addr, error) {
 		if a, err := netip.ParseAddr(dns[strings.TrimSuffix(host, ".")]); err == nil {
 			return []netip.Addr{a}, nil
 		}
@@ -83,7 +83,7 @@ func (l lab) answer(addr string, port uint16, status int) string {
 		l.t.Fatal(err)
 	}
 	if port == 443 {
-		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{*l.cfg.Default}})
+		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{*l.cfg.DefaultCertificate}})
 	}
 	server := &http.Server{ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })}
@@ -138,8 +138,8 @@ func TestOnlyThisProxyAnswersForTheHostOfARequest(t *testing.T) {
 		strings.Replace(ingressOf("login", "*.corp.test", "auth", 80), "path: /", "path: /oauth2", 1) +
 		ingressOf("shop", "*.corp.test", "web", 80, "auth-url: 'http://$host/oauth2/auth'")
 	var closing atomic.Bool
-	own := l.chain.Names.Own
-	l.chain.Names.Own = func(class string, port uint16) netip.AddrPort {
+	own := l.chain.Resolver.LocalListenAddr
+	l.chain.Resolver.LocalListenAddr = func(class string, port uint16) netip.AddrPort {
 		if closing.Load() {
 			return netip.AddrPort{}
 		}
@@ -157,7 +157,7 @@ func TestHostPortsLeadHereOnlyAtTheNodesOfTheIngressPods(t *testing.T) {
 			"status: {addresses: [{type: InternalIP, address: %s}]}}\n", name, addr)
 	}
 	front := model.ServiceName{Namespace: "default", Name: "front"}
-	s := startSite(t, func(c *Config) { c.Pod = &Pod{Service: front, RangesOf: front} })
+	s := startSite(t, func(c *Config) { c.Pod = &PodConfig{ProxyService: front, SourceRangesService: front} })
 	s.apply(all)
 	for addr, want := range map[string]bool{labNode: true, labOutside: false} {
 		if got := s.leadsHere("", netip.MustParseAddrPort(addr+":80")); got != want {
@@ -221,7 +221,7 @@ func TestExternalNamesCanBeTurnedOffForEveryClass(t *testing.T) {
 		for off, want := range map[bool]string{false: "200", true: "503"} {
 			l.builder = source.NewBuilder()
 			l.builder.Update(func(b *source.Batch) {
-				b.Policy.IngressPolicy = model.IngressPolicy{NoExternalNames: off, TakeOverClass: "nginx",
+				b.Restrictions.IngressPolicy = model.IngressPolicy{NoExternalNames: off, TakeOverClass: "nginx",
 					TakeOverConfigMap: "none"}
 			})
 			begins(t, fmt.Sprint(class, " ", off), l.ask("x", externalNameOf("nas", labOutside),

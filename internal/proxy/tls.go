@@ -16,7 +16,7 @@ import (
 )
 
 // cipherSuites are those of TLS 1.2, as in ingress-nginx. TLS 1.3 has its own.
-var cipherSuites = model.ClientSuites.IDs()
+var cipherSuites = model.ClientCipherSuites.IDs()
 
 // terminator terminates TLS, with the certificates of the current plan.
 type terminator struct {
@@ -33,7 +33,7 @@ func newTerminator(plan func() *route.Plan, fallback *tls.Certificate, staples *
 	t.config = &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
 		NextProtos: []string{"h2", "http/1.1"}, GetConfigForClient: t.decide,
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-			c := plan().Port(route.IngressPort(true)).Certificate(table.Hostname(hello.ServerName))
+			c := plan().Port(route.IngressPort(true)).Certificate(table.NormalizeHost(hello.ServerName))
 			if c == nil {
 				return fallback, nil
 			}
@@ -49,7 +49,7 @@ func (t *terminator) handshake(c *opened) error {
 	if err := t.acceptPostgres(c); err != nil {
 		return err
 	}
-	batch := &wire.Batch{Conn: c.Conn}
+	batch := &wire.BatchConn{Conn: c.Conn}
 	hello, below := &helloConn{Conn: batch, gateway: c.about.Gateway, postgres: c.about.Postgres}, net.Conn(batch)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(true)).HasPassthrough {
 		below = hello
@@ -67,9 +67,9 @@ func (t *terminator) handshake(c *opened) error {
 	hello.describe(c.about, &state)
 	c.about.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
 	c.http2, c.passthrough, c.terminated = state.NegotiatedProtocol == "h2", hello.rule, true
-	if c.Conn = batch.Collect(secure); c.http2 && t.bare {
+	if c.Conn = batch.WrapTLS(secure); c.http2 && t.bare {
 		c.Conn = secure
-		batch.WriteBehind()
+		batch.EnableAsyncWrites()
 	}
 	return err
 }
@@ -82,16 +82,16 @@ type helloKey struct{}
 
 func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	c := hello.Context().Value(helloKey{}).(*helloConn)
-	c.decided, c.name = true, table.Hostname(hello.ServerName)
+	c.decided, c.name = true, table.NormalizeHost(hello.ServerName)
 	var config *tls.Config
 	var err error
 	if c.gateway != nil {
 		config, c.rule, err = t.decideByListener(c, hello.SupportedProtos)
-	} else if c.rule = t.plan().Passthrough(route.IngressPort(true), c.name); c.rule != nil {
+	} else if c.rule = t.plan().PassthroughRule(route.IngressPort(true), c.name); c.rule != nil {
 		err = errPassedThrough
 	} else {
-		settings, clients := t.plan().Handshake(route.IngressPort(true), c.name)
-		config, c.asked = t.configFor(settings, clients), clients.Asks()
+		settings, clients := t.plan().TLSOptions(route.IngressPort(true), c.name)
+		config, c.asked = t.configFor(settings, clients), clients.RequestsCertificate()
 	}
 	if c.mute = err != nil; !c.mute {
 		c.kept = nil
@@ -115,9 +115,9 @@ type helloConn struct {
 
 // describe records the result of the handshake.
 func (c *helloConn) describe(about *message.Conn, state *tls.ConnectionState) {
-	about.ServerName = table.Hostname(state.ServerName)
-	about.Session = &message.Session{Version: state.Version, Suite: state.CipherSuite, Curve: state.CurveID,
-		Resumed: state.DidResume, Asked: c.asked, Certificates: state.PeerCertificates}
+	about.ServerName = table.NormalizeHost(state.ServerName)
+	about.Session = &message.TLSSession{Version: state.Version, CipherSuite: state.CipherSuite, Curve: state.CurveID,
+		Resumed: state.DidResume, CertRequested: c.asked, PeerCertificates: state.PeerCertificates}
 	if chains := state.VerifiedChains; len(chains) > 0 {
 		about.ClientCA = chains[0][len(chains[0])-1].Raw
 	}

@@ -25,7 +25,7 @@ func (b *endlessBody) Read(p []byte) (int, error) {
 // waitingUploads starts a site whose server of auth-url never answers for the host "slow", so that the proxy reads no
 // body there. upload sends one without an end.
 func waitingUploads(t *testing.T, protocol string, budget *connlimit.Budget) (c *http.Client, upload func() *endlessBody) {
-	s, asked := startSite(t, func(c *Config) { c.Budget, c.Timeouts.Backend = budget, time.Hour }), new(atomic.Int32)
+	s, asked := startSite(t, func(c *Config) { c.Budget, c.Timeouts.BackendIO = budget, time.Hour }), new(atomic.Int32)
 	s.apply(classSite(t, backend(t, func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		fmt.Fprint(w, n)
@@ -48,7 +48,8 @@ func waitingUploads(t *testing.T, protocol string, budget *connlimit.Budget) (c 
 func TestEightWaitingUploadsHoldUpNothing(t *testing.T) {
 	for protocol, window := range map[string]int64{"HTTP/2": 1 << 20, "HTTP/3": 64 << 10} {
 		t.Run(protocol, func(t *testing.T) {
-			c, upload := waitingUploads(t, protocol, connlimit.For(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget)
+			c, upload := waitingUploads(t, protocol,
+				connlimit.NewWithCapacity(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget)
 			for range 8 {
 				body := upload()
 				eventually(t, "a full window", func() bool { return body.taken.Load() >= window })
@@ -62,10 +63,10 @@ func TestEightWaitingUploadsHoldUpNothing(t *testing.T) {
 func TestTheBudgetPaysForWhatUploadsMaySendAhead(t *testing.T) {
 	for protocol, megabytes := range map[string]int{"HTTP/2": 1, "HTTP/3": 4} {
 		t.Run(protocol, func(t *testing.T) {
-			budget := connlimit.For(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget
+			budget := connlimit.NewWithCapacity(1<<12, 384<<20, slog.New(slog.DiscardHandler)).Budget
 			free := func() (megabytes int) {
 				for ; ; megabytes++ {
-					claim, ok := budget.TakeMemory(connlimit.Holder{Namespace: fmt.Sprint(megabytes)}, 1<<20)
+					claim, ok := budget.AcquireMemory(connlimit.Holder{Namespace: fmt.Sprint(megabytes)}, 1<<20)
 					if !ok {
 						return megabytes
 					}

@@ -77,16 +77,17 @@ func freePorts(t testing.TB) route.Ports {
 
 func start(t testing.TB, change func(*Config)) *world {
 	t.Helper()
-	cert, err := DefaultCertificate(filepath.Join(t.TempDir(), "default.pem"))
+	cert, err := LoadOrCreateCertificate(filepath.Join(t.TempDir(), "default.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := Config{Addrs: []netip.Addr{loopback}, Ports: freePorts(t), Default: cert, Log: slog.New(slog.DiscardHandler),
+	cfg := Config{Addrs: []netip.Addr{loopback}, Ports: freePorts(t), DefaultCertificate: cert,
+		Log:      slog.New(slog.DiscardHandler),
 		Timeouts: Timeouts{Connect: wait}}
 	cfg.Engine = engine
 	t.Cleanup(func() {
-		if !reflect.ValueOf(*model.DefaultPolicy).IsZero() {
-			t.Errorf("the policy that all namespaces share has become %+v", model.DefaultPolicy)
+		if !reflect.ValueOf(*model.DefaultRoutePolicy).IsZero() {
+			t.Errorf("the policy that all namespaces share has become %+v", model.DefaultRoutePolicy)
 		}
 		if t.Failed() {
 			t.Logf("the engine is %q", engine)
@@ -99,7 +100,7 @@ func start(t testing.TB, change func(*Config)) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{Server: s, t: t, snapshot: model.Empty()}
+	w := &world{Server: s, t: t, snapshot: model.EmptySnapshot()}
 	w.plain = netip.AddrPortFrom(loopback, cfg.Ports.HTTP).String()
 	w.secure = netip.AddrPortFrom(loopback, cfg.Ports.HTTPS).String()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -146,11 +147,11 @@ func eventually(t testing.TB, what string, is func() bool) {
 }
 
 // edit makes the next snapshot and takes the server through both phases.
-func (w *world) edit(f func(*model.Edit)) {
+func (w *world) edit(f func(*model.Editor)) {
 	w.t.Helper()
-	w.snapshot = w.snapshot.With(func(e *model.Edit) {
+	w.snapshot = w.snapshot.Edit(func(e *model.Editor) {
 		e.SetComplete()
-		e.SetIngressesKnown()
+		e.SetIngressesSynced()
 		f(e)
 	})
 	if err := w.Withdraw(w.t.Context(), w.snapshot); err != nil {
@@ -169,7 +170,7 @@ func (w *world) serve(host string, backends ...string) *model.Ingress {
 		Rules: []model.IngressRule{{Host: host,
 			Paths: []model.IngressPath{{Path: "/", Backend: model.IngressBackend{Service: host, Port: 80}}}}},
 	}
-	w.edit(func(e *model.Edit) {
+	w.edit(func(e *model.Editor) {
 		e.SetIngress(i)
 		e.SetService(newService(host, backends...))
 	})
@@ -182,7 +183,7 @@ func (w *world) change(i *model.Ingress, f func(*model.Ingress)) *model.Ingress 
 	w.t.Helper()
 	cp := *i
 	f(&cp)
-	w.edit(func(e *model.Edit) { e.SetIngress(&cp) })
+	w.edit(func(e *model.Editor) { e.SetIngress(&cp) })
 	return &cp
 }
 

@@ -10,12 +10,12 @@ import (
 
 // CanaryPaths returns the paths of a canary Ingress for which a main Ingress has a rule.
 func (p *Plan) CanaryPaths(i *model.Ingress) []ingress.CanaryPath {
-	return p.At(i.OwnAddress).ingresses.CanaryPaths(i)
+	return p.ClassView(i.DedicatedClass).ingresses.CanaryPaths(i)
 }
 
-// Effective returns a rule with the weights that requests get now: the main backend takes the share of a canary that
-// has no ready endpoint. The proxy makes the same choice for each request. Other rules are returned as they are.
-func (p *Plan) Effective(r *table.Rule) *table.Rule {
+// EffectiveRule returns a rule with the weights that requests get now: the main backend takes the share of a canary
+// that has no ready endpoint. The proxy makes the same choice for each request. Other rules are returned as they are.
+func (p *Plan) EffectiveRule(r *table.Rule) *table.Rule {
 	ready := func(n table.PoolName) bool { return p.Pool(n).Ready() }
 	for n, b := range r.Backends {
 		if b.Weight == 0 || b.ReadyPool(ready) == b.Pool {
@@ -48,7 +48,7 @@ func (p *Plan) PoolProblems() map[table.PoolName]model.Finding {
 func (p *Plan) countCanaryUses() map[table.PoolName]int {
 	uses := map[table.PoolName]int{}
 	for _, class := range append([]string{""}, p.Classes()...) {
-		for h := range p.At(class).ingresses.Hosts().All() {
+		for h := range p.ClassView(class).ingresses.Hosts().All() {
 			for _, r := range rulesOf(h) {
 				for _, b := range r.Backends {
 					if b.Fallback != nil {

@@ -28,7 +28,7 @@ func emptyFront() front {
 // address.
 func (f front) next(own string, all []model.IngressChange, last, s *model.Snapshot) (front, []ingress.HostChange) {
 	here := func(i *model.Ingress) *model.Ingress {
-		if i == nil || i.OwnAddress != own {
+		if i == nil || i.DedicatedClass != own {
 			return nil
 		}
 		return i
@@ -41,9 +41,9 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 	}
 	var hosts []ingress.HostChange
 	f.ingresses, hosts = f.ingresses.Next(changes)
-	class := s.Controller(own)
+	class := s.TakenOverConfig(own)
 	if own == "" {
-		class = cmp.Or(f.soleController(s), s.MainParameters())
+		class = cmp.Or(f.soleController(s), s.SharedAddressParameters())
 	}
 	if len(hosts) > 0 || s.DefaultCertificate != last.DefaultCertificate || class != f.controller() ||
 		takenOverAt(own, s) != takenOverAt(own, last) {
@@ -55,9 +55,9 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 }
 
 // takenOverAt returns the first class at an address that was taken over; nil if there is none.
-func takenOverAt(own string, s *model.Snapshot) *model.Controller {
-	for _, c := range s.Controllers {
-		if c.ServedAt(own) {
+func takenOverAt(own string, s *model.Snapshot) *model.ProxyConfig {
+	for _, c := range s.TakenOverConfigs {
+		if c.IsServedAt(own) {
 			return c
 		}
 	}
@@ -66,17 +66,18 @@ func takenOverAt(own string, s *model.Snapshot) *model.Controller {
 
 // soleController returns the class whose settings count for the shared ports: the one that has all Ingresses there.
 // So its settings never change what another class gets.
-func (f front) soleController(s *model.Snapshot) *model.Controller {
-	for _, c := range s.Controllers {
-		alone := c.Placement == model.AtOnlyAddress && len(s.Controllers) == 1 // also if an Ingress lacks its settings
-		if alone || c.Placement != model.AtOwnAddress && f.ingresses.AllOf(c.Class) {
+func (f front) soleController(s *model.Snapshot) *model.ProxyConfig {
+	for _, c := range s.TakenOverConfigs {
+		// also if an Ingress lacks its settings
+		alone := c.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
+		if alone || c.Placement != model.AtDedicatedAddress && f.ingresses.HasOnlyClass(c.Class) {
 			return c
 		}
 	}
 	return nil
 }
 
-func (f front) controller() *model.Controller { return f.table.Port(ingress.HTTPPort).Controller }
+func (f front) controller() *model.ProxyConfig { return f.table.Port(ingress.HTTPPort).Controller }
 
 // fallback returns a host with the rule for all other requests, so that its pool is counted; nil if there is none.
 func (f front) fallback() *table.Host {
@@ -95,14 +96,14 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 			p.classes[class] = emptyFront()
 		}
 	}
-	for _, c := range p.snapshot.Controllers {
-		if c.Placement == model.AtOwnAddress {
+	for _, c := range p.snapshot.TakenOverConfigs {
+		if c.Placement == model.AtDedicatedAddress {
 			add(c.Class)
 		}
 	}
 	for _, c := range changes {
 		if c.New != nil {
-			add(c.New.OwnAddress)
+			add(c.New.DedicatedClass)
 		}
 	}
 	for class, f := range p.classes {
@@ -115,9 +116,9 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 	return hosts
 }
 
-// Sharing returns an equal plan that uses the compiled Ingresses of other, so that a process holds them once. It
+// ShareIngresses returns an equal plan that uses the compiled Ingresses of other, so that a process holds them once. It
 // returns p if other is nil, or has planned other Ingresses or classes.
-func (p *Plan) Sharing(other *Plan) *Plan {
+func (p *Plan) ShareIngresses(other *Plan) *Plan {
 	if other == nil || !p.snapshot.SameIngresses(other.snapshot) {
 		return p
 	}
@@ -137,9 +138,9 @@ func (p *Plan) sameTables(o *Plan) bool {
 // Classes returns the classes that have their own addresses, sorted.
 func (p *Plan) Classes() []string { return slices.Sorted(maps.Keys(p.classes)) }
 
-// At returns the plan as it looks at the own address of a class: its ports 80 and 443 have only the hosts of that
-// class, and it has no other ports. For the empty class, it returns p. The result is only for look-ups.
-func (p *Plan) At(class string) *Plan {
+// ClassView returns the plan as it looks at the own address of a class: its ports 80 and 443 have only the hosts of
+// that class, and it has no other ports. For the empty class, it returns p. The result is only for look-ups.
+func (p *Plan) ClassView(class string) *Plan {
 	if class == "" {
 		return p
 	}
@@ -148,37 +149,38 @@ func (p *Plan) At(class string) *Plan {
 		view.front = emptyFront()
 	}
 	if p.next != nil {
-		view.next = p.next.At(class)
+		view.next = p.next.ClassView(class)
 	}
 	return &view
 }
 
-// Targets returns the ports at which the proxies listen for a class with its own address. They are zero unless its
+// TargetPorts returns the ports at which the proxies listen for a class with its own address. They are zero unless its
 // Service has both.
-func (p *Plan) Targets(class string) Ports {
-	at := Ports{p.snapshot.ClassTarget(class, UsualPorts.HTTP), p.snapshot.ClassTarget(class, UsualPorts.HTTPS)}
+func (p *Plan) TargetPorts(class string) Ports {
+	at := Ports{p.snapshot.ClassTargetPort(class, DefaultPorts.HTTP),
+		p.snapshot.ClassTargetPort(class, DefaultPorts.HTTPS)}
 	if at.HTTP == 0 || at.HTTPS == 0 {
 		return Ports{}
 	}
 	return at
 }
 
-// Unreachable says why the proxies do not listen for a class with its own address; empty if they do.
-func (p *Plan) Unreachable(class string) string {
-	if p.Targets(class) != (Ports{}) {
+// UnreachableReason says why the proxies do not listen for a class with its own address; empty if they do.
+func (p *Plan) UnreachableReason(class string) string {
+	if p.TargetPorts(class) != (Ports{}) {
 		return ""
 	}
 	return fmt.Sprintf("class %q is not served, because it needs a Service %s whose ports 80 and 443 lead to the "+
 		"proxies, with target ports from %d to %d that no other class has", class, model.ClassService(class),
-		model.FirstClassTarget, model.LastClassTarget)
+		model.FirstClassTargetPort, model.LastClassTargetPort)
 }
 
 // ClassProblems lists the settings of a class that do not work as they are written, for the administrator.
-func (p *Plan) ClassProblems(c *model.Controller) model.Findings {
+func (p *Plan) ClassProblems(c *model.ProxyConfig) model.Findings {
 	all := c.Findings
-	if len(c.Ignored) > 0 {
+	if len(c.IgnoredKeys) > 0 {
 		all.Add(model.SettingIgnored.Findingf("these keys of its ConfigMap have no effect: %s",
-			strings.Join(c.Ignored, ", ")))
+			strings.Join(c.IgnoredKeys, ", ")))
 	}
 	if c.Placement == model.AtSharedAddress && p.controller() != c {
 		all.Add(model.AddressShared.Findingf("its settings for connections and for unknown hosts have no effect while " +
@@ -189,11 +191,11 @@ func (p *Plan) ClassProblems(c *model.Controller) model.Findings {
 
 // AllClassProblems lists what is wrong with the classes. Each text names its class.
 func (p *Plan) AllClassProblems() (all []string) {
-	for _, c := range p.snapshot.Controllers {
+	for _, c := range p.snapshot.TakenOverConfigs {
 		for _, problem := range p.ClassProblems(c) {
 			all = append(all, fmt.Sprintf("class %s: %s", c.Class, problem))
 		}
-		if problem := p.Unreachable(c.Class); c.Placement == model.AtOwnAddress && problem != "" {
+		if problem := p.UnreachableReason(c.Class); c.Placement == model.AtDedicatedAddress && problem != "" {
 			all = append(all, problem)
 		}
 	}
@@ -202,5 +204,5 @@ func (p *Plan) AllClassProblems() (all []string) {
 
 // DefaultCertificate returns the certificate for a host that has none of its own; nil for that of the proxy.
 func (p *Plan) DefaultCertificate(host string) *model.Certificate {
-	return p.Port(ingress.HTTPSPort).DefaultCertificate(table.Hostname(host))
+	return p.Port(ingress.HTTPSPort).DefaultCertificate(table.NormalizeHost(host))
 }

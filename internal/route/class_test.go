@@ -8,22 +8,22 @@ import (
 
 func TestThePortsHaveTheSettingsOfAClassOnlyWhereNoOtherClassGetsThem(t *testing.T) {
 	for name, c := range map[string]struct {
-		placement model.Placement
+		placement model.ClassPlacement
 		other     bool // there is an Ingress without the settings of the class
 		want      bool
 	}{
 		"shared, with only its Ingresses": {model.AtSharedAddress, false, true},
 		"shared, beside another class":    {model.AtSharedAddress, true, false},
 		// Such an Ingress is closed, and must not switch off the PROXY protocol for all others.
-		"the only class, with a broken Ingress": {model.AtOnlyAddress, true, true},
-		"at its own address":                    {model.AtOwnAddress, false, false},
+		"the only class, with a broken Ingress": {model.AtExclusiveAddress, true, true},
+		"at its own address":                    {model.AtDedicatedAddress, false, false},
 	} {
-		class := &model.Controller{Class: "nginx", Placement: c.placement}
-		plan := New(model.Empty().With(func(e *model.Edit) {
-			e.SetControllers([]*model.Controller{class})
+		class := &model.ProxyConfig{Class: "nginx", Placement: c.placement}
+		plan := New(model.EmptySnapshot().Edit(func(e *model.Editor) {
+			e.SetTakenOverConfigs([]*model.ProxyConfig{class})
 			i := newIngress(t, "site", "site.test Prefix / web")
-			if i.Controller = class; c.placement == model.AtOwnAddress {
-				i.OwnAddress = class.Class
+			if i.TakenOverConfig = class; c.placement == model.AtDedicatedAddress {
+				i.DedicatedClass = class.Class
 			}
 			if e.SetIngress(i); c.other {
 				e.SetIngress(newIngress(t, "other", "other.test Prefix / web"))

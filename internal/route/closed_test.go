@@ -78,14 +78,14 @@ func TestProtectionOfAHostCoversAllItsPaths(t *testing.T) {
 // TestProtectionCoversWhatOtherControllersMatch: a path that minato reads otherwise must not become open by that.
 func TestProtectionCoversWhatOtherControllersMatch(t *testing.T) {
 	loose := protected(newIngress(t, "a", "x.example.com Prefix /admin admin"), false)
-	loose.Rules[0].Paths[0].Type = model.PathStart
+	loose.Rules[0].Paths[0].Type = model.PathStringPrefix
 	regex := protected(newIngress(t, "a", `x.example.com Prefix /(admin|secret)/.*\.php admin`), false)
-	regex.Regex = true
+	regex.UseRegex = true
 	byOther := protected(newIngress(t, "a", "x.example.com Prefix /admin admin"), false)
 	rewriting := newIngress(t, "c", "x.example.com Prefix /api(/|$)(.*) api")
-	rewriting.Regex = true
+	rewriting.UseRegex = true
 	perl := protected(newIngress(t, "a", "x.example.com Prefix /(?!public).* admin"), false)
-	perl.Regex = true
+	perl.UseRegex = true
 	rest := newIngress(t, "b", "x.example.com Prefix / web", "x.example.com Exact /admin/exact exact",
 		"x.example.com Prefix /public/and/longer/than/it longer")
 	for name, c := range map[string]struct {

@@ -10,7 +10,7 @@ import (
 
 // manyHosts has n Ingresses, each with a host and a Service of its own.
 func manyHosts(t testing.TB, n int) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for k := range n {
 			name := fmt.Sprintf("s%d", k)
 			e.SetService(newService(name, "10.244.1.5"))
@@ -26,7 +26,7 @@ func TestFindingThePoolOfAPlainRequestAllocatesNothing(t *testing.T) {
 	}
 	canary := newIngress(t, "canary", "s2.example.com Prefix / s3")
 	canary.Canary = &model.Canary{Header: "X-New", Weight: 1, Total: 2}
-	p := New(manyHosts(t, 5000).With(func(e *model.Edit) {
+	p := New(manyHosts(t, 5000).Edit(func(e *model.Editor) {
 		for _, i := range []*model.Ingress{paths, canary, newIngress(t, "wild", "*.example.org Prefix / s1"),
 			passing(newIngress(t, "passed", "passed.example.com Prefix / s1"))} {
 			e.SetIngress(i)
@@ -38,9 +38,9 @@ func TestFindingThePoolOfAPlainRequestAllocatesNothing(t *testing.T) {
 			allocs := testing.AllocsPerRun(10, func() {
 				asked := 0 // a proxy's function has its request in a closure too
 				path, _ := table.ParsePath("/p42/index.html")
-				q := table.Request{Port: IngressPort(tls), SNI: "other.example.com", Host: table.Hostname(host), Path: path}
+				q := table.Request{Port: IngressPort(tls), SNI: "other.example.com", Host: table.NormalizeHost(host), Path: path}
 				r := p.Lookup(q, func(string) string { asked++; return "" }).Rule
-				pool := r.Choose(asked).ReadyPool(func(n table.PoolName) bool { return len(p.Pool(n).Backends) > 0 })
+				pool := r.ChooseBackend(asked).ReadyPool(func(n table.PoolName) bool { return len(p.Pool(n).Backends) > 0 })
 				_, found := pools.Get(pool)
 				if _, err := r.RewritePath(path); err != nil || !found {
 					t.Fatalf("%s has no pool: %v", host, err)
@@ -56,7 +56,7 @@ func TestFindingThePoolOfAPlainRequestAllocatesNothing(t *testing.T) {
 func TestHoldAsksOnlyAboutChangedPools(t *testing.T) {
 	s := manyHosts(t, 100)
 	shown := New(s)
-	planned := shown.Next(s.With(func(e *model.Edit) { e.SetService(newService("s1", "10.244.1.6")) }))
+	planned := shown.Next(s.Edit(func(e *model.Editor) { e.SetService(newService("s1", "10.244.1.6")) }))
 	for range 2 { // the Service is still held in the next round
 		var asked []string
 		shown = planned.Hold(func(n model.ServiceName) bool { asked = append(asked, n.Name); return true }, shown)
@@ -85,8 +85,8 @@ func BenchmarkLookup(b *testing.B) {
 		for _, to := range []string{"rule", "pool"} {
 			b.Run(fmt.Sprintf("%s/%d", to, n), func(b *testing.B) {
 				for k := 0; b.Loop(); k++ {
-					if r := lookup(p, hosts[k%n], table.Path{Match: "/a/b"}).Rule; to == "pool" {
-						pools.Get(r.Choose(k).Pool)
+					if r := lookup(p, hosts[k%n], table.Path{Normalized: "/a/b"}).Rule; to == "pool" {
+						pools.Get(r.ChooseBackend(k).Pool)
 					}
 				}
 			})
@@ -99,8 +99,8 @@ func BenchmarkNext(b *testing.B) {
 	for _, n := range []int{10, 5000} {
 		s := manyHosts(b, n)
 		p := New(s)
-		endpoint := s.With(func(e *model.Edit) { e.SetService(newService("s1", "10.244.1.6")) })
-		route := s.With(func(e *model.Edit) { e.SetIngress(newIngress(b, "s1", "s1.example.com Exact / s1")) })
+		endpoint := s.Edit(func(e *model.Editor) { e.SetService(newService("s1", "10.244.1.6")) })
+		route := s.Edit(func(e *model.Editor) { e.SetIngress(newIngress(b, "s1", "s1.example.com Exact / s1")) })
 		for name, next := range map[string]*model.Snapshot{"endpoint": endpoint, "route": route} {
 			b.Run(fmt.Sprintf("%s/%d", name, n), func(b *testing.B) {
 				b.ReportAllocs()

@@ -31,9 +31,9 @@ func TestDocumentedExample(t *testing.T) {
 	for k := range shop.Slices[0].Backends {
 		b := &shop.Slices[0].Backends[k]
 		b.Addr = netip.AddrPortFrom(b.Addr.Addr(), 80)
-		b.Target, b.NodeName, b.Ready = []string{"default/shop-a", "default/shop-b"}[k], []string{"node1", "node2"}[k], k == 0
+		b.Pod, b.NodeName, b.Ready = []string{"default/shop-a", "default/shop-b"}[k], []string{"node1", "node2"}[k], k == 0
 	}
-	p := New(model.Empty().With(func(e *model.Edit) { e.SetIngress(i); e.SetService(shop) }))
+	p := New(model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetIngress(i); e.SetService(shop) }))
 	if got, want := text(p), "host "+example; got != want {
 		t.Errorf("docs/guides/ingress.md shows\n%s\nand the plan prints\n%s", want, got)
 	}

@@ -12,56 +12,56 @@ import (
 
 // Explanation is where a request goes, and why nowhere else.
 type Explanation struct {
-	Host      string      // the host in the rules that apply; empty if none apply, or if they have no host
-	Rule      *table.Rule // nil: not found
-	Effective *table.Rule // Rule with the weights that requests get now; see Plan.Effective
-	Pool      *Pool       // nil without a Rule, and if the rule is closed
-	TLS       *table.TLS  // of the request's host; nil: the default certificate
-	Redirect  bool        // answered by a redirect to HTTPS
-	Answered  bool        // the proxy itself gives another answer that the Ingress asks for
-	Ambiguous bool        // the path gets error 400
-	NotFound  bool        // the host has rules, but none for the path
-	Location  string      // of a redirect, if it depends only on the URL; it may be relative
-	Outcome   string      // in one sentence
-	Others    []string
-	Advice    []string
-	Unserved  model.Findings // the Ingresses of a host without rules; Advice has them too
+	Host             string      // the host in the rules that apply; empty if none apply, or if they have no host
+	Rule             *table.Rule // nil: not found
+	EffectiveRule    *table.Rule // Rule with the weights that requests get now; see Plan.EffectiveRule
+	Pool             *Pool       // nil without a Rule, and if the rule is closed
+	TLS              *table.TLS  // of the request's host; nil: the default certificate
+	RedirectsToHTTPS bool        // answered by a redirect to HTTPS
+	DirectResponse   bool        // the proxy itself gives another answer that the Ingress asks for
+	AmbiguousPath    bool        // the path gets error 400
+	NotFound         bool        // the host has rules, but none for the path
+	Location         string      // of a redirect, if it depends only on the URL; it may be relative
+	Outcome          string      // in one sentence
+	OtherRules       []string
+	Advice           []string
+	Unserved         model.Findings // the Ingresses of a host without rules; Advice has them too
 }
 
 // Explain follows a request with the same functions as the proxy. path is escaped, as clients send it.
 func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
-	host = table.Hostname(host)
+	host = table.NormalizeHost(host)
 	port := p.Port(IngressPort(https))
 	e = Explanation{TLS: port.HostTLS(host)}
 	parsed, err := table.ParsePath(path)
-	passed := p.Passthrough(port.Number, host) != nil
+	passed := p.PassthroughRule(port.Number, host) != nil
 	probe := table.Request{SNI: host, Host: host, Path: parsed}
 	q := &question{host: host, path: path, https: https}
-	if e.Ambiguous = !passed && (err != nil || port.Lookup(probe, q.value).Rule.Ambiguous()); e.Ambiguous {
+	if e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.value).Rule.HasAmbiguousPath()); e.AmbiguousPath {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
-	if port.Health != nil && port.Lookup(probe, table.PlainRequest).Rule == port.Health {
-		e.Answered = true
+	if port.HealthRule != nil && port.Lookup(probe, table.DefaultVariables).Rule == port.HealthRule {
+		e.DirectResponse = true
 		e.Outcome = "answered by the proxy with status 200, as ingress-nginx answers the probes of load balancers"
 		return e
 	}
 	h := port.Host(host)
-	e.Others = otherHosts(p.Hosts(), host, h)
+	e.OtherRules = otherHosts(p.Hosts(), host, h)
 	if h == nil {
 		e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", host)
 		if r := port.Fallback; r != nil {
-			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.Pool(), host)
+			e.Outcome = fmt.Sprintf("answered by the default backend %s: no Ingress has a rule for host %s", r.FirstPool(), host)
 			if outcome, answered := answerOfSnippets(q, port, parsed); answered {
 				e.Outcome = outcome
 			}
 		}
-		e.Unserved = ingress.Unserved(p.snapshot, host)
+		e.Unserved = ingress.UnservedFindings(p.snapshot, host)
 		e.Advice = e.Unserved.Texts()
 		return e
 	}
 	e.Host = h.Name
-	e.Others = append(e.Others, p.ingresses.Refused(h)...)
+	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(h)...)
 	found := table.Result{Rule: h.Passthrough}
 	defer e.addSnippets(q)
 	if !passed {
@@ -70,7 +70,7 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	e.Rule = found.Rule
 	for _, r := range h.AllRules() {
 		if r != usedRule(e.Rule) {
-			e.Others = append(e.Others, fmt.Sprintf("%s: %s", p.Effective(r), whyNot(r, e.Rule, parsed.Match)))
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(r), whyNot(r, e.Rule, parsed.Normalized)))
 		}
 	}
 	if found.Security.RefusesAll(https) {
@@ -80,62 +80,62 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	}
 	if e.NotFound = e.Rule == nil; e.NotFound {
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
-			cmp.Or(h.Name, "(any)"), parsed.Match)
+			cmp.Or(h.Name, "(any)"), parsed.Normalized)
 		if !https && found.RedirectsToHTTPS() {
 			e.Outcome += "; the client is first redirected to HTTPS"
 		}
 		return e
 	}
-	e.Effective = p.Effective(e.Rule)
+	e.EffectiveRule = p.EffectiveRule(e.Rule)
 	policy := e.Rule.Policy
 	failure := "error 503"
 	if passed {
 		failure = "connection closed"
 	}
-	if e.Rule.Closed() {
+	if e.Rule.FailsClosed() {
 		e.Outcome = fmt.Sprintf("%s by %s", failure, e.Rule)
-		e.Advice = []string{e.Rule.ClosedBecause}
+		e.Advice = []string{e.Rule.FailClosedReason}
 		return e
 	}
-	defer func() { e.Outcome += found.Security.Condition(https || e.Redirect) }()
-	if policy.AppRoot != "" && parsed.Match == "/" {
-		e.Answered, e.Outcome = true, fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
+	defer func() { e.Outcome += found.Security.ClientRequirement(https || e.RedirectsToHTTPS) }()
+	if policy.AppRoot != "" && parsed.Normalized == "/" {
+		e.DirectResponse, e.Outcome = true, fmt.Sprintf("redirected (302) to %s by %s", policy.AppRoot, e.Rule)
 		e.Location = policy.AppRoot
 		return e
 	}
-	if policy.Answer != nil {
-		e.Answered, e.Outcome = true, fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
-		e.Location = q.location(policy.Answer)
+	if policy.StaticResponse != nil {
+		e.DirectResponse, e.Outcome = true, fmt.Sprintf("answered by the proxy itself: %s", e.Rule)
+		e.Location = q.location(policy.StaticResponse)
 		return e
 	}
-	e.Pool = p.Pool(e.Effective.Main().Pool)
+	e.Pool = p.Pool(e.EffectiveRule.MainBackend().Pool)
 	defer func() { e.addConditions(parsed) }()
 	if instead := p.Pool(e.Rule.ErrorPool.OrZero()); !e.Pool.Ready() && instead != nil && instead.Ready() &&
 		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
-	switch e.Redirect = !https && found.RedirectsToHTTPS(); {
-	case e.Redirect:
-		e.Location = "https://" + host + policy.Proxying.AfterRedirect(path)
+	switch e.RedirectsToHTTPS = !https && found.RedirectsToHTTPS(); {
+	case e.RedirectsToHTTPS:
+		e.Location = "https://" + host + policy.ProxyOptions.URIAfterRedirect(path)
 		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s", e.Rule.Controller.RedirectCode(), e.Location,
-			e.Effective)
+			e.EffectiveRule)
 	case e.Pool.Problem != nil:
-		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.Effective), []string{e.Pool.Problem.Text}
-	case e.Pool.External != External{}:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Effective, e.Pool.External)
+		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.EffectiveRule), []string{e.Pool.Problem.Text}
+	case e.Pool.External != ExternalAddr{}:
+		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.EffectiveRule, e.Pool.External)
 	case len(e.Pool.Backends) == 0:
-		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.Effective)
+		e.Outcome = fmt.Sprintf("%s by %s: no backend is ready", failure, e.EffectiveRule)
 	case len(e.Pool.Backends) == 1:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.Effective, e.Pool.Backends[0].Addr)
+		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.EffectiveRule, e.Pool.Backends[0].Addr)
 	default:
-		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.Effective, len(e.Pool.Backends))
+		e.Outcome = fmt.Sprintf("forwarded by %s, to one of %d backends", e.EffectiveRule, len(e.Pool.Backends))
 	}
 	return e
 }
 
 // addConditions adds to the outcome what depends on more than the host and the path, and the path for the backend.
 func (e *Explanation) addConditions(path table.Path) {
-	if e.Redirect {
+	if e.RedirectsToHTTPS {
 		return
 	}
 	policy := e.Rule.Policy
@@ -144,11 +144,11 @@ func (e *Explanation) addConditions(path table.Path) {
 	} else if to.Escaped != path.Escaped {
 		e.Outcome += ", as " + to.Escaped
 	}
-	for _, b := range otherShares(e.Effective) {
+	for _, b := range otherShares(e.EffectiveRule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", b.Weight, e.Rule.TotalWeight(), b)
 	}
 	for n, b := range e.Rule.Backends {
-		if b.Weight > 0 && e.Effective.Backends[n].Weight == 0 {
+		if b.Weight > 0 && e.EffectiveRule.Backends[n].Weight == 0 {
 			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", b)
 		}
 	}
@@ -156,10 +156,10 @@ func (e *Explanation) addConditions(path table.Path) {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
 	}
-	if len(policy.Errors) > 0 && e.Rule.ErrorPool == nil {
-		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.ErrorList())
-	} else if len(policy.Errors) > 0 {
-		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.ErrorList(), e.Rule.ErrorPool)
+	if len(policy.CustomErrors) > 0 && e.Rule.ErrorPool == nil {
+		e.Outcome += fmt.Sprintf("; errors %s become error 404", policy.CustomErrorList())
+	} else if len(policy.CustomErrors) > 0 {
+		e.Outcome += fmt.Sprintf("; errors %s are answered by %s", policy.CustomErrorList(), e.Rule.ErrorPool)
 	}
 	for _, m := range policy.Mirrors {
 		e.Outcome += fmt.Sprintf("; a copy goes to %s%s", m.Server, m.Path)
@@ -193,11 +193,12 @@ func whyNot(r, used *table.Rule, path string) string {
 		return "the backend ends TLS, so the proxy cannot read the path"
 	case r.Passthrough:
 		return "only for HTTPS"
-	case used == nil && matches, used != nil && used.Run != nil && (used.Run.From == nil || used.Run.Rewritten):
+	case used == nil && matches, used != nil && used.SnippetResult != nil &&
+		(used.SnippetResult.BaseRule == nil || used.SnippetResult.Rewritten):
 		return "a snippet decides about this request"
 	case r.Default:
 		return "a path matches"
-	case matches && !r.Matches(path, table.PlainRequest):
+	case matches && !r.Matches(path, table.DefaultVariables):
 		return "only for requests with this value"
 	case r.Type == model.PathExact:
 		return "not the whole path"
@@ -215,10 +216,10 @@ func whyNot(r, used *table.Rule, path string) string {
 func (e Explanation) String() string {
 	var b strings.Builder
 	b.WriteString(e.Outcome + "\n")
-	for _, o := range e.Others {
+	for _, o := range e.OtherRules {
 		fmt.Fprintf(&b, "  not %s\n", o)
 	}
-	if e.Pool != nil && !e.Redirect {
+	if e.Pool != nil && !e.RedirectsToHTTPS {
 		e.Pool.writeText(&b)
 	}
 	for _, a := range e.Advice {

@@ -13,21 +13,21 @@ import (
 	"minato/internal/route/table"
 )
 
-// External is a server that is known by a name or an address, and not by endpoints.
-type External struct {
+// ExternalAddr is a server that is known by a name or an address, and not by endpoints.
+type ExternalAddr struct {
 	Host string // in lower case; empty: there is none
 	Port uint16
 }
 
-func (e External) String() string {
+func (e ExternalAddr) String() string {
 	if strings.Contains(e.Host, ":") {
 		return fmt.Sprintf("[%s]:%d", e.Host, e.Port)
 	}
 	return fmt.Sprintf("%s:%d", e.Host, e.Port)
 }
 
-// ParseServer reads a URL without a path.
-func ParseServer(address string) (name External, upstream model.Upstream, err error) {
+// ParseServerURL reads a URL without a path.
+func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream, err error) {
 	u, err := url.Parse(address)
 	if err != nil {
 		return name, upstream, err
@@ -41,7 +41,7 @@ func ParseServer(address string) (name External, upstream model.Upstream, err er
 		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
 	}
 	port, err := strconv.ParseUint(number, 10, 16)
-	return External{Host: host, Port: uint16(port)}, upstream, err
+	return ExternalAddr{Host: host, Port: uint16(port)}, upstream, err
 }
 
 // planExternal lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
@@ -49,7 +49,7 @@ func ParseServer(address string) (name External, upstream model.Upstream, err er
 func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	n, host := p.Name, strings.ToLower(svc.ExternalName)
 	number := n.Port
-	n.TargetPorts = false
+	n.AllowTargetPort = false
 	if port := findPort(svc, n, protocol); port != nil {
 		target, _ := strconv.ParseUint(port.TargetPort, 10, 16) // 0 for a name
 		number = cmp.Or(uint16(target), port.Port)
@@ -59,46 +59,46 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	case n.NoExternalNames:
 		p.fail(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
 			"name a Service with a selector", n.Service)
-	case bare == "" || bare == "localhost" || err == nil && !model.MayReach(addr):
+	case bare == "" || bare == "localhost" || err == nil && !model.IsAllowedUpstreamAddr(addr):
 		p.fail(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
 			"externalName", n.Service, svc.ExternalName)
 	case number == 0:
 		p.fail(model.BackendInvalid, "Service %s has no %s; name the port by its number", n.Service, portText(n))
 	default:
-		p.leadTo(External{host, number}, protocol)
+		p.leadTo(ExternalAddr{host, number}, protocol)
 	}
 }
 
-func (p *Pool) leadTo(e External, protocol model.Protocol) {
+func (p *Pool) leadTo(e ExternalAddr, protocol model.Protocol) {
 	if p.External, p.Verdict = e, model.Forward; protocol == model.TCP && statusPort(e.Port) {
 		p.refuseInner()
 	}
 }
 
-// Located says where a name leads.
-type Located struct {
-	Service bool             // it is the name of a Service, or of one of its pods
-	Addrs   []netip.AddrPort // the endpoints behind it
-	Outside External         // the name or address to look up instead; zero if the cluster has the answer
+// Resolution says where a name leads.
+type Resolution struct {
+	IsService bool             // it is the name of a Service, or of one of its pods
+	Addrs     []netip.AddrPort // the endpoints behind it
+	External  ExternalAddr     // the name or address to look up instead; zero if the cluster has the answer
 }
 
 // maxAliases bounds a chain of ExternalName Services.
 const maxAliases = 8
 
-// Locate answers for the names of Services as the cluster's DNS and the Service's address would together. With search,
+// Resolve answers for the names of Services as the cluster's DNS and the Service's address would together. With search,
 // it also knows the short names that a pod finds by its search domains, such as NAME.NAMESPACE.
-func (p *Plan) Locate(e External, protocol model.Protocol, domain string, search bool) (l Located) {
+func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, search bool) (l Resolution) {
 	for range maxAliases {
-		name, pod, ok := ServiceName(e.Host, domain)
+		name, pod, ok := ParseServiceHost(e.Host, domain)
 		if !ok && search && !strings.HasSuffix(e.Host, ".") {
-			name, pod, ok = ServiceName(e.Host+".svc", domain)
+			name, pod, ok = ParseServiceHost(e.Host+".svc", domain)
 			ok = ok && p.snapshot.Service(name) != nil
 		}
 		if !ok {
-			l.Outside = e
+			l.External = e
 			return l
 		}
-		l.Service = true
+		l.IsService = true
 		svc := p.snapshot.Service(name)
 		if svc == nil {
 			return l
@@ -116,7 +116,11 @@ func (p *Plan) Locate(e External, protocol model.Protocol, domain string, search
 // addresses of the pods for these and for headless Services, so the Service need not list the port.
 func (p *Plan) endpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) (all []netip.AddrPort) {
 	// The endpoints of a Gateway are inner ports, so only its ClusterIP can lead there.
-	n := table.PoolName{Service: svc.Name, Port: port, Upstream: model.Upstream{ClusterIP: svc.IsOwnAddress()}}
+	n := table.PoolName{
+		Service:  svc.Name,
+		Port:     port,
+		Upstream: model.Upstream{UseClusterIP: svc.IsDedicatedProxyService()},
+	}
 	if pod == "" && findPort(svc, n, protocol) != nil {
 		for _, b := range planPoolFor(n, protocol, p.snapshot).Backends {
 			all = append(all, b.Addr)
@@ -143,9 +147,9 @@ func (p *Plan) HasHost(namespace, name string) bool {
 		slices.ContainsFunc(h.AllRules(), func(r *table.Rule) bool { return r.Source.Namespace == namespace })
 }
 
-// ServiceName reads the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, alone or before the
+// ParseServiceHost reads the DNS name of a Service or of one of its pods: [POD.]NAME.NAMESPACE.svc, alone or before the
 // cluster's domain. The usual domain works in every cluster, because charts have it as their default.
-func ServiceName(host, domain string) (name model.ServiceName, pod string, ok bool) {
+func ParseServiceHost(host, domain string) (name model.ServiceName, pod string, ok bool) {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	short, own := strings.CutSuffix(host, "."+strings.ToLower(strings.Trim(domain, ".")))
 	if !own || !strings.HasSuffix(short, ".svc") {

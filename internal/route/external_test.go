@@ -33,7 +33,7 @@ func TestPoolsOfExternalNames(t *testing.T) {
 	} {
 		svc := externalName("nas", c.target, web)
 		c.pool.Service = svc.Name
-		p := planPool(c.pool, model.Empty().With(func(e *model.Edit) { e.SetService(svc) }))
+		p := planPool(c.pool, model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetService(svc) }))
 		if p.Ready() == (p.Problem != nil) || !strings.Contains(p.External.String()+p.Problem.OrZero().Text, c.want) {
 			t.Errorf("%s as %+v: %s %s", c.target, c.pool, p.External, p.Problem)
 		}
@@ -50,8 +50,8 @@ func TestServiceUpstreamUsesTheClusterIP(t *testing.T) {
 		"":                {ClusterIPs: clusterIP},
 	} {
 		svc.Name, svc.Ports = model.ServiceName{Namespace: "apps", Name: "web"}, []model.Port{{Protocol: model.TCP, Port: 80}}
-		got, name := "", table.PoolName{Service: svc.Name, Upstream: model.Upstream{ClusterIP: true}}
-		for _, b := range planPool(name, model.Empty().With(func(e *model.Edit) { e.SetService(&svc) })).Backends {
+		got, name := "", table.PoolName{Service: svc.Name, Upstream: model.Upstream{UseClusterIP: true}}
+		for _, b := range planPool(name, model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetService(&svc) })).Backends {
 			got += b.Addr.String()
 		}
 		if got != want {
@@ -67,7 +67,7 @@ func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
 		{Addr: netip.MustParseAddrPort("10.244.0.2:9000"), Protocol: model.TCP, Ready: true, Serving: true},
 		{Addr: netip.MustParseAddrPort("10.244.0.3:9000"), Protocol: model.TCP, Hostname: "sso-2"}}}}
 	ports := []model.Port{{Protocol: model.TCP, Port: 80}}
-	plan := New(model.Empty().With(func(e *model.Edit) {
+	plan := New(model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for _, svc := range []*model.Service{
 			{Name: model.ServiceName{Namespace: "auth", Name: "sso"}, Ports: ports, Slices: pods},
 			{Name: model.ServiceName{Namespace: "auth", Name: "bare"}, Headless: true, Slices: pods},
@@ -100,10 +100,10 @@ func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
 		{"sso.auth.", 80, true, "sso.auth.:80"},
 		{"other.auth", 80, true, "other.auth:80"},
 	} {
-		l := plan.Locate(External{c.host, c.port}, model.TCP, "cluster.local", c.search)
+		l := plan.Resolve(ExternalAddr{c.host, c.port}, model.TCP, "cluster.local", c.search)
 		got := fmt.Sprint(l.Addrs)
-		if l.Outside.Host != "" {
-			got = l.Outside.String()
+		if l.External.Host != "" {
+			got = l.External.String()
 		}
 		if got != c.want {
 			t.Errorf("%s:%d, search %t: %s", c.host, c.port, c.search, got)
@@ -113,15 +113,15 @@ func TestLocateAnswersLikeTheDNSOfTheCluster(t *testing.T) {
 
 // The Node objects list only some addresses of their machines, and the health check port answers at all of them.
 func TestAPortOfEveryNodeIsInnerAtAnyAddress(t *testing.T) {
-	p := New(snapshot().With(func(e *model.Edit) {
+	p := New(snapshot().Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}})
 		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "a", Name: "lb"}, HealthCheckNodePort: 31000})
 	}))
-	if !p.AtNode(netip.MustParseAddr("10.0.0.1")) {
+	if !p.IsNodeAddr(netip.MustParseAddr("10.0.0.1")) {
 		t.Fatal("the plan knows no node")
 	}
 	for at, want := range map[string]bool{"10.0.0.1:31000": true, "192.168.5.1:31000": true, "192.168.5.1:31001": false} {
-		if got := p.Inner(netip.MustParseAddrPort(at), false); got != want {
+		if got := p.IsInternalPort(netip.MustParseAddrPort(at), false); got != want {
 			t.Errorf("%s: inner is %t, want %t", at, got, want)
 		}
 	}
@@ -130,11 +130,11 @@ func TestAPortOfEveryNodeIsInnerAtAnyAddress(t *testing.T) {
 func TestNoIngressLeadsToAnInternalGateway(t *testing.T) {
 	at := netip.MustParseAddrPort("10.96.0.9:80")
 	for kind, want := range map[model.ServiceType]bool{model.TypeClusterIP: true, model.TypeLoadBalancer: false} {
-		p := New(snapshot().With(func(e *model.Edit) {
+		p := New(snapshot().Edit(func(e *model.Editor) {
 			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "a", Name: "front"}, GatewayUID: "g",
 				Type: kind, ClusterIPs: []netip.Addr{at.Addr()}, Ports: []model.Port{{Port: at.Port()}}})
 		}))
-		if got := p.Inner(at, false); got != want {
+		if got := p.IsInternalPort(at, false); got != want {
 			t.Errorf("%v: inner is %t, want %t", kind, got, want)
 		}
 	}

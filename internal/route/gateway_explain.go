@@ -14,18 +14,18 @@ import (
 
 // GatewayExplanation is where a listener sends a request or a connection, and why nowhere else.
 type GatewayExplanation struct {
-	Rule     *GatewayRule  // nil: Failure says why there is none
-	Failure  string        // why no backend gets it
-	Status   int           // of that error, for a request without a Rule
-	Location string        // of a redirect
-	Path     string        // that the backends get, if the rule changes it
-	Shares   []Share       // of the backends that have weight
-	Rules    []*table.Rule // all that the listener has for the host
-	Others   []string      // the other rules for the host, and why they do not apply
+	Rule       *GatewayRule   // nil: Failure says why there is none
+	Failure    string         // why no backend gets it
+	Status     int            // of that error, for a request without a Rule
+	Location   string         // of a redirect
+	Path       string         // that the backends get, if the rule changes it
+	Shares     []BackendShare // of the backends that have weight
+	Rules      []*table.Rule  // all that the listener has for the host
+	OtherRules []string       // the other rules for the host, and why they do not apply
 }
 
-// Share is the part of a rule's requests that one backend gets.
-type Share struct {
+// BackendShare is the part of a rule's requests that one backend gets.
+type BackendShare struct {
 	model.RouteBackend
 	Fraction float64
 	Pool     *Pool // nil if the backend has a Problem
@@ -35,7 +35,7 @@ type Share struct {
 // TLS needs only the host of the URL, and one for TCP or UDP nothing. With grpc, the request has the content type of
 // gRPC.
 func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, grpc bool) (e GatewayExplanation) {
-	host := table.Hostname(u.Host)
+	host := table.NormalizeHost(u.Host)
 	rules := slices.DeleteFunc(p.rulesOf(g, l), func(r GatewayRule) bool { return !model.HostnameCovers(r.Host, host) })
 	for _, r := range rules {
 		e.Rules = append(e.Rules, r.Rule)
@@ -50,14 +50,14 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 	}
 	spec := e.Rule.Spec
 	for _, b := range spec.Backends {
-		share := Share{RouteBackend: b, Fraction: Fraction(spec, b)}
+		share := BackendShare{RouteBackend: b, Fraction: BackendFraction(spec, b)}
 		if b.Problem == nil {
 			share.Pool = p.poolOf(b, l.Protocol.Transport())
 		}
 		if b.Weight > 0 {
 			e.Shares = append(e.Shares, share)
 		} else {
-			e.Others = append(e.Others, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
 		}
 	}
 	if e.Failure = cmp.Or(spec.Problem, p.AuthFailure(spec)); e.Failure != "" {
@@ -91,13 +91,13 @@ func (e *GatewayExplanation) chooseOldest(rules []GatewayRule) {
 		if r.Host != e.Rule.Host {
 			why = "a more specific hostname comes first"
 		}
-		e.Others = append(e.Others, fmt.Sprintf("%s: %s", r, why))
+		e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, why))
 	}
 }
 
 func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.Listener, u *url.URL,
 	grpc bool, rules []GatewayRule) {
-	host := table.Hostname(u.Host)
+	host := table.NormalizeHost(u.Host)
 	path, err := table.ParsePath(u.EscapedPath())
 	if err != nil {
 		e.Status, e.Failure = 400, fmt.Sprintf("proxy and backend could read path %s differently", u.EscapedPath())
@@ -107,10 +107,10 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		if argument, ok := strings.CutPrefix(name, "arg_"); ok {
 			return u.Query().Get(argument)
 		}
-		if grpc && name == table.Header("content-type", "").Variable {
+		if grpc && name == table.HeaderCondition("content-type", "").Variable {
 			return "application/grpc"
 		}
-		return table.PlainRequest(name)
+		return table.DefaultVariables(name)
 	}
 	port := p.GatewayPort(g.Ref.ObjectName, l.Port) // the plan's own table lacks it while it has no target port
 	request := table.Request{SNI: host, Host: host, Path: path}
@@ -132,7 +132,7 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		twin := e.Rule != nil && r.Source.Kind == model.KindGRPCRoute && r.Spec == e.Rule.Spec && len(r.Spec.Matches) == 1
 		if !listed[r.Rule] && !twin {
 			listed[r.Rule] = true
-			e.Others = append(e.Others, fmt.Sprintf("%s: %s", r, whyNotRouted(r, e.Rule, path.Match, value)))
+			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", r, whyNotRouted(r, e.Rule, path.Normalized, value)))
 		}
 	}
 }
@@ -140,15 +140,15 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 // applyFilters computes the address of a redirect, or the path for the backends.
 func (e *GatewayExplanation) applyFilters(l *model.Listener, u *url.URL, path table.Path) {
 	policy := e.Rule.Spec.Policy
-	if policy.NewPath != nil {
-		e.Path = e.Rule.ChangePath(path, policy.NewPath)
+	if policy.PathModifier != nil {
+		e.Path = e.Rule.ApplyPathChange(path, policy.PathModifier)
 	}
 	r := policy.Redirect
 	if r == nil || e.Rule.Spec.Problem != "" {
 		return
 	}
 	scheme := strings.ToLower(string(l.Protocol))
-	e.Location = e.Rule.RedirectURL(r, scheme, table.Hostname(u.Host), fmt.Sprint(l.Port), path)
+	e.Location = e.Rule.RedirectURL(r, scheme, table.NormalizeHost(u.Host), fmt.Sprint(l.Port), path)
 	if u.RawQuery != "" {
 		e.Location += "?" + u.RawQuery
 	}
@@ -197,7 +197,7 @@ func (p *Plan) poolOf(b model.RouteBackend, protocol model.Protocol) *Pool {
 				f := model.Frontend{Addr: netip.AddrPortFrom(a, b.Port), Protocol: protocol, Kind: model.LoadBalancer,
 					PortName: port.Name}
 				sel := model.Select(s, f, &model.Node{}, model.Inside)
-				pool.Backends, pool.LeftOut, pool.Verdict = sel.Backends, sel.LeftOut, sel.Verdict
+				pool.Backends, pool.Excluded, pool.Verdict = sel.Backends, sel.Excluded, sel.Verdict
 			}
 		}
 	}

@@ -44,14 +44,14 @@ func (p *Plan) rulesOf(g *model.Gateway, l *model.Listener) (all []GatewayRule) 
 	if !l.Valid {
 		return nil
 	}
-	if !l.Protocol.Proxied() {
+	if !l.Protocol.IsProxied() {
 		return p.forwardedRules(l)
 	}
 	port := p.GatewayPort(g.Ref.ObjectName, l.Port)
 	if port == nil {
 		return nil
 	}
-	compiled := port.Listeners.Get(table.Pattern{Name: l.Hostname, ManyLabels: true})
+	compiled := port.Listeners.Get(table.HostPattern{Name: l.Hostname, MultiLabel: true})
 	if compiled == nil {
 		return nil
 	}
@@ -69,11 +69,11 @@ func (p *Plan) rulesOf(g *model.Gateway, l *model.Listener) (all []GatewayRule) 
 func (p *Plan) forwardedRules(l *model.Listener) (all []GatewayRule) {
 	var routes []*model.Route
 	for r := range p.snapshot.GatewayAPI.Routes.Values() {
-		if len(r.Rules) > 0 && AttachedTo(r, l.Ref) {
+		if len(r.Rules) > 0 && IsAttached(r, l.Ref) {
 			routes = append(routes, r)
 		}
 	}
-	slices.SortFunc(routes, func(a, b *model.Route) int { return a.CompareAge(&b.Object) })
+	slices.SortFunc(routes, func(a, b *model.Route) int { return a.CompareAge(&b.ObjectMeta) })
 	for _, r := range routes {
 		spec := &model.RouteRule{Policy: r.Rules[0].Policy}
 		for _, rule := range r.Rules { // older versions of the API allow several
@@ -87,8 +87,8 @@ func (p *Plan) forwardedRules(l *model.Listener) (all []GatewayRule) {
 	return all
 }
 
-// AttachedTo reports whether a listener has taken a route.
-func AttachedTo(r *model.Route, l model.ListenerRef) bool {
+// IsAttached reports whether a listener has taken a route.
+func IsAttached(r *model.Route, l model.ListenerRef) bool {
 	return slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
 		return slices.ContainsFunc(p.Attachments, func(a model.Attachment) bool { return a.Listener == l })
 	})
@@ -115,13 +115,13 @@ func ListenerProblem(g *model.Gateway, l *model.Listener) (c model.Condition, in
 	return c, !l.Valid
 }
 
-// Requests says what the rule matches, such as "prefix /cart with method=POST".
-func (r GatewayRule) Requests() string {
+// DescribeMatch says what the rule matches, such as "prefix /cart with method=POST".
+func (r GatewayRule) DescribeMatch() string {
 	if r.Passthrough {
 		return "connections"
 	}
 	text := r.Type.String() + " " + cmp.Or(r.Path, "/")
-	for _, c := range r.When {
+	for _, c := range r.Conditions {
 		text += " with " + c.Redacted()
 	}
 	return text
@@ -134,11 +134,11 @@ func (r GatewayRule) Name() string {
 
 // String returns what the rule matches, and where it leads.
 func (r GatewayRule) String() string {
-	return fmt.Sprintf("%s -> %s (%s)", r.Requests(), Target(r.Spec), r.Name())
+	return fmt.Sprintf("%s -> %s (%s)", r.DescribeMatch(), DescribeTarget(r.Spec), r.Name())
 }
 
-// Target says where a rule leads, such as "90% default/web:80, 10% default/next:80".
-func Target(r *model.RouteRule) string {
+// DescribeTarget says where a rule leads, such as "90% default/web:80, 10% default/next:80".
+func DescribeTarget(r *model.RouteRule) string {
 	switch {
 	case r.Problem != "":
 		return "error 500"
@@ -147,19 +147,19 @@ func Target(r *model.RouteRule) string {
 	}
 	var all []string
 	for _, b := range r.Backends {
-		switch share := Fraction(r, b); share {
+		switch share := BackendFraction(r, b); share {
 		case 0:
 		case 1:
 			all = append(all, BackendName(b))
 		default:
-			all = append(all, Percent(share)+" "+BackendName(b))
+			all = append(all, FormatPercent(share)+" "+BackendName(b))
 		}
 	}
 	return cmp.Or(strings.Join(all, ", "), "no backend")
 }
 
-// Fraction returns the part of a rule's requests that one of its backends gets.
-func Fraction(r *model.RouteRule, b model.RouteBackend) float64 {
+// BackendFraction returns the part of a rule's requests that one of its backends gets.
+func BackendFraction(r *model.RouteRule, b model.RouteBackend) float64 {
 	total := 0
 	for _, other := range r.Backends {
 		total += other.Weight
@@ -167,8 +167,8 @@ func Fraction(r *model.RouteRule, b model.RouteBackend) float64 {
 	return float64(b.Weight) / float64(max(total, 1))
 }
 
-// Percent formats a fraction.
-func Percent(fraction float64) string { return fmt.Sprintf("%.3g%%", 100*fraction) }
+// FormatPercent formats a fraction.
+func FormatPercent(fraction float64) string { return fmt.Sprintf("%.3g%%", 100*fraction) }
 
 // BackendName returns a text such as "default/web:80". Other kinds than Service are named.
 func BackendName(b model.RouteBackend) string {
@@ -178,8 +178,8 @@ func BackendName(b model.RouteBackend) string {
 	return table.PoolName{Service: b.Service, Port: b.Port}.String()
 }
 
-// Filters lists what happens to the requests of a rule, besides the choice of a backend.
-func Filters(r *model.RouteRule) []string {
+// DescribeFilters lists what happens to the requests of a rule, besides the choice of a backend.
+func DescribeFilters(r *model.RouteRule) []string {
 	var all []string
 	if r.Auth != nil {
 		all = append(all, "let in only the requests that "+BackendName(*r.Auth)+" allows")
@@ -188,7 +188,7 @@ func Filters(r *model.RouteRule) []string {
 	for _, m := range r.Mirrors {
 		text := "mirror to " + BackendName(m.Backend)
 		if m.Weight < m.Total {
-			text = fmt.Sprintf("mirror %s to %s", Percent(float64(m.Weight)/float64(m.Total)), BackendName(m.Backend))
+			text = fmt.Sprintf("mirror %s to %s", FormatPercent(float64(m.Weight)/float64(m.Total)), BackendName(m.Backend))
 		}
 		if m.Backend.Problem != nil {
 			text += ", which gets nothing: " + m.Backend.Problem.Text
@@ -197,7 +197,7 @@ func Filters(r *model.RouteRule) []string {
 	}
 	for _, b := range r.Backends {
 		own := policyFilters(b.Policy)
-		if b.Upstream.Protocol.TLS() {
+		if b.Upstream.Protocol.UsesTLS() {
 			own = append(own, "use TLS, with the server name "+b.Upstream.ServerName)
 		}
 		for _, text := range own {
@@ -215,8 +215,8 @@ func policyFilters(p *model.RoutePolicy) (all []string) {
 	if r := p.Redirect; r != nil {
 		add("redirect (%d), changing %s", r.Status, redirectChanges(r))
 	}
-	if p.NewPath != nil {
-		add("rewrite %s", pathChange(p.NewPath))
+	if p.PathModifier != nil {
+		add("rewrite %s", pathChange(p.PathModifier))
 	}
 	if len(p.Host) > 0 {
 		add("rewrite the host to %s", p.Host)
@@ -264,7 +264,7 @@ func redirectChanges(r *model.Redirect) string {
 	return cmp.Or(strings.Join(all, ", "), "nothing")
 }
 
-func pathChange(c *model.PathChange) string {
+func pathChange(c *model.PathModifier) string {
 	if c.Prefix {
 		return "the prefix to " + cmp.Or(c.Value, "/")
 	}
@@ -274,29 +274,29 @@ func pathChange(c *model.PathChange) string {
 // writeGateways prints each Gateway with its listeners and their rules.
 func (p *Plan) writeGateways(b *strings.Builder) {
 	for g, listeners := range p.Gateways() {
-		fmt.Fprintf(b, "gateway %s class=%s%s\n", g.Ref.ObjectName, g.Class, g.Parameters.KeysText())
+		fmt.Fprintf(b, "gateway %s class=%s%s\n", g.Ref.ObjectName, g.Class, g.Parameters.ParameterSummary())
 		for _, l := range listeners {
-			fmt.Fprintf(b, "  listener %s", ListenerText(l.Listener))
+			fmt.Fprintf(b, "  listener %s", DescribeListener(l.Listener))
 			if c, invalid := ListenerProblem(g, l.Listener); invalid {
 				fmt.Fprintf(b, " is invalid: %s", c.Message)
 			}
 			b.WriteByte('\n')
 			for i, r := range l.Rules {
-				if l.Protocol.Proxied() && (i == 0 || r.Host != l.Rules[i-1].Host) {
+				if l.Protocol.IsProxied() && (i == 0 || r.Host != l.Rules[i-1].Host) {
 					fmt.Fprintf(b, "    host %s\n", cmp.Or(r.Host, "(any)"))
 				}
-				if !l.Protocol.Proxied() && i > 0 {
+				if !l.Protocol.IsProxied() && i > 0 {
 					fmt.Fprintf(b, "      nothing for %s: an older route has the listener\n", r.Source)
 					continue
 				}
-				fmt.Fprintf(b, "      %s\n", strings.Join(append([]string{r.String()}, Filters(r.Spec)...), "; "))
+				fmt.Fprintf(b, "      %s\n", strings.Join(append([]string{r.String()}, DescribeFilters(r.Spec)...), "; "))
 			}
 		}
 	}
 }
 
-// ListenerText returns a text such as "web (HTTPS, port 443, *.example.com)".
-func ListenerText(l *model.Listener) string {
+// DescribeListener returns a text such as "web (HTTPS, port 443, *.example.com)".
+func DescribeListener(l *model.Listener) string {
 	facts := []string{string(l.Protocol), fmt.Sprint("port ", l.Port)}
 	if l.Passthrough {
 		facts[0] += " passthrough"

@@ -24,15 +24,15 @@ func TestAClassThatWasTakenOverAnswersProbes(t *testing.T) {
 		{"/up", "y Prefix / web", true, "/healthz", "404"},
 		{"/up", "y Prefix / web", true, "/up", "200"},
 	} {
-		class := &model.Controller{Class: "nginx", Flags: model.ControllerFlags{HealthPath: c.flag}}
+		class := &model.ProxyConfig{Class: "nginx", Flags: model.ControllerFlags{HealthPath: c.flag}}
 		i := newIngress(t, "a", c.rule)
 		if c.adopted {
-			i.Controller = class
+			i.TakenOverConfig = class
 		}
-		p := New(snapshot(i).With(func(e *model.Edit) { e.SetControllers([]*model.Controller{class}) }))
+		p := New(snapshot(i).Edit(func(e *model.Editor) { e.SetTakenOverConfigs([]*model.ProxyConfig{class}) }))
 		got := service(p, "x", c.path)
 		if got == "" {
-			got = fmt.Sprint(lookup(p, "x", table.Path{Match: c.path}).Rule.Policy.Answer.Status)
+			got = fmt.Sprint(lookup(p, "x", table.Path{Normalized: c.path}).Rule.Policy.StaticResponse.Status)
 		}
 		if explained := p.Explain("x", c.path, false).String(); got != c.want || !strings.Contains(explained, c.want) {
 			t.Errorf("%+v: got %s, explained as %s", c, got, explained)

@@ -11,7 +11,7 @@ import (
 type innerPorts struct {
 	// counts has the number of Services for each key. A key without a port is the address of a proxy, and one without an
 	// address is a port of every node.
-	counts model.Ordered[netip.AddrPort, int]
+	counts model.OrderedMap[netip.AddrPort, int]
 }
 
 // count adds or subtracts the ports of a Service, which may be nil.
@@ -30,7 +30,7 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 	if svc.HealthCheckNodePort != 0 {
 		count(netip.Addr{}, svc.HealthCheckNodePort)
 	}
-	front, dns := svc.IsOwnAddress(), svc.Name == model.DNSService
+	front, dns := svc.IsDedicatedProxyService(), svc.Name == model.DNSService
 	if !front && !dns {
 		return
 	}
@@ -42,7 +42,7 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 		}
 	}
 	for _, port := range svc.Ports {
-		if front && len(svc.SourceRanges) > 0 || svc.IsInternalFront() || dns && port.Port == model.DNSMetricsPort {
+		if front && len(svc.SourceRanges) > 0 || svc.IsInternalGatewayService() || dns && port.Port == model.DNSMetricsPort {
 			count(netip.Addr{}, port.NodePort) // source ranges do not apply there, or at a ClusterIP
 			for _, a := range svc.ClusterIPs {
 				count(a, port.Port)
@@ -59,17 +59,17 @@ func (p *innerPorts) has(a netip.Addr, port uint16) bool {
 // statusPort reports whether minato has its metrics or its health at a port. It may listen there on any address of a
 // node or a pod, and no proxy knows them all.
 func statusPort(port uint16) bool {
-	return port == model.MetricsPort || port == model.HealthPort || port == model.SpareHealthPort
+	return port == model.MetricsPort || port == model.HealthPort || port == model.AlternateHealthPort
 }
 
 // targetPort reports whether a port of the proxies is reserved for Gateways or classes.
 func targetPort(port uint16) bool {
-	return model.IsTargetPort(int(port)) || model.IsClassTarget(int(port))
+	return model.IsGatewayTargetPort(int(port)) || model.IsClassTargetPort(int(port))
 }
 
-// Inner reports whether a TCP port is one of minato's own, to which no ExternalName and no URL may lead. own says that
-// the proxy itself has the address.
-func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
+// IsInternalPort reports whether a TCP port is one of minato's own, to which no ExternalName and no URL may lead. own
+// says that the proxy itself has the address.
+func (p *Plan) IsInternalPort(at netip.AddrPort, own bool) bool {
 	a, port := at.Addr(), at.Port()
 	switch {
 	case statusPort(port), p.inner.has(a, port),
@@ -79,15 +79,15 @@ func (p *Plan) Inner(at netip.AddrPort, own bool) bool {
 		return !p.nodes[a] && p.inner.has(a, model.DNSMetricsPort)
 	}
 	proxy := own || p.nodes[a] || p.inner.has(a, 0)
-	return proxy && (targetPort(port) || model.IsStreamTarget(p.snapshot.Controllers, port))
+	return proxy && (targetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
 }
 
-// AtNode reports whether a node has an address.
-func (p *Plan) AtNode(a netip.Addr) bool { return p.nodes[a] }
+// IsNodeAddr reports whether a node has an address.
+func (p *Plan) IsNodeAddr(a netip.Addr) bool { return p.nodes[a] }
 
 // refuseInner takes the name from a pool that leads to a port of minato.
 func (p *Pool) refuseInner() {
 	p.fail(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
 		"another one", p.Name, p.External)
-	p.External, p.Verdict = External{}, model.Reject
+	p.External, p.Verdict = ExternalAddr{}, model.Reject
 }

@@ -5,7 +5,7 @@ import "minato/internal/route/table"
 // Lookup finds the rule for a request. A host whose backend terminates TLS is not served on a connection that the proxy
 // has terminated: browsers use one connection for all hosts that its certificate is valid for.
 func (p *Plan) Lookup(q table.Request, value table.Variables) table.Result {
-	if p.Passthrough(q.Port, q.Host) != nil {
+	if p.PassthroughRule(q.Port, q.Host) != nil {
 		return table.Result{Misdirected: true}
 	}
 	found := p.table.Lookup(q, value)
@@ -16,10 +16,10 @@ func (p *Plan) Lookup(q table.Request, value table.Variables) table.Result {
 	return found
 }
 
-// Passthrough returns the rule for TLS connections that go to a backend as they are, by their server name. It returns
-// nil if the proxy terminates TLS.
-func (p *Plan) Passthrough(port uint16, sni string) *table.Rule {
-	r := p.Port(port).Passthrough(sni)
+// PassthroughRule returns the rule for TLS connections that go to a backend as they are, by their server name. It
+// returns nil if the proxy terminates TLS.
+func (p *Plan) PassthroughRule(port uint16, sni string) *table.Rule {
+	r := p.Port(port).PassthroughRule(sni)
 	if r != nil && p.next != nil {
 		return withdrawPassthrough(r, p.next.Port(port).Host(sni))
 	}

@@ -72,7 +72,7 @@ func TestBothSidesAreToldOfAHostThatIsTaken(t *testing.T) {
 
 func TestClientCertificatesWithoutAHostNeedTheOldestNamespace(t *testing.T) {
 	younger := inNamespace("other", newIngress(t, "b", "(any) Prefix /b api"))
-	younger.EditPolicy().TLS = &model.TLSPolicy{Clients: &model.ClientAuth{Mode: model.ClientRequired}}
+	younger.EditPolicy().TLS = &model.TLSPolicy{ClientAuth: &model.ClientAuth{Mode: model.ClientAuthRequired}}
 	p := New(snapshot(newIngress(t, "a", "(any) Prefix /a web"), younger))
 	told := strings.Join(p.Findings(younger.Name).Texts(), "; ")
 	got := service(p, "x", "/a") + service(p, "x", "/b")

@@ -9,24 +9,24 @@ import (
 )
 
 // takeOver gives an Ingress one snippet, in a class that was taken over.
-func takeOver(i *model.Ingress, g *nginx.Global, name, snippet string) *model.Ingress {
-	s := nginx.ReadFor(g, i.Name.Namespace, map[string]string{nginx.Prefix + name: snippet})
+func takeOver(i *model.Ingress, g *nginx.GlobalConfig, name, snippet string) *model.Ingress {
+	s := nginx.ParseAnnotations(g, i.Name.Namespace, map[string]string{nginx.AnnotationPrefix + name: snippet})
 	i.SetPolicy(s.Policy)
-	i.Server.Snippet, i.Findings = s.Server, s.Findings
-	i.Adopted, i.Controller = true, &g.Controller
+	i.Server.Snippet, i.Findings = s.ServerSnippet, s.Findings
+	i.TakenOver, i.TakenOverConfig = true, &g.ProxyConfig
 	return i
 }
 
-func plainClass() *nginx.Global { return nginx.ReadConfigMap(model.ObjectName{}, nil) }
+func plainClass() *nginx.GlobalConfig { return nginx.ParseConfigMap(model.ObjectName{}, nil) }
 
 func TestProxyPassThatStaysClosed(t *testing.T) {
 	forbids := plainClass()
 	forbids.Flags.NoExternalNames = true
-	key := func(name, value string) *nginx.Global {
-		return nginx.ReadConfigMap(model.ObjectName{}, map[string]string{name: value})
+	key := func(name, value string) *nginx.GlobalConfig {
+		return nginx.ParseConfigMap(model.ObjectName{}, map[string]string{name: value})
 	}
 	for _, c := range []struct {
-		class         *nginx.Global
+		class         *nginx.GlobalConfig
 		address, told string
 	}{
 		{plainClass(), "http://127.0.0.1:10254", "only the node"},
@@ -88,7 +88,7 @@ func TestProxyPassIsExplainedAndShown(t *testing.T) {
 				t.Errorf("no %q in\n%s", want, &text)
 			}
 		}
-		if left := p.Next(model.Empty()).Pools(); len(left) > 0 {
+		if left := p.Next(model.EmptySnapshot()).Pools(); len(left) > 0 {
 			t.Errorf("pool %s stays without its Ingress", left[0].Name)
 		}
 	}

@@ -16,21 +16,21 @@ func passing(i *model.Ingress) *model.Ingress {
 
 // passed is the Service that ends the TLS of a connection, "closed", or "proxy" if the proxy ends it.
 func passed(p *Plan, name string) string {
-	switch r := p.Passthrough(IngressPort(true), name); {
+	switch r := p.PassthroughRule(IngressPort(true), name); {
 	case r == nil:
 		return "proxy"
-	case r.Closed():
+	case r.FailsClosed():
 		return "closed"
 	default:
-		return r.Pool().Service.Name
+		return r.FirstPool().Service.Name
 	}
 }
 
 func TestTheBackendOfTheRootEndsTheTLSOfTheWholeHost(t *testing.T) {
 	redirecting := newIngress(t, "d", "x.example.com")
-	redirecting.Rules[0] = model.IngressRule{Host: "www.x.example.com", Alias: true, To: "x.example.com"}
+	redirecting.Rules[0] = model.IngressRule{Host: "www.x.example.com", Alias: true, RedirectTo: "x.example.com"}
 	regex := passing(newIngress(t, "regex", "regex.example.com Prefix /(.*) web"))
-	regex.Regex = true
+	regex.UseRegex = true
 	p := New(snapshot(
 		regex, newIngress(t, "a", "x.example.com Prefix / web", "open.example.com Prefix / web"),
 		passing(newIngress(t, "b", "x.example.com Prefix /api api", "*.wild.example.com Prefix / wild",
@@ -61,10 +61,10 @@ func TestTheBackendOfTheRootEndsTheTLSOfTheWholeHost(t *testing.T) {
 
 // TestPassthroughOpensNothing: only addresses can be checked without reading requests.
 func TestPassthroughOpensNothing(t *testing.T) {
-	lists := &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
-	password := &model.Access{Basic: &model.BasicAuth{}}
+	lists := &model.AccessControl{Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
+	password := &model.AccessControl{Basic: &model.BasicAuth{}}
 	for name, c := range map[string]struct {
-		root, admin *model.Access
+		root, admin *model.AccessControl
 		admins      string // the Service of path /admin
 		want        string
 	}{
@@ -81,7 +81,7 @@ func TestPassthroughOpensNothing(t *testing.T) {
 		if got := passed(p, "x"); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
-		if r := p.Passthrough(IngressPort(true), "x"); c.want == "web" && r.Policy.Access != c.root {
+		if r := p.PassthroughRule(IngressPort(true), "x"); c.want == "web" && r.Policy.Access != c.root {
 			t.Errorf("%s: access %+v", name, r.Policy.Access)
 		}
 		if told := strings.HasPrefix(problems(p, "a"), "TLS connections are closed"); told != (c.want == "closed") {
@@ -116,7 +116,8 @@ pool default/web:80 forward
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	got := p.Explain("x", "/api", false)
-	if !got.Redirect || !strings.Contains(got.String(), "not passthrough -> default/web:80 (Ingress default/a): only for HTTPS") {
+	if !got.RedirectsToHTTPS ||
+		!strings.Contains(got.String(), "not passthrough -> default/web:80 (Ingress default/a): only for HTTPS") {
 		t.Errorf("without TLS:\n%s", got)
 	}
 }

@@ -34,11 +34,11 @@ func withdrawRule(r, next *table.Rule) *table.Rule {
 	switch {
 	case next == nil:
 		return nil
-	case !next.Restricts():
+	case !next.RestrictsAccess():
 		return r
-	case next.Stops(), r.SamePools(next):
+	case next.BlocksAll(), r.SamePools(next):
 		return next // it needs no new pool
-	case r.Closed() || !next.Covers(r):
+	case r.FailsClosed() || !next.AtLeastAsStrict(r):
 		return r
 	}
 	out, policy := *r, *r.Policy
@@ -54,7 +54,7 @@ func withdrawPassthrough(r *table.Rule, next *table.Host) *table.Rule {
 		return nil
 	case next.Passthrough != nil:
 		return withdrawRule(r, next.Passthrough)
-	case slices.ContainsFunc(next.Rules.All(), (*table.Rule).Restricts):
+	case slices.ContainsFunc(next.Rules.All(), (*table.Rule).RestrictsAccess):
 		return nil
 	}
 	return r

@@ -19,7 +19,7 @@ func ranges(all ...string) (out []netip.Prefix) {
 }
 
 var (
-	someAccess = rapid.SampledFrom([]*model.Access{nil, nil, nil, {Allow: ranges("192.0.2.0/24")},
+	someAccess = rapid.SampledFrom([]*model.AccessControl{nil, nil, nil, {Allow: ranges("192.0.2.0/24")},
 		{Allow: ranges("192.0.2.0/25")}, {Deny: ranges("192.0.2.1/32")}})
 	someClients = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.200"),
 		netip.MustParseAddr("198.51.100.1")}
@@ -33,12 +33,12 @@ type outcome struct {
 
 func request(p *Plan, host, path string, client netip.Addr) (o outcome) {
 	parsed, _ := table.ParsePath(path)
-	if o.route = lookup(p, table.Hostname(host), parsed).Rule; o.route == nil || o.route.Closed() {
+	if o.route = lookup(p, table.NormalizeHost(host), parsed).Rule; o.route == nil || o.route.FailsClosed() {
 		return o
 	}
 	access := o.route.Policy.Access
 	o.admitted = access == nil || access.Admits(client)
-	o.served = o.admitted && (o.route.Policy.Answer != nil || len(p.Pool(o.route.Pool()).Backends) > 0)
+	o.served = o.admitted && (o.route.Policy.StaticResponse != nil || len(p.Pool(o.route.FirstPool()).Backends) > 0)
 	return o
 }
 
@@ -49,12 +49,12 @@ func between(before, withdrawn, after *Plan, host, path string, client netip.Add
 	switch {
 	case old.served && next.served && !now.served:
 		return "fails, although both plans serve it"
-	case now.admitted && !(old.admitted && old.route.Pool() == now.route.Pool()) &&
-		!(next.admitted && next.route.Pool() == now.route.Pool()):
+	case now.admitted && !(old.admitted && old.route.FirstPool() == now.route.FirstPool()) &&
+		!(next.admitted && next.route.FirstPool() == now.route.FirstPool()):
 		return "reaches a backend that neither plan lets it reach"
-	case now.admitted && (next.route == nil || next.route.Closed()):
+	case now.admitted && (next.route == nil || next.route.FailsClosed()):
 		return "is let in, although the next plan has no open route for it"
-	case now.admitted && !next.admitted && !old.route.Restricts():
+	case now.admitted && !next.admitted && !old.route.RestrictsAccess():
 		return "is let in, although the next plan protects its path"
 	}
 	return ""
@@ -70,7 +70,7 @@ func TestEditsFailNoRequestThatBothPlansServe(t *testing.T) {
 	histories := rapid.Custom(func(t *rapid.T) (all []step) {
 		s := initial
 		for range 8 {
-			s = s.With(func(e *model.Edit) {
+			s = s.Edit(func(e *model.Editor) {
 				for range rapid.IntRange(1, 3).Draw(t, "edits") {
 					someEdit(t, e)
 				}
@@ -125,7 +125,7 @@ func TestAnEditedRuleKeepsItsRequests(t *testing.T) {
 func TestWithdrawRemovesTheLastBackend(t *testing.T) {
 	s := snapshot(newIngress(t, "a", "x Prefix / web"))
 	p := New(s)
-	next := p.Next(s.With(func(e *model.Edit) { e.SetService(newService("web")) }))
+	next := p.Next(s.Edit(func(e *model.Editor) { e.SetService(newService("web")) }))
 	if got := fmt.Sprint(p.Withdraw(next).Pools()[0].Backends); got != "[]" {
 		t.Errorf("backends %s are left", got)
 	}

@@ -40,7 +40,7 @@ type Plan struct {
 	classes  map[string]front // those with their own addresses
 	class    string           // see At
 	gateways *gateway.Compiled
-	pools    model.Ordered[table.PoolName, *Pool]
+	pools    model.OrderedMap[table.PoolName, *Pool]
 	uses     poolUses
 	inner    innerPorts
 	nodes    map[netip.Addr]bool // addresses of nodes, where the proxies listen
@@ -50,10 +50,15 @@ type Plan struct {
 
 // New plans a snapshot, as the snapshot's node sees it.
 func New(s *model.Snapshot) *Plan {
-	none := &Plan{snapshot: model.Empty(), front: emptyFront(), classes: map[string]front{}, gateways: gateway.New(),
-		pools: model.NewOrdered[table.PoolName, *Pool](table.PoolName.Compare),
-		inner: innerPorts{model.NewOrdered[netip.AddrPort, int](netip.AddrPort.Compare)},
-		uses:  poolUses{model.NewOrdered[table.PoolName, int](table.PoolName.Compare)}}
+	none := &Plan{
+		snapshot: model.EmptySnapshot(),
+		front:    emptyFront(),
+		classes:  map[string]front{},
+		gateways: gateway.New(),
+		pools:    model.NewOrderedMap[table.PoolName, *Pool](table.PoolName.Compare),
+		inner:    innerPorts{model.NewOrderedMap[netip.AddrPort, int](netip.AddrPort.Compare)},
+		uses:     poolUses{model.NewOrderedMap[table.PoolName, int](table.PoolName.Compare)},
+	}
 	return none.Next(s)
 }
 
@@ -63,7 +68,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	n := *p
 	n.snapshot, n.next = s, nil
 	changes := model.Diff(p.snapshot, s)
-	if len(changes.Ingresses) > 0 || !slices.Equal(s.Controllers, p.snapshot.Controllers) {
+	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
 		n.version++
 	}
 	hosts := n.followIngresses(p, changes.Ingresses)
@@ -84,7 +89,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 			stale[name] = true
 		}
 	}
-	moved := changes.NodesMoved()
+	moved := changes.NodeAddrsChanged()
 	if moved {
 		n.nodes = nodeAddrs(s)
 	}
@@ -120,7 +125,7 @@ func nodeAddrs(s *model.Snapshot) map[netip.Addr]bool {
 
 // poolUses says how often the rules of the table name each pool.
 type poolUses struct {
-	model.Ordered[table.PoolName, int]
+	model.OrderedMap[table.PoolName, int]
 }
 
 // rulesOf returns the rules of a host, which may be nil.
@@ -128,10 +133,10 @@ func rulesOf(h *table.Host) []*table.Rule {
 	if h == nil {
 		return nil
 	}
-	all := append(h.AllRules(), rulesOf(h.OwnReading)...)
-	for _, part := range append(slices.Clip(h.Parts), h) {
-		if part.Server != nil { // its snippet may name pools
-			all = append(all, part.Server)
+	all := append(h.AllRules(), rulesOf(h.NativeVariant)...)
+	for _, part := range append(slices.Clip(h.Partitions), h) {
+		if part.ServerBlock != nil { // its snippet may name pools
+			all = append(all, part.ServerBlock)
 		}
 	}
 	return all
@@ -143,9 +148,9 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 		for _, use := range r.Pools() {
 			before, _ := u.Get(use.Pool)
 			if after := before + by; after == 0 {
-				u.Ordered = u.Delete(use.Pool)
+				u.OrderedMap = u.Delete(use.Pool)
 			} else {
-				u.Ordered = u.Set(use.Pool, after)
+				u.OrderedMap = u.Set(use.Pool, after)
 			}
 			if before == 0 || before+by == 0 {
 				stale[use.Pool] = true
@@ -156,8 +161,8 @@ func (u *poolUses) count(rules []*table.Rule, by int, stale map[table.PoolName]b
 
 // Empty reports whether there is nothing to serve at the plan's address: no Ingress, and no stream.
 func (p *Plan) Empty() bool {
-	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.Controllers, func(c *model.Controller) bool {
-		return len(c.Streams) > 0 && c.ServedAt(p.class)
+	return p.ingresses.Empty() && !slices.ContainsFunc(p.snapshot.TakenOverConfigs, func(c *model.ProxyConfig) bool {
+		return len(c.Streams) > 0 && c.IsServedAt(p.class)
 	})
 }
 
@@ -170,8 +175,8 @@ func (p *Plan) Pool(n table.PoolName) *Pool {
 // Pools returns all pools, sorted by name.
 func (p *Plan) Pools() []*Pool { return slices.Collect(p.pools.Values()) }
 
-// Changes calls changed for every pool that differs from an older plan. A pool that does not exist is nil.
-func (p *Plan) Changes(older *Plan, changed func(name table.PoolName, pool *Pool)) {
+// PoolChanges calls changed for every pool that differs from an older plan. A pool that does not exist is nil.
+func (p *Plan) PoolChanges(older *Plan, changed func(name table.PoolName, pool *Pool)) {
 	p.pools.Diff(older.pools, func(name table.PoolName, _, pool *Pool) { changed(name, pool) })
 }
 

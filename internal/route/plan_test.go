@@ -18,7 +18,7 @@ func TestBackendsAreThoseOfTheClusterIP(t *testing.T) {
 	on := func(policy model.TrafficPolicy) []string {
 		svc := *svc
 		svc.InternalTrafficPolicy = policy
-		s := snapshot(i).With(func(e *model.Edit) { e.SetService(&svc) }).On(&model.Node{Name: "node1"})
+		s := snapshot(i).Edit(func(e *model.Editor) { e.SetService(&svc) }).ForNode(&model.Node{Name: "node1"})
 		var addrs []string
 		for _, b := range New(s).Pools()[0].Backends {
 			addrs = append(addrs, b.Addr.String())
@@ -36,7 +36,7 @@ func TestBackendsAreThoseOfTheClusterIP(t *testing.T) {
 func TestAHeadlessServiceIsABackendToo(t *testing.T) {
 	svc := newService("web", "10.244.1.5")
 	svc.ClusterIPs, svc.Headless, svc.Proxied = nil, true, false
-	s := snapshot(newIngress(t, "a", "x.example.com Prefix / web")).With(func(e *model.Edit) { e.SetService(svc) })
+	s := snapshot(newIngress(t, "a", "x.example.com Prefix / web")).Edit(func(e *model.Editor) { e.SetService(svc) })
 	if n := len(New(s).Pools()[0].Backends); n != 1 {
 		t.Errorf("%d backends", n)
 	}
@@ -50,12 +50,12 @@ func TestAProxyIsNoBackend(t *testing.T) {
 	b[1].Addr, b[2].Addr = netip.MustParseAddrPort("172.30.0.11:80"), netip.MustParseAddrPort("172.30.0.12:443")
 	loop := newService("loop", "172.30.0.11")
 	loop.Slices[0].Backends[0].Addr = netip.MustParseAddrPort("172.30.0.11:80")
-	before := snapshot(newIngress(t, "a", "x.example.com Prefix / web", "x.example.com Prefix /loop loop")).With(
-		func(e *model.Edit) {
+	before := snapshot(newIngress(t, "a", "x.example.com Prefix / web", "x.example.com Prefix /loop loop")).Edit(
+		func(e *model.Editor) {
 			e.SetService(web)
 			e.SetService(loop)
 		})
-	after := before.With(func(e *model.Edit) {
+	after := before.Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}})
 		e.SetNode(&model.Node{Name: "node2", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.12")}})
 	})
@@ -66,7 +66,7 @@ func TestAProxyIsNoBackend(t *testing.T) {
 			t.Errorf("the proxy is a backend\n%s", text(p))
 		}
 		if len(pools[1].Backends) != 1 || pools[1].Backends[0].Addr.String() != "10.244.1.5:80" ||
-			len(pools[1].LeftOut) != 2 {
+			len(pools[1].Excluded) != 2 {
 			t.Errorf("not only the pod is left\n%s", text(p))
 		}
 	}
@@ -75,7 +75,7 @@ func TestAProxyIsNoBackend(t *testing.T) {
 func TestTheFamilyWithBackendsCounts(t *testing.T) {
 	svc := newService("web", "10.244.1.5")
 	svc.ClusterIPs = []netip.Addr{netip.MustParseAddr("fd00::9"), netip.MustParseAddr("10.96.0.9")}
-	s := snapshot(newIngress(t, "a", "x.example.com Prefix / web")).With(func(e *model.Edit) { e.SetService(svc) })
+	s := snapshot(newIngress(t, "a", "x.example.com Prefix / web")).Edit(func(e *model.Editor) { e.SetService(svc) })
 	if n := len(New(s).Pools()[0].Backends); n != 1 {
 		t.Errorf("%d backends", n)
 	}
@@ -105,7 +105,7 @@ func TestBackendsThatCannotBeAreProblemsOfTheirIngress(t *testing.T) {
 	} {
 		bad, good := newIngress(t, "a", "bad.example.com Prefix / x"), newIngress(t, "b", "good.example.com Prefix / web")
 		bad.Rules[0].Paths[0].Backend = c.backend
-		s := model.Empty().With(func(e *model.Edit) {
+		s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetIngress(bad)
 			e.SetIngress(good)
 			e.SetService(web)
@@ -118,7 +118,8 @@ func TestBackendsThatCannotBeAreProblemsOfTheirIngress(t *testing.T) {
 		if got := problems(p, "b"); got != "" || service(p, "good.example.com", "/") != "web" {
 			t.Errorf("%s disturbs another Ingress: %q", c.backend, got)
 		}
-		if (c.want == "") != (len(p.Pool(lookup(p, "bad.example.com", table.Path{Match: "/"}).Rule.Pool()).Backends) > 0) {
+		if (c.want == "") != (len(p.Pool(lookup(p, "bad.example.com",
+			table.Path{Normalized: "/"}).Rule.FirstPool()).Backends) > 0) {
 			t.Errorf("%s: wrong backends", c.backend)
 		}
 	}
@@ -221,7 +222,7 @@ func TestACertificateForAnotherHostIsNotUsed(t *testing.T) {
 		i := newIngress(t, "a", spec...)
 		own := certificate(c.name)
 		i.TLS[0].Certificate, i.TLS[0].Secret = own, "s"
-		p := New(snapshot(i).With(func(e *model.Edit) { e.SetDefaultCertificate(byDefault, "") }))
+		p := New(snapshot(i).Edit(func(e *model.Editor) { e.SetDefaultCertificate(byDefault, "") }))
 		if c.host == "" {
 			if got := https(p).Certificate(""); got != byDefault {
 				t.Errorf("the certificate for %v comes before the default one", got.Names)
@@ -265,15 +266,15 @@ func TestRedirectToHTTPS(t *testing.T) {
 		{model.RedirectNever, true, false}, {model.RedirectAlways, false, true},
 	} {
 		i := newIngress(t, "a", "x.example.com Prefix / web")
-		i.EditPolicy().HTTPS = c.redirect
+		i.EditPolicy().HTTPSRedirect = c.redirect
 		if c.tls {
 			i.TLS = []model.IngressTLS{{Hosts: []string{"x.example.com"}}}
 		}
 		p := New(snapshot(i))
-		if got := lookup(p, "x.example.com", table.Path{Match: "/"}).RedirectsToHTTPS(); got != c.want {
+		if got := lookup(p, "x.example.com", table.Path{Normalized: "/"}).RedirectsToHTTPS(); got != c.want {
 			t.Errorf("redirect %s, TLS %t: %t", c.redirect, c.tls, got)
 		}
-		if e := p.Explain("x.example.com", "/", true); e.Redirect {
+		if e := p.Explain("x.example.com", "/", true); e.RedirectsToHTTPS {
 			t.Error("a request over HTTPS is redirected")
 		}
 	}
@@ -282,7 +283,7 @@ func TestRedirectToHTTPS(t *testing.T) {
 func TestAnEndpointChangesOnlyItsPool(t *testing.T) {
 	before := snapshot(newIngress(t, "a", "x.example.com Prefix / web", "x.example.com Prefix /api api"))
 	p := New(before)
-	n := p.Next(before.With(func(e *model.Edit) { e.SetService(newService("api", "10.244.1.7")) }))
+	n := p.Next(before.Edit(func(e *model.Editor) { e.SetService(newService("api", "10.244.1.7")) }))
 	name := func(s string) table.PoolName {
 		return table.PoolName{Service: model.ServiceName{Namespace: "default", Name: s}, Port: 80}
 	}
@@ -298,15 +299,17 @@ func TestTheVersionIncreasesWithEveryProblemButNotWithEndpoints(t *testing.T) {
 	before := snapshot(newIngress(t, "a", "x.example.com Prefix / web"))
 	p := New(before)
 	for name, c := range map[string]struct {
-		edit func(*model.Edit)
+		edit func(*model.Editor)
 		want bool
 	}{
-		"an endpoint": {func(e *model.Edit) { e.SetService(newService("web", "10.244.1.9")) }, false},
-		"its Service": {func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) }, true},
-		"an Ingress":  {func(e *model.Edit) { e.SetIngress(newIngress(t, "a", "y.example.com Prefix / web")) }, true},
+		"an endpoint": {func(e *model.Editor) { e.SetService(newService("web", "10.244.1.9")) }, false},
+		"its Service": {func(e *model.Editor) {
+			e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"})
+		}, true},
+		"an Ingress": {func(e *model.Editor) { e.SetIngress(newIngress(t, "a", "y.example.com Prefix / web")) }, true},
 	} {
-		if n := p.Next(before.With(c.edit)); n.Version() > p.Version() != c.want {
-			t.Errorf("after a change of %s, version %d follows %d", name, n.Version(), p.Version())
+		if n := p.Next(before.Edit(c.edit)); n.IngressVersion() > p.IngressVersion() != c.want {
+			t.Errorf("after a change of %s, version %d follows %d", name, n.IngressVersion(), p.IngressVersion())
 		}
 	}
 }
@@ -322,7 +325,7 @@ func TestWithdrawKeepsAPoolThatIsReplacedAsAWhole(t *testing.T) {
 		{[]string{"10.244.1.5", "10.244.1.9"}, "10.244.1.5:8080"},
 		{nil, ""},
 	} {
-		next := p.Next(before.With(func(e *model.Edit) { e.SetService(newService("web", c.addrs...)) }))
+		next := p.Next(before.Edit(func(e *model.Editor) { e.SetService(newService("web", c.addrs...)) }))
 		var got []string
 		for _, b := range p.Withdraw(next).Pools()[0].Backends {
 			got = append(got, b.Addr.String())
@@ -336,16 +339,17 @@ func TestWithdrawKeepsAPoolThatIsReplacedAsAWhole(t *testing.T) {
 func TestHeldServicesKeepTheirBackends(t *testing.T) {
 	before := snapshot(newIngress(t, "a", "x.example.com Prefix / web"))
 	p := New(before)
-	next := p.Next(before.With(func(e *model.Edit) {
+	next := p.Next(before.Edit(func(e *model.Editor) {
 		e.SetService(newService("web", "10.244.1.9"))
 		e.SetService(newService("new", "10.244.1.10"))
 		e.SetIngress(newIngress(t, "b", "y.example.com Prefix / new"))
 	}))
 	held := next.Hold(func(model.ServiceName) bool { return true }, p)
-	if got := held.Pool(lookup(p, "x.example.com", table.Path{Match: "/"}).Rule.Pool()).Backends[0].Addr.String(); got != "10.244.1.5:8080" {
+	if got := held.Pool(lookup(p, "x.example.com",
+		table.Path{Normalized: "/"}).Rule.FirstPool()).Backends[0].Addr.String(); got != "10.244.1.5:8080" {
 		t.Errorf("the held Service has %s", got)
 	}
-	if n := len(held.Pool(lookup(held, "y.example.com", table.Path{Match: "/"}).Rule.Pool()).Backends); n != 0 {
+	if n := len(held.Pool(lookup(held, "y.example.com", table.Path{Normalized: "/"}).Rule.FirstPool()).Backends); n != 0 {
 		t.Errorf("a held Service that is new has %d backends", n)
 	}
 	if got := next.Hold(nil, p); text(got) != text(next) {
@@ -387,7 +391,7 @@ func TestTextIsTheWholePlan(t *testing.T) {
 		"*.example.com Prefix / web", "tls shop.example.com")
 	i.EditPolicy().MaxBody = 1024
 	i.TLS[0].Certificate, i.TLS[0].Secret = certificate("shop.example.com"), "shop"
-	s := snapshot(i, newIngress(t, "b", "default gone", "tls x.example.org")).With(func(e *model.Edit) {
+	s := snapshot(i, newIngress(t, "b", "default gone", "tls x.example.org")).Edit(func(e *model.Editor) {
 		e.DeleteService(model.ServiceName{Namespace: "default", Name: "gone"})
 		cart := newService("cart", "10.244.1.7", "10.244.1.8")
 		cart.Slices[0].Backends[1].Ready = false

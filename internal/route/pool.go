@@ -16,8 +16,8 @@ import (
 type Pool struct {
 	Name     table.PoolName
 	Backends []*model.Backend // for new requests, by address
-	External External         // takes their place for a Service of type ExternalName
-	LeftOut  []model.LeftOut
+	External ExternalAddr     // takes their place for a Service of type ExternalName
+	Excluded []model.ExcludedBackend
 	Verdict  model.Verdict  // of model.Select
 	Problem  *model.Finding // why there are no backends, if a change of pods cannot help
 
@@ -25,10 +25,10 @@ type Pool struct {
 }
 
 // Ready reports whether requests have somewhere to go.
-func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != External{} }
+func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != ExternalAddr{} }
 
-// PortOf returns the pool's port as a frontend of its Service without an address, or nil. p may be nil.
-func (p *Pool) PortOf(s *model.Service) *model.Frontend {
+// Frontend returns the pool's port as a frontend of its Service without an address, or nil. p may be nil.
+func (p *Pool) Frontend(s *model.Service) *model.Frontend {
 	if p == nil {
 		return nil
 	}
@@ -73,7 +73,7 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 	svc := s.Service(n.Service)
 	switch {
 	case n.Host != "":
-		p.leadTo(External{n.Host, n.Port}, protocol)
+		p.leadTo(ExternalAddr{n.Host, n.Port}, protocol)
 		return p
 	case n.Service.Name == "":
 		p.fail(model.BackendInvalid, "requests "+requestsFail+", because only a Service can be a backend; name one")
@@ -100,8 +100,8 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		}
 		sel := model.Select(svc, f, s.Node, model.Inside)
 		if len(p.Backends) == 0 {
-			p.Backends, p.LeftOut, p.Verdict = sel.Backends, sel.LeftOut, sel.Verdict
-			if n.Upstream.ClusterIP && len(svc.ClusterIPs) > 0 && len(p.Backends) > 0 {
+			p.Backends, p.Excluded, p.Verdict = sel.Backends, sel.Excluded, sel.Verdict
+			if n.Upstream.UseClusterIP && len(svc.ClusterIPs) > 0 && len(p.Backends) > 0 {
 				p.Backends = []*model.Backend{{Addr: f.Addr, Protocol: protocol, PortName: port.Name, Ready: true, Serving: true}}
 			}
 		}
@@ -112,8 +112,8 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 // Ports are the ports at which a proxy takes requests. Zero means that it takes none.
 type Ports struct{ HTTP, HTTPS uint16 }
 
-// UsualPorts are the ports that clients try when a URL has none.
-var UsualPorts = Ports{HTTP: 80, HTTPS: 443}
+// DefaultPorts are the ports that clients try when a URL has none.
+var DefaultPorts = Ports{HTTP: 80, HTTPS: 443}
 
 // IngressPort returns the number that the table has for the Ingresses' port with or without TLS.
 func IngressPort(tls bool) uint16 {
@@ -130,7 +130,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 		p.refuseInner()
 	}
 	proxy := func(b *model.Backend) bool {
-		return (b.Addr.Port() == UsualPorts.HTTP || b.Addr.Port() == UsualPorts.HTTPS) && nodes[b.Addr.Addr()]
+		return (b.Addr.Port() == DefaultPorts.HTTP || b.Addr.Port() == DefaultPorts.HTTPS) && nodes[b.Addr.Addr()]
 	}
 	if !slices.ContainsFunc(p.Backends, proxy) {
 		return p
@@ -138,7 +138,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 	var others []*model.Backend
 	for _, b := range p.Backends {
 		if proxy(b) {
-			p.LeftOut = append(p.LeftOut, model.LeftOut{Backend: b, Reason: model.IngressProxy})
+			p.Excluded = append(p.Excluded, model.ExcludedBackend{Backend: b, Reason: model.IngressProxy})
 		} else {
 			others = append(others, b)
 		}
@@ -154,7 +154,7 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
 		return p.Protocol == protocol && (n.PortName != "" && p.Name == n.PortName ||
-			n.PortName == "" && (p.Port == n.Port || n.Port == 0) || n.TargetPorts && p.TargetPort == n.ServicePort())
+			n.PortName == "" && (p.Port == n.Port || n.Port == 0) || n.AllowTargetPort && p.TargetPort == n.ServicePort())
 	})
 	if i < 0 {
 		return nil

@@ -16,12 +16,12 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 	if i == nil {
 		return nil
 	}
-	report := p.At(i.OwnAddress).ingresses.Report(i)
+	report := p.ClassView(i.DedicatedClass).ingresses.Report(i)
 	all := report.Findings
 	for _, name := range report.Pools {
 		if problem := p.Pool(name).problemFor(i.Canary != nil); problem != nil {
 			all = append(all, *problem)
-		} else if _, err := netip.ParseAddr(p.Pool(name).External.Host); err == nil && i.Adopted && name.Host == "" {
+		} else if _, err := netip.ParseAddr(p.Pool(name).External.Host); err == nil && i.TakenOver && name.Host == "" {
 			all = append(all, model.ValueInvalid.Findingf("unlike minato, ingress-nginx 1.15 answers with error 503, "+
 				"because the externalName of Service %s is an address", name.Service))
 		}
@@ -32,7 +32,7 @@ func (p *Plan) Findings(n model.IngressName) model.Findings {
 
 // BackendProblem says why an Ingress cannot use a backend; nil if it can. The Ingress need not be served.
 func BackendProblem(s *model.Snapshot, i *model.Ingress, b model.IngressBackend) *model.Finding {
-	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.On(new(model.Node))).problemFor(i.Canary != nil)
+	return planPool(ingress.PoolName(i, b, model.Upstream{}), s.ForNode(new(model.Node))).problemFor(i.Canary != nil)
 }
 
 // BackendPort returns the port of the Service that a backend of an Ingress names; nil if there is none.
@@ -52,6 +52,6 @@ func portOf(s *model.Snapshot, n table.PoolName) *model.Port {
 	return nil
 }
 
-// Version increases from one plan to the next if an Ingress or its problems may have changed, but not with the
+// IngressVersion increases from one plan to the next if an Ingress or its problems may have changed, but not with the
 // endpoints of a Service.
-func (p *Plan) Version() int { return p.version }
+func (p *Plan) IngressVersion() int { return p.version }

@@ -39,7 +39,7 @@ func someIngress(t *rapid.T, name string) *model.Ingress {
 	services := rapid.SampledFrom([]string{"one", "two", "three", "missing"})
 	if rapid.Bool().Draw(t, "default") {
 		b := port80(services.Draw(t, "service"))
-		i.Default = &b
+		i.DefaultBackend = &b
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "rules") {
 		r := model.IngressRule{Host: someHosts.Draw(t, "host")}
@@ -62,7 +62,7 @@ func someIngress(t *rapid.T, name string) *model.Ingress {
 func oracle(all []*model.Ingress, host, path string) string {
 	all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool { return !i.Served || i.Canary != nil })
 	slices.SortFunc(all, func(a, b *model.Ingress) int {
-		if a.Older(b) {
+		if a.TakesPrecedence(b) {
 			return -1
 		}
 		return 1
@@ -93,7 +93,7 @@ func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (serv
 		if owner != "" && i.Name.Namespace != owner && !i.SharesHosts {
 			continue
 		}
-		here := len(i.Rules) == 0 && i.Default != nil && is("")
+		here := len(i.Rules) == 0 && i.DefaultBackend != nil && is("")
 		for _, r := range i.Rules {
 			if !is(r.Host) {
 				continue
@@ -105,8 +105,8 @@ func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (serv
 				}
 			}
 		}
-		if known = known || here; here && i.Default != nil && fallback == "404" {
-			fallback = oracleAnswer(i, *i.Default)
+		if known = known || here; here && i.DefaultBackend != nil && fallback == "404" {
+			fallback = oracleAnswer(i, *i.DefaultBackend)
 		}
 	}
 	if bestLength >= 0 {
@@ -116,7 +116,7 @@ func oracleOfHost(all []*model.Ingress, is func(string) bool, path string) (serv
 }
 
 func oracleAnswer(i *model.Ingress, b model.IngressBackend) string {
-	if i.Protection().Wanted() {
+	if i.Protection().IsRequested() {
 		return "503"
 	}
 	return b.Service
@@ -155,7 +155,7 @@ func TestLookUpIsWhatTheAPISays(t *testing.T) {
 			if e.Rule != nil && e.Pool == nil {
 				got = "503"
 			} else if e.Rule != nil {
-				got = e.Rule.Pool().Service.Name
+				got = e.Rule.FirstPool().Service.Name
 			}
 			if got != service(p, host, path) {
 				t.Fatalf("host %q path %s: explained as %s\n%s", host, path, got, e)
@@ -169,7 +169,7 @@ func TestNextIsLikeANewPlan(t *testing.T) {
 		s := snapshot()
 		p := New(s)
 		for range 10 {
-			s = s.With(func(e *model.Edit) { someEdit(t, e) })
+			s = s.Edit(func(e *model.Editor) { someEdit(t, e) })
 			p = p.Next(s)
 			if got, want := text(p), text(New(s)); got != want {
 				t.Fatalf("step by step:\n%s\nat once:\n%s", got, want)
@@ -178,7 +178,7 @@ func TestNextIsLikeANewPlan(t *testing.T) {
 	})
 }
 
-func someEdit(t *rapid.T, e *model.Edit) {
+func someEdit(t *rapid.T, e *model.Editor) {
 	name := rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "name")
 	switch rapid.IntRange(0, 3).Draw(t, "what") {
 	case 0:
@@ -190,12 +190,12 @@ func someEdit(t *rapid.T, e *model.Edit) {
 		e.DeleteService(model.ServiceName{Namespace: "default", Name: "one"})
 	default:
 		i := someIngress(t, name)
-		i.Regex = rapid.IntRange(0, 5).Draw(t, "regex") == 0
+		i.UseRegex = rapid.IntRange(0, 5).Draw(t, "regex") == 0
 		i.Passthrough = rapid.IntRange(0, 3).Draw(t, "passthrough") == 0
 		for _, r := range i.Rules {
 			for k := range r.Paths {
 				if rapid.IntRange(0, 3).Draw(t, "start") == 0 {
-					r.Paths[k].Type = model.PathStart
+					r.Paths[k].Type = model.PathStringPrefix
 				}
 			}
 		}

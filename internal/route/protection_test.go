@@ -10,7 +10,7 @@ import (
 )
 
 func answering(i *model.Ingress, status int) *model.Ingress {
-	i.EditPolicy().Answer = &model.Answer{Status: status}
+	i.EditPolicy().StaticResponse = &model.StaticResponse{Status: status}
 	return i
 }
 
@@ -19,12 +19,12 @@ func answer(t *testing.T, p *Plan, url string) string {
 	t.Helper()
 	r := routeOf(t, p, url)
 	switch {
-	case r.Closed():
+	case r.FailsClosed():
 		return "503"
-	case r.Policy.Answer != nil:
-		return fmt.Sprint(r.Policy.Answer.Status)
+	case r.Policy.StaticResponse != nil:
+		return fmt.Sprint(r.Policy.StaticResponse.Status)
 	}
-	return r.Pool().Service.Name
+	return r.FirstPool().Service.Name
 }
 
 func TestAnAnswerProtectsEveryReadingOfItsPath(t *testing.T) {
@@ -45,7 +45,7 @@ func TestAnAnswerWithAnUnknownExpressionClosesWhatItMayMatch(t *testing.T) {
 		"/admin(?!/a|/b)": "503 web web", "/a(?!b)|/other": "503 503 503", `/admin\((?!x)|/other`: "503 503 503",
 	} {
 		refusing := answering(newIngress(t, "b", "x Prefix "+written+"(?R) web"), 403) // only PCRE has recursion
-		refusing.Regex = true
+		refusing.UseRegex = true
 		p := New(snapshot(newIngress(t, "a", "x Prefix / web"), refusing))
 		got := answer(t, p, "x/admin/x") + " " + answer(t, p, "x/admi") + " " + answer(t, p, "x/other")
 		if got != want || !p.Findings(refusing.Name).Has(model.Closed) {
@@ -57,7 +57,7 @@ func TestAnAnswerWithAnUnknownExpressionClosesWhatItMayMatch(t *testing.T) {
 func TestAWeakerProtectionIsNoWayAroundAStrongerOne(t *testing.T) {
 	office := ranges("192.0.2.0/24")
 	health := newIngress(t, "b", "x Prefix /admin/health health")
-	health.EditPolicy().Access = &model.Access{Allow: office}
+	health.EditPolicy().Access = &model.AccessControl{Allow: office}
 	for want, allow := range map[string]bool{"admin": true, "400": false} {
 		admin := withPassword(newIngress(t, "a", "x Prefix /admin admin"))
 		if allow {

@@ -11,15 +11,15 @@ import (
 
 // specific makes an Ingress one of a class that was taken over, with paths of the type ImplementationSpecific.
 func specific(i *model.Ingress) *model.Ingress {
-	i.Adopted = true
+	i.TakenOver = true
 	for _, r := range i.Rules {
-		r.Paths[0].Type = model.PathStart
+		r.Paths[0].Type = model.PathStringPrefix
 	}
 	return i
 }
 
 func onlyFor(i *model.Ingress, clients string) *model.Ingress {
-	i.EditPolicy().Access = &model.Access{Allow: []netip.Prefix{netip.MustParsePrefix(clients)}}
+	i.EditPolicy().Access = &model.AccessControl{Allow: []netip.Prefix{netip.MustParsePrefix(clients)}}
 	return i
 }
 
@@ -28,7 +28,7 @@ func TestImplementationSpecificIsAPrefixThatOpensNothing(t *testing.T) {
 		root := func() *model.Ingress { return newIngress(t, "a", host+" Prefix / web") }
 		api := func() *model.Ingress { return specific(newIngress(t, "b", host+" Prefix /api api")) }
 		own := api()
-		own.Adopted = false
+		own.TakenOver = false
 		const office = "10.0.0.0/8"
 		for name, c := range map[string]struct {
 			first, second *model.Ingress
@@ -52,7 +52,7 @@ func TestImplementationSpecificIsAPrefixThatOpensNothing(t *testing.T) {
 			if got := problems(p, "b"); strings.Contains(got, "unlike in ingress-nginx") != c.differs {
 				t.Errorf("%s, %s: the problems are %q", host, name, got)
 			}
-			if r := routeOf(t, p, "x/api/x"); !r.Stops() && p.Pool(r.Pool()) == nil {
+			if r := routeOf(t, p, "x/api/x"); !r.BlocksAll() && p.Pool(r.FirstPool()) == nil {
 				t.Errorf("%s, %s: the pool of %s is not planned", host, name, r)
 			}
 		}
@@ -81,18 +81,18 @@ func TestOddNamesPassIfAllReadingsHaveOneRule(t *testing.T) {
 func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 	taken := func(name string, rules ...string) *model.Ingress {
 		i := newIngress(t, name, rules...)
-		i.Adopted = true
+		i.TakenOver = true
 		return i
 	}
 	withTLS, tenant, traefik := taken("c", "default other"), taken("c", "(any) Prefix / tenant"),
 		specific(taken("b", "x Prefix /api api"))
 	withTLS.TLS = []model.IngressTLS{{Hosts: []string{"x"}}}
-	tenant.Name.Namespace, traefik.OtherController = "tenant", true
+	tenant.Name.Namespace, traefik.FromOtherController = "tenant", true
 	longer := specific(taken("c", "(any) Prefix /admin. tenant"))
 	longer.Name.Namespace = "tenant"
 	certified := func(ca string, i *model.Ingress) *model.Ingress {
 		i.EditPolicy().TLS = &model.TLSPolicy{
-			Clients: &model.ClientAuth{Secret: model.ObjectName{Name: ca}, Mode: model.ClientRequired}}
+			ClientAuth: &model.ClientAuth{Secret: model.ObjectName{Name: ca}, Mode: model.ClientAuthRequired}}
 		return i
 	}
 	const root, server, office = "x Prefix / web", "server-snippet", "10.0.0.0/8"
@@ -123,12 +123,12 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 	}
 	twoCAs := New(snapshot(certified("one", taken("a1", "x Prefix /a web")),
 		certified("two", annotate(taken("a2", "x Prefix /b web"), server, "location /p { return 200; }"))))
-	if r := lookup(twoCAs, "x", table.Path{Match: "/p"}).Rule; r != nil {
+	if r := lookup(twoCAs, "x", table.Path{Normalized: "/p"}).Rule; r != nil {
 		t.Errorf("the snippet of a host with two CAs runs: %s", r)
 	}
 	one, two := certified("one", taken("a1", "x Prefix /a web")), certified("two", taken("a2", "x Prefix /b web"))
-	one.OtherController, two.OtherController = true, true
-	if r := routeOf(t, New(snapshot(one, two)), "x/b"); !r.Closed() {
+	one.FromOtherController, two.FromOtherController = true, true
+	if r := routeOf(t, New(snapshot(one, two)), "x/b"); !r.FailsClosed() {
 		t.Errorf("in the class of another program, the first CA opens %s", r)
 	}
 	for name, c := range map[string]struct {
@@ -146,7 +146,7 @@ func TestTheChoicesOfNginxOpenNothing(t *testing.T) {
 		if len(c.second.Rules) > 1 {
 			all = append(all, onlyFor(taken("a0", "x Prefix /admin two"), office))
 		}
-		if r := New(snapshot(all...)).Port(443).Passthrough("x"); !r.Restricts() || r.Closed() != c.closed {
+		if r := New(snapshot(all...)).Port(443).PassthroughRule("x"); !r.RestrictsAccess() || r.FailsClosed() != c.closed {
 			t.Errorf("ssl-passthrough with %s: got %s", name, r)
 		}
 	}

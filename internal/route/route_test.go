@@ -12,9 +12,9 @@ import (
 func rewriting(i *model.Ingress, parts ...string) *model.Ingress {
 	for n, p := range parts {
 		if n%2 == 0 {
-			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TextPart{Literal: p})
+			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TemplatePart{Literal: p})
 		} else {
-			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TextPart{Variable: p})
+			i.EditPolicy().Rewrite = append(i.Policy().Rewrite, model.TemplatePart{Variable: p})
 		}
 	}
 	return i
@@ -23,7 +23,7 @@ func rewriting(i *model.Ingress, parts ...string) *model.Ingress {
 // TestSurprisesOfIngressNginx has the behaviours that its users rely on, mostly without knowing.
 func TestSurprisesOfIngressNginx(t *testing.T) {
 	regex := newIngress(t, "a", "x.example.com Prefix /u[A-Z] letters")
-	regex.Regex = true
+	regex.UseRegex = true
 	other := newIngress(t, "b", "x.example.com Exact /HEAD head", "y.example.com Exact /HEAD head")
 	p := New(snapshot(regex, other))
 	for url, want := range map[string]string{
@@ -50,7 +50,8 @@ func TestRedirectsApplyToPathsWithoutARule(t *testing.T) {
 	expressions := rewriting(newIngress(t, "a", "x.example.com Prefix /app(.*) app"), "/", "1")
 	expressions.EditPolicy().AppRoot = "/app"
 	moved := newIngress(t, "a", "x.example.com")
-	moved.EditPolicy().Answer = &model.Answer{Status: 301, Location: model.Text{{Literal: "https://example.org"}}}
+	moved.EditPolicy().StaticResponse = &model.StaticResponse{Status: 301,
+		Location: model.Template{{Literal: "https://example.org"}}}
 	younger := newIngress(t, "b", "x.example.com Prefix / web")
 	for _, c := range []struct {
 		name        string
@@ -66,8 +67,8 @@ func TestRedirectsApplyToPathsWithoutARule(t *testing.T) {
 		p := New(snapshot(c.all...))
 		for path, want := range map[string]string{"/": c.first, "/page": c.page} {
 			got := service(p, "x.example.com", path)
-			if r := lookup(p, "x.example.com", table.Path{Match: path}).Rule; r != nil && r.Policy.Answer != nil {
-				got = r.Policy.Answer.Location.String()
+			if r := lookup(p, "x.example.com", table.Path{Normalized: path}).Rule; r != nil && r.Policy.StaticResponse != nil {
+				got = r.Policy.StaticResponse.Location.String()
 			}
 			if got != want {
 				t.Errorf("%s: %s leads to %s, want %s", c.name, path, got, want)
@@ -78,10 +79,10 @@ func TestRedirectsApplyToPathsWithoutARule(t *testing.T) {
 
 func TestAMissingSlashIsAddedByARedirect(t *testing.T) {
 	free := newIngress(t, "a", "x.example.com Prefix /app/ app", "x.example.com Prefix / web")
-	free.Rules[0].Paths[0].Type = model.PathStart
+	free.Rules[0].Paths[0].Type = model.PathStringPrefix
 	typed := newIngress(t, "a", "x.example.com Exact /app/ app", "x.example.com Prefix / web")
 	adopted := newIngress(t, "a", "x.example.com Prefix /app/ app", "x.example.com Prefix / web")
-	adopted.Adopted = true
+	adopted.TakenOver = true
 	taken := newIngress(t, "b", "x.example.com Exact /app mine")
 	for name, c := range map[string]struct {
 		all  []*model.Ingress
@@ -93,9 +94,9 @@ func TestAMissingSlashIsAddedByARedirect(t *testing.T) {
 		"the path has its own rule":        {[]*model.Ingress{free, taken}, "mine"},
 	} {
 		p := New(snapshot(c.all...))
-		r := lookup(p, "x.example.com", table.Path{Match: "/app"}).Rule
-		got := r.Pool().Service.Name
-		if a := r.Policy.Answer; a != nil {
+		r := lookup(p, "x.example.com", table.Path{Normalized: "/app"}).Rule
+		got := r.FirstPool().Service.Name
+		if a := r.Policy.StaticResponse; a != nil {
 			got = "301"
 			if to := a.Location.String(); a.Status != 301 || to != "${scheme}://${http_host}/app/${is_args}${args}" {
 				t.Errorf("%s: answer %d to %s", name, a.Status, to)
@@ -112,7 +113,7 @@ func TestAMissingSlashIsAddedByARedirect(t *testing.T) {
 
 func TestAStartMatchesPartsOfElements(t *testing.T) {
 	i := newIngress(t, "a", "x Prefix /foo start", "x Prefix /foo/bar elements", "x Prefix / all")
-	i.Rules[0].Paths[0].Type = model.PathStart
+	i.Rules[0].Paths[0].Type = model.PathStringPrefix
 	p := New(snapshot(i))
 	for path, want := range map[string]string{
 		"/foobar": "start", "/foo/x": "start", "/foo/barista": "start", "/foo/bar/x": "elements", "/fo": "all",
@@ -165,7 +166,7 @@ func TestRewrite(t *testing.T) {
 
 func TestAnExpressionThatIsNotSupportedMatchesNothing(t *testing.T) {
 	i := newIngress(t, "a", `x Prefix /secret\K.* web`, "x Prefix /public other")
-	i.Regex = true
+	i.UseRegex = true
 	p := New(snapshot(i))
 	if got := service(p, "x", "/secret") + service(p, "x", "/public"); got != "404other" {
 		t.Errorf("requests go to %s", got)
@@ -178,14 +179,14 @@ func TestAnExpressionThatIsNotSupportedMatchesNothing(t *testing.T) {
 func TestAliasesYieldToRealHosts(t *testing.T) {
 	i := newIngress(t, "a", "x.example.com Prefix / web")
 	i.Rules = append(i.Rules, model.IngressRule{Host: "y.example.com", Paths: i.Rules[0].Paths, Alias: true},
-		model.IngressRule{Host: "www.x.example.com", Alias: true, To: "x.example.com"})
+		model.IngressRule{Host: "www.x.example.com", Alias: true, RedirectTo: "x.example.com"})
 	p := New(snapshot(i))
 	if got := service(p, "y.example.com", "/"); got != "web" {
 		t.Errorf("the alias goes to %s", got)
 	}
-	r := lookup(p, "www.x.example.com", table.Path{Match: "/a"}).Rule
+	r := lookup(p, "www.x.example.com", table.Path{Normalized: "/a"}).Rule
 	const there = "${scheme}://x.example.com${request_uri}"
-	if a := r.Policy.Answer; a == nil || a.Status != 308 || a.Location.String() != there {
+	if a := r.Policy.StaticResponse; a == nil || a.Status != 308 || a.Location.String() != there {
 		t.Errorf("www: %s", r)
 	}
 	p = p.Next(snapshot(i, newIngress(t, "b", "y.example.com Prefix /b mine", "www.x.example.com Prefix / mine")))
@@ -219,11 +220,11 @@ func TestCanaries(t *testing.T) {
 		{"/", "", "never", 0, "web"}, {"/", "", "", 19, "new"}, {"/", "", "", 20, "web"},
 		{"/api", "always", "always", 0, "api"}, // an Ingress of another namespace takes nothing
 	} {
-		q := table.Request{Port: IngressPort(false), Host: "x", Path: table.Path{Match: c.path}}
+		q := table.Request{Port: IngressPort(false), Host: "x", Path: table.Path{Normalized: c.path}}
 		r := p.Lookup(q, func(variable string) string {
 			return map[string]string{"http_X-New": c.header, "cookie_new": c.cookie}[variable]
 		}).Rule
-		if got := r.Choose(c.random).Pool.Service.Name; got != c.want {
+		if got := r.ChooseBackend(c.random).Pool.Service.Name; got != c.want {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}
@@ -232,7 +233,7 @@ func TestCanaries(t *testing.T) {
 func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 	i := newIngress(t, "a", "x Prefix / web")
 	policy := i.EditPolicy()
-	policy.DefaultBackend.Service, policy.Errors = "errors", []int{404, 503}
+	policy.DefaultBackend.Service, policy.CustomErrors = "errors", []int{404, 503}
 	i.EditPolicy().Mirrors = []model.Mirror{{Server: "http://test"}}
 	s := snapshot(i)
 	p := New(s)
@@ -246,7 +247,7 @@ func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 		{[]string{"10.244.1.5"}, "to 10.244.1.5:8080; errors 404,503 are answered by default/errors; a copy goes to http://test"},
 		{nil, "to 10.244.1.9:8080; that is the default backend default/errors, because no other one is ready"},
 	} {
-		p = p.Next(s.With(func(e *model.Edit) {
+		p = p.Next(s.Edit(func(e *model.Editor) {
 			e.SetService(newService("errors", "10.244.1.9"))
 			e.SetService(newService("web", c.web...))
 		}))
@@ -262,7 +263,7 @@ func TestExplainTellsOfDefaultBackendsAndMirrors(t *testing.T) {
 // TestTheClientCannotChooseWhoLetsItIn: with auth-url at "$host", and rules for every host, it would.
 func TestTheClientCannotChooseWhoLetsItIn(t *testing.T) {
 	i := newIngress(t, "a", "(any) Prefix / web", "x Prefix / web")
-	i.EditPolicy().Access = &model.Access{External: &model.ExternalAuth{}}
+	i.EditPolicy().Access = &model.AccessControl{External: &model.ExternalAuth{}}
 	p := New(snapshot(i))
 	if got := service(p, "evil.example.com", "/") + service(p, "x", "/"); got != "503web" {
 		t.Errorf("requests go to %s", got)
@@ -272,7 +273,7 @@ func TestTheClientCannotChooseWhoLetsItIn(t *testing.T) {
 // TestRestrictionsHoldForEveryReadingOfAPath is like the test for closed routes, with access control that works.
 func TestRestrictionsHoldForEveryReadingOfAPath(t *testing.T) {
 	i := newIngress(t, "a", "x Prefix /admin admin")
-	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{}}
+	i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{}}
 	p := New(snapshot(i, newIngress(t, "b", "x Prefix / web")))
 	for _, path := range []string{"/admin%2Fusers", "/admin;x=1", "/%2561dmin/x"} {
 		if got := service(p, "x", path); got != "admin" {
@@ -283,10 +284,10 @@ func TestRestrictionsHoldForEveryReadingOfAPath(t *testing.T) {
 
 func TestADollarSignInAPathIsNoVariable(t *testing.T) {
 	i := newIngress(t, "a", "x.example.com Prefix /$host/ app")
-	i.Rules[0].Paths[0].Type = model.PathStart
-	a := lookup(New(snapshot(i)), "x.example.com", table.Path{Match: "/$host"}).Rule.Policy.Answer
+	i.Rules[0].Paths[0].Type = model.PathStringPrefix
+	a := lookup(New(snapshot(i)), "x.example.com", table.Path{Normalized: "/$host"}).Rule.Policy.StaticResponse
 	value := func(name string) string { return "<" + name + ">" }
-	if got, want := new(model.Expansion).Of(a.Location, value),
+	if got, want := new(model.Expander).Expand(a.Location, value),
 		"<scheme>://<http_host>/$host/<is_args><args>"; got != want {
 		t.Errorf("redirected to %s, want %s", got, want)
 	}

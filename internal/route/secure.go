@@ -5,9 +5,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// Handshake returns the settings for a TLS handshake at a port of Ingresses, and those for the certificate of the
+// TLSOptions returns the settings for a TLS handshake at a port of Ingresses, and those for the certificate of the
 // client, which may be nil. A name that no Ingress has rules for gets the settings of the port's class.
-func (p *Plan) Handshake(number uint16, sni string) (settings model.Handshake, clients *model.ClientAuth) {
+func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions, clients *model.ClientAuth) {
 	port := p.Port(number)
 	if port == nil {
 		return settings, nil
@@ -22,16 +22,16 @@ func (p *Plan) Handshake(number uint16, sni string) (settings model.Handshake, c
 	}
 	class, known := port.Controller, host != nil && host.Name != ""
 	if known {
-		class = t.Class
+		class = t.ProxyConfig
 	}
 	if class != nil {
-		settings = class.TLS.Handshake
+		settings = class.TLS.TLSOptions
 	}
 	if t.Suites != 0 {
 		settings.Suites = t.Suites
 	}
-	settings.RejectUnknown = settings.RejectUnknown && !known
-	return settings, t.Clients
+	settings.RejectUnknownSNI = settings.RejectUnknownSNI && !known
+	return settings, t.ClientAuth
 }
 
 func securityOf(h *table.Host) *model.HostTLS {
@@ -44,7 +44,7 @@ func securityOf(h *table.Host) *model.HostTLS {
 // withdrawSecurity returns the settings of a host between the phases: it asks for client certificates as soon as either
 // plan does. Each may be nil.
 func withdrawSecurity(now, next *model.HostTLS) *model.HostTLS {
-	if next != nil && next.Clients.Asks() && (now == nil || !now.Clients.Asks()) {
+	if next != nil && next.ClientAuth.RequestsCertificate() && (now == nil || !now.ClientAuth.RequestsCertificate()) {
 		return next
 	}
 	return now

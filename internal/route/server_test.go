@@ -14,7 +14,7 @@ func withAlias(i *model.Ingress, alias string) *model.Ingress {
 }
 
 func withPassword(i *model.Ingress) *model.Ingress {
-	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users"}}
+	i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Secret: "users"}}
 	return i
 }
 
@@ -41,10 +41,10 @@ func TestAnAliasHasAllIngressesOfItsHost(t *testing.T) {
 	canary := newIngress(t, "c", "x.example.com Prefix / new")
 	canary.Canary = &model.Canary{Weight: 100, Total: 100}
 	p := New(snapshot(site)).Next(snapshot(site, admin, canary))
-	if r := routeOf(t, p, "y.example.com/admin/x"); r.Pool().Service.Name != "admin" || r.Policy.Access == nil {
+	if r := routeOf(t, p, "y.example.com/admin/x"); r.FirstPool().Service.Name != "admin" || r.Policy.Access == nil {
 		t.Errorf("/admin at the alias: %s", r)
 	}
-	if r := routeOf(t, p, "y.example.com/"); r.Main().Pool.Service.Name != "new" {
+	if r := routeOf(t, p, "y.example.com/"); r.MainBackend().Pool.Service.Name != "new" {
 		t.Errorf("the canary gets nothing at the alias: %s", r)
 	}
 	if https(p).Certificate("y.example.com") != admin.TLS[0].Certificate {
@@ -62,13 +62,13 @@ func TestAnAliasHasAllIngressesOfItsHost(t *testing.T) {
 func TestACanaryForAnAliasVerifiesItsBackends(t *testing.T) {
 	site := withAlias(newIngress(t, "a", "x.example.com Prefix / web"), "y.example.com")
 	site.EditPolicy().Upstream.Protocol = model.HTTPS
-	site.EditPolicy().TLS = &model.TLSPolicy{Backends: &model.BackendTLS{Verify: true, Name: "web.internal"}}
+	site.EditPolicy().TLS = &model.TLSPolicy{BackendTLS: &model.BackendTLS{Verify: true, ServerName: "web.internal"}}
 	canary := newIngress(t, "c", "y.example.com Prefix / new")
 	canary.Canary = &model.Canary{Weight: 100, Total: 100}
 	p := New(snapshot(site, canary))
 
-	want := routeOf(t, p, "x.example.com/").Pool().Upstream
-	if got := routeOf(t, p, "y.example.com/").Main().Pool; got.Service.Name != "new" || got.Upstream != want {
+	want := routeOf(t, p, "x.example.com/").FirstPool().Upstream
+	if got := routeOf(t, p, "y.example.com/").MainBackend().Pool; got.Service.Name != "new" || got.Upstream != want {
 		t.Errorf("the alias leads to %+v, want the canary with %+v", got, want)
 	}
 }
@@ -134,7 +134,7 @@ func TestSettingsOfAHostReachItsOtherIngresses(t *testing.T) {
 	}
 	framed := newIngress(t, "c", "x Prefix /c c")
 	framed.Server.Snippet = &model.Snippet{}
-	framed.Server.Snippet.Headers = []model.Header{{Name: "X-Frame-Options", Value: model.Text{{Literal: "DENY"}}}}
+	framed.Server.Snippet.Headers = []model.Header{{Name: "X-Frame-Options", Value: model.Template{{Literal: "DENY"}}}}
 	if r := routeOf(t, New(snapshot(web, framed)), "x/"); len(r.Policy.ResponseHeaders) != 1 {
 		t.Errorf("the headers of a server-snippet are missing: %v", r.Policy.ResponseHeaders)
 	}
@@ -160,16 +160,16 @@ func TestACanaryOfADefaultBackendIsReported(t *testing.T) {
 }
 
 func TestChallengesGetNoRedirectAndNoAuthentication(t *testing.T) {
-	const acme = model.ACMEChallenge
+	const acme = model.ACMEChallengePath
 	i := withPassword(newIngress(t, "a", "x Prefix / web", "x Prefix "+acme+"/ solver",
 		"x Prefix "+acme+"/../../up up", "y Prefix / web", "tls x y"))
 	policy := i.EditPolicy()
 	policy.Access.Allow, policy.Access.External = ranges("192.0.2.0/24"), &model.ExternalAuth{Host: "auth"}
-	i.EditPolicy().HTTPS = model.RedirectAlways
+	i.EditPolicy().HTTPSRedirect = model.RedirectAlways
 	p := New(snapshot(i))
 	r := resultOf(t, p, "x"+acme+"/token")
 	if a := r.Rule.Policy.Access; r.RedirectsToHTTPS() || a.Basic != nil || a.External != nil || len(a.Allow) != 1 {
-		t.Errorf("a challenge has %v, want only the list of addresses", Attributes(hostNamed(p, "x"), r.Rule))
+		t.Errorf("a challenge has %v, want only the list of addresses", RuleAttributes(hostNamed(p, "x"), r.Rule))
 	}
 	for _, url := range []string{
 		"y" + acme + "/token", // no rule for it
@@ -177,7 +177,7 @@ func TestChallengesGetNoRedirectAndNoAuthentication(t *testing.T) {
 		"x" + acme + ";x/token", "x" + acme + "%2Ftoken", "x/%252Ewell-known/acme-challenge/token",
 	} {
 		if r := resultOf(t, p, url); !r.RedirectsToHTTPS() || r.Rule.Policy.Access.Basic == nil {
-			t.Errorf("%s has only %v", url, Attributes(hostNamed(p, url[:1]), r.Rule))
+			t.Errorf("%s has only %v", url, RuleAttributes(hostNamed(p, url[:1]), r.Rule))
 		}
 	}
 }

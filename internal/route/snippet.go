@@ -22,10 +22,10 @@ func (q *question) value(name string) string {
 	if q.https {
 		scheme, port, on = "https", "443", "on"
 	}
-	switch name = strings.TrimPrefix(name, table.AllFields); name {
+	switch name = strings.TrimPrefix(name, table.AllValuesPrefix); name {
 	case "host", "http_host", "best_http_host", "server_name":
 		return q.host
-	case "request_uri", table.RawTarget:
+	case "request_uri", table.RawRequestURIVariable:
 		return q.path
 	case "scheme", "pass_access_scheme":
 		return scheme
@@ -38,13 +38,13 @@ func (q *question) value(name string) string {
 	if q.last = name; !passedOn && !slices.Contains(q.assumed, "$"+name) {
 		q.assumed = append(q.assumed, "$"+name)
 	}
-	return table.PlainRequest(name)
+	return table.DefaultVariables(name)
 }
 
 // location returns the address to which an answer redirects; empty if another request for the URL may get another one.
-func (q question) location(a *model.Answer) string {
+func (q question) location(a *model.StaticResponse) string {
 	q.assumed = slices.Clone(q.assumed)
-	to := new(model.Expansion).Of(a.Location, q.value)
+	to := new(model.Expander).Expand(a.Location, q.value)
 	if len(q.assumed) > 0 {
 		return ""
 	}
@@ -56,12 +56,12 @@ func (q question) location(a *model.Answer) string {
 
 // addSnippets adds to the outcome what snippets have done, and what they would do for other requests.
 func (e *Explanation) addSnippets(q *question) {
-	if e.Rule == nil || e.Rule.Run == nil {
+	if e.Rule == nil || e.Rule.SnippetResult == nil {
 		return
 	}
-	if run := e.Rule.Run; run.Rewritten && e.Answered {
+	if run := e.Rule.SnippetResult; run.Rewritten && e.DirectResponse {
 		e.Outcome += ", after a rewrite to " + run.Path.Escaped
-	} else if run.Query != "" && !e.Answered && !e.Redirect {
+	} else if run.Query != "" && !e.DirectResponse && !e.RedirectsToHTTPS {
 		e.Outcome += "; the query is " + run.Query
 	}
 	if len(q.assumed) > 0 {
@@ -73,25 +73,25 @@ func (e *Explanation) addSnippets(q *question) {
 // answerOfSnippets returns the outcome if the snippets of a class answer in place of its default backend.
 func answerOfSnippets(q *question, port *table.Port, path table.Path) (outcome string, answered bool) {
 	r := port.Lookup(table.Request{SNI: q.host, Host: q.host, Path: path}, q.value).Rule
-	if r == nil || r.Run == nil || r.Policy.Answer == nil {
+	if r == nil || r.SnippetResult == nil || r.Policy.StaticResponse == nil {
 		return "", false
 	}
 	return fmt.Sprintf("status %d by %s in the ConfigMap of the class: no Ingress has a rule for host %s",
-		r.Policy.Answer.Status, r.Run.Where, q.host), true
+		r.Policy.StaticResponse.Status, r.SnippetResult.AnsweredBy, q.host), true
 }
 
 // usedRule returns the rule of the table that a rule for one request was made of; nil if there is none.
 func usedRule(r *table.Rule) *table.Rule {
-	if r != nil && r.Run != nil {
-		return r.Run.From
+	if r != nil && r.SnippetResult != nil {
+		return r.SnippetResult.BaseRule
 	}
 	return r
 }
 
 // snippetAttributes lists what snippets do to the requests of a rule.
 func snippetAttributes(r *table.Rule) (all []string) {
-	if r.Server != nil {
-		all = append(all, fmt.Sprintf("serverSnippet={%s}", r.Server.Policy.Snippet))
+	if r.ServerBlock != nil {
+		all = append(all, fmt.Sprintf("serverSnippet={%s}", r.ServerBlock.Policy.Snippet))
 	}
 	if s := r.Policy.Snippet; s != nil && s.String() != "" {
 		all = append(all, fmt.Sprintf("snippet={%s}", s))

@@ -14,12 +14,12 @@ import (
 func annotate(i *model.Ingress, pairs ...string) *model.Ingress {
 	all := map[string]string{}
 	for n := 0; n < len(pairs); n += 2 {
-		all[nginx.Prefix+pairs[n]] = pairs[n+1]
+		all[nginx.AnnotationPrefix+pairs[n]] = pairs[n+1]
 	}
-	s := nginx.ReadFor(nil, i.Name.Namespace, all)
+	s := nginx.ParseAnnotations(nil, i.Name.Namespace, all)
 	i.SetPolicy(s.Policy)
-	i.Regex, i.Server.Snippet = s.Regex, s.Server
-	i.SetProtection(model.Protection{Annotations: s.Closed, Hosts: s.ClosesHosts})
+	i.UseRegex, i.Server.Snippet = s.Regex, s.ServerSnippet
+	i.SetProtection(model.UnsupportedProtection{Annotations: s.FailClosed, CoversHosts: s.FailClosedHosts})
 	i.Findings = s.Findings
 	return i
 }
@@ -35,19 +35,19 @@ func outcomes(t *testing.T, p *Plan, targets string) string {
 			t.Fatal(err)
 		}
 		r := p.Lookup(table.Request{Port: IngressPort(false), Host: "x", Path: path}, func(name string) string {
-			value, _ := table.QueryValue(query, name)
+			value, _ := table.QueryVariable(query, name)
 			return value
 		}).Rule
 		switch {
 		case r == nil:
 			all = append(all, "404")
-		case r.Closed():
+		case r.FailsClosed():
 			all = append(all, "503")
-		case r.Policy.Answer != nil:
-			all = append(all, fmt.Sprint(r.Policy.Answer.Status))
+		case r.Policy.StaticResponse != nil:
+			all = append(all, fmt.Sprint(r.Policy.StaticResponse.Status))
 		default:
 			to, _ := r.RewritePath(path)
-			all = append(all, r.Pool().Service.Name+to.Escaped+map[bool]string{true: "(protected)"}[r.Restricts()])
+			all = append(all, r.FirstPool().Service.Name+to.Escaped+map[bool]string{true: "(protected)"}[r.RestrictsAccess()])
 		}
 	}
 	return strings.Join(all, " ")
@@ -113,8 +113,8 @@ func TestAPrefixWithASlashIsNoWayAroundALocation(t *testing.T) {
 func TestPathsShareWhatTheyInherit(t *testing.T) {
 	i := annotate(newIngress(t, "a", "x Prefix /a web", "x Prefix /b web"), "server-snippet", "deny 192.0.2.1; break;")
 	rules := New(snapshot(i)).Port(IngressPort(false)).Host("x").AllRules()
-	if a, b := rules[0], rules[1]; a.Policy.Access == nil || a.Policy.Access != b.Policy.Access || a.Server == nil ||
-		a.Server != b.Server {
+	if a, b := rules[0], rules[1]; a.Policy.Access == nil || a.Policy.Access != b.Policy.Access || a.ServerBlock == nil ||
+		a.ServerBlock != b.ServerBlock {
 		t.Errorf("%+v and %+v", a, b)
 	}
 }
@@ -135,7 +135,7 @@ func TestTheOldestServerSnippetCounts(t *testing.T) {
 	for adopted, want := range map[bool]string{true: "403 b/b/2", false: "403 410"} {
 		a := annotate(newIngress(t, "a", "x Prefix / a"), "server-snippet", "location /b/1 { return 403; }")
 		b := annotate(newIngress(t, "b", "x Prefix /b b"), "server-snippet", "location /b/2 { return 410; }")
-		a.Adopted, b.Adopted = adopted, adopted
+		a.TakenOver, b.TakenOver = adopted, adopted
 		p := New(snapshot(a, b))
 		if got := outcomes(t, p, "/b/1 /b/2"); got != want || strings.Contains(problems(p, "b"), "no effect") != adopted {
 			t.Errorf("taken over %t: %s, want %s; told %q", adopted, got, want, problems(p, "b"))
@@ -173,7 +173,7 @@ func TestASnippetThatRefusesClosesPassthrough(t *testing.T) {
 	for snippet, closed := range map[string]bool{"add_header A b;": false, "deny all;": true,
 		"location /admin { return 403; }": true} {
 		i := passing(annotate(newIngress(t, "a", "x Prefix / web"), "server-snippet", snippet))
-		if got := New(snapshot(i)).Passthrough(IngressPort(true), "x").Closed(); got != closed {
+		if got := New(snapshot(i)).PassthroughRule(IngressPort(true), "x").FailsClosed(); got != closed {
 			t.Errorf("%s: closed %t", snippet, got)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // Stream is a port of tcp-services or udp-services with its backends. It is immutable.
 type Stream struct {
 	model.Stream
-	Class *model.Controller
+	Class *model.ProxyConfig
 	Pool  *Pool
 
 	service *model.Service // with node, what Pool was planned from
@@ -23,7 +23,7 @@ type Stream struct {
 // Streams plans the streams of all classes. It takes those that are unchanged from last, which may be nil.
 func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 	s := p.snapshot
-	for _, class := range s.Controllers {
+	for _, class := range s.TakenOverConfigs {
 		for _, stream := range class.Streams {
 			next := Stream{Stream: stream, Class: class, service: s.Service(stream.Service), node: s.Node}
 			if n := len(all); n < len(last) {
@@ -43,18 +43,19 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 	return all
 }
 
-// Believes reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx, that
-// needs the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
-func (s *Stream) Believes(peer netip.Addr) bool {
-	return slices.Contains(s.Class.Forwarding, "enable-real-ip") && model.Within(s.Class.Edge.Trusted, peer)
+// TrustsProxyHeader reports whether a peer's header of the PROXY protocol says who the client is. As in ingress-nginx,
+// that needs the key enable-real-ip. Otherwise the header is dropped, and the peer counts as the client.
+func (s *Stream) TrustsProxyHeader(peer netip.Addr) bool {
+	return slices.Contains(s.Class.ClientIPKeys, "enable-real-ip") &&
+		model.PrefixesContain(s.Class.TrustedProxies.Ranges, peer)
 }
 
 func (s *Stream) String() string {
 	text := fmt.Sprintf("%d/%s of class %s -> %s", s.Port, s.Protocol, s.Class.Class, s.Pool.Name)
-	if s.Decode {
+	if s.AcceptProxyProtocol {
 		text += " proxyProtocol=from-clients"
 	}
-	if s.Encode {
+	if s.SendProxyProtocol {
 		text += " proxyProtocol=to-backends"
 	}
 	return text

@@ -19,7 +19,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 	p.writeHosts(&b, "")
 	for _, class := range p.Classes() {
 		fmt.Fprintf(&b, "class %s at Service %s\n", class, model.ClassService(class))
-		p.At(class).writeHosts(&b, "  ")
+		p.ClassView(class).writeHosts(&b, "  ")
 	}
 	p.writeStreams(&b)
 	p.writeGateways(&b)
@@ -46,12 +46,12 @@ func (p *Plan) WriteText(w io.Writer) error {
 func (p *Plan) writeHosts(b *strings.Builder, indent string) {
 	for _, h := range p.Hosts() {
 		fmt.Fprintf(b, "%shost %s%s\n", indent, cmp.Or(h.Name, "(any)"), tlsText(h))
-		if s := h.Server; s != nil && len(h.AllRules()) == 0 {
+		if s := h.ServerBlock; s != nil && len(h.AllRules()) == 0 {
 			fmt.Fprintf(b, "%s  serverSnippet={%s} (%s)\n", indent, redact.Text(s.Policy.Snippet.String()), s.Source)
 		}
 		for _, r := range h.AllRules() {
-			r = p.Effective(r)
-			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, Attributes(h, r)...), " "))
+			r = p.EffectiveRule(r)
+			fmt.Fprintf(b, "%s  %s\n", indent, strings.Join(append([]string{r.String()}, RuleAttributes(h, r)...), " "))
 		}
 	}
 }
@@ -70,29 +70,29 @@ func tlsText(h *table.Host) string {
 		c.NotAfter.UTC().Format(time.DateOnly))
 }
 
-// Attributes lists what happens to the requests of a rule of a host, besides the choice of a backend.
-func Attributes(host *table.Host, r *table.Rule) []string {
-	if r.Closed() {
+// RuleAttributes lists what happens to the requests of a rule of a host, besides the choice of a backend.
+func RuleAttributes(host *table.Host, r *table.Rule) []string {
+	if r.FailsClosed() {
 		return []string{"closed"} // before any redirect
 	}
 	var all []string
 	switch {
-	case r.Policy.Answer != nil, r.Passthrough: // whatever the protocol
-	case r.Policy.HTTPS == model.RedirectAlways, r.Policy.HTTPS == model.RedirectTLSHosts &&
-		host.TLS.For(r.Source.Namespace) != nil:
+	case r.Policy.StaticResponse != nil, r.Passthrough: // whatever the protocol
+	case r.Policy.HTTPSRedirect == model.RedirectAlways, r.Policy.HTTPSRedirect == model.RedirectTLSHosts &&
+		host.TLS.ForNamespace(r.Source.Namespace) != nil:
 		all = append(all, fmt.Sprint("http=", r.Controller.RedirectCode()))
-	case r.Policy.HTTPS == model.RedirectNever:
+	case r.Policy.HTTPSRedirect == model.RedirectNever:
 		all = append(all, "http=served")
 	}
-	for _, part := range host.Parts {
-		if part.Owner == r.Source.Namespace {
+	for _, part := range host.Partitions {
+		if part.OwnerNamespace == r.Source.Namespace {
 			host = part
 		}
 	}
-	all = append(append(all, host.Security.Attributes()...), r.Controller.Keys()...)
+	all = append(append(all, host.Security.Attributes()...), r.Controller.ParameterKeys()...)
 	policy := *r.Policy
 	if len(policy.Host) > 0 { // a login before the host has no scheme, so redact.Texts would miss it
-		policy.Host = model.Text{{Literal: redact.URL(policy.Host.String())}}
+		policy.Host = model.Template{{Literal: redact.URL(policy.Host.String())}}
 	}
 	all = append(append(all, policy.Attributes()...), snippetAttributes(r)...)
 	for _, b := range otherShares(r) {
@@ -124,21 +124,21 @@ func (p *Pool) writeText(b *strings.Builder) {
 func (p *Pool) writeBackends(b *strings.Builder) {
 	if p.Name.Host != "" {
 		fmt.Fprintf(b, "  backend %s (proxy_pass)\n", p.External)
-	} else if p.External != (External{}) {
+	} else if p.External != (ExternalAddr{}) {
 		fmt.Fprintf(b, "  backend %s (ExternalName)\n", p.External)
 	}
 	for _, be := range p.Backends {
 		fmt.Fprintf(b, "  backend %s%s\n", be.Addr, suffix(be))
 	}
-	for _, l := range p.LeftOut {
+	for _, l := range p.Excluded {
 		fmt.Fprintf(b, "  left out %s%s: %s\n", l.Backend.Addr, suffix(l.Backend), l.Reason)
 	}
 }
 
 func suffix(b *model.Backend) string {
 	var s string
-	if b.Target != "" {
-		s += " " + b.Target
+	if b.Pod != "" {
+		s += " " + b.Pod
 	}
 	if b.NodeName != "" {
 		s += " on " + b.NodeName

@@ -24,7 +24,7 @@ func newIngress(t testing.TB, name string, lines ...string) *model.Ingress {
 		switch {
 		case f[0] == "default":
 			b := port80(f[1])
-			i.Default = &b
+			i.DefaultBackend = &b
 		case f[0] == "tls":
 			i.TLS = append(i.TLS, model.IngressTLS{Hosts: f[1:]})
 		case len(f) == 1:
@@ -71,9 +71,9 @@ func newService(name string, addrs ...string) *model.Service {
 
 // snapshot holds the Ingresses and every Service that they name.
 func snapshot(all ...*model.Ingress) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
-		e.SetIngressesKnown()
+		e.SetIngressesSynced()
 		for _, i := range all {
 			e.SetIngress(i)
 			for _, b := range backends(i) {
@@ -84,8 +84,8 @@ func snapshot(all ...*model.Ingress) *model.Snapshot {
 }
 
 func backends(i *model.Ingress) (all []model.IngressBackend) {
-	if i.Default != nil {
-		all = append(all, *i.Default)
+	if i.DefaultBackend != nil {
+		all = append(all, *i.DefaultBackend)
 	}
 	for _, r := range i.Rules {
 		for _, p := range r.Paths {
@@ -101,30 +101,30 @@ func service(p *Plan, host, path string) string {
 	if err != nil {
 		return "400"
 	}
-	r := lookup(p, table.Hostname(host), parsed).Rule
+	r := lookup(p, table.NormalizeHost(host), parsed).Rule
 	if r == nil {
 		return "404"
 	}
-	if r.Closed() {
+	if r.FailsClosed() {
 		return "503"
 	}
-	return r.Pool().Service.Name
+	return r.FirstPool().Service.Name
 }
 
 // protected is the Ingress with an annotation that asks for protection, of its whole hosts or of its paths.
 func protected(i *model.Ingress, hosts bool) *model.Ingress {
-	i.SetProtection(model.Protection{Annotations: []string{"auth"}, Hosts: hosts})
+	i.SetProtection(model.UnsupportedProtection{Annotations: []string{"auth"}, CoversHosts: hosts})
 	return i
 }
 
 // hostNamed returns the host that rules name so; nil if there is none.
 func hostNamed(p *Plan, name string) *table.Host {
-	return p.ingresses.Hosts().Get(table.Pattern{Name: name})
+	return p.ingresses.Hosts().Get(table.HostPattern{Name: name})
 }
 
 // lookup follows a plain request without TLS.
 func lookup(p *Plan, host string, path table.Path) table.Result {
-	return p.Lookup(table.Request{Port: IngressPort(false), Host: host, Path: path}, table.PlainRequest)
+	return p.Lookup(table.Request{Port: IngressPort(false), Host: host, Path: path}, table.DefaultVariables)
 }
 
 func https(p *Plan) *table.Port { return p.Port(IngressPort(true)) }
@@ -133,9 +133,9 @@ func https(p *Plan) *table.Port { return p.Port(IngressPort(true)) }
 // for every host, so that the host needs no rule of its own.
 func secure(p *Plan, host string) bool {
 	rest := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "rest"},
-		Served: true, Default: &model.IngressBackend{}}
-	p = p.Next(p.snapshot.With(func(e *model.Edit) { e.SetIngress(rest) }))
-	return lookup(p, host, table.Path{Match: "/"}).RedirectsToHTTPS()
+		Served: true, DefaultBackend: &model.IngressBackend{}}
+	p = p.Next(p.snapshot.Edit(func(e *model.Editor) { e.SetIngress(rest) }))
+	return lookup(p, host, table.Path{Normalized: "/"}).RedirectsToHTTPS()
 }
 
 func text(p *Plan) string {

@@ -16,14 +16,14 @@ func (u *up) startAnnounced(api statuswriter.API) {
 	api.Source = heard{u.fleet}
 	cfg := announced.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
 	u.Run("status of announcements", announced.New(cfg).Run)
-	u.Run("events of announcements", statuswriter.NewUnreachedRecorder(api, 0).Run)
+	u.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
 }
 
 // heard is the source of the snapshots that a working node has. Unlike those of the API, they say which nodes send
 // heartbeats, and so which node announces an address.
 type heard struct{ fleet *fleet.Fleet }
 
-func (h heard) Current() *model.Snapshot { return h.fleet.Reachable().View.Current() }
+func (h heard) Current() *model.Snapshot { return h.fleet.ReachableNode().View.Current() }
 
 func (h heard) Subscribe() (<-chan struct{}, func()) {
 	ctx, cancel := context.WithCancel(context.Background())

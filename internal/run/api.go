@@ -25,33 +25,33 @@ func (u *up) startAPI() error {
 	if err != nil {
 		return fmt.Errorf("%w; choose a free --api-port", err)
 	}
-	warn := func(text string) { u.Say("  warning: %s", text) }
-	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notice: warn}
+	warn := func(text string) { u.Printf("  warning: %s", text) }
+	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(u.Context(), apiserver.Config{
-		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.API...),
-		Advertise:    u.apiAddr(),
-		ServiceCIDRs: u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
-		Machine:   u.machineAddrs,
-		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
-		CertificateLifetime: u.cfg.CertificateLifetime, EventTTL: u.cfg.EventTTL, Notice: warn, Seed: gateways.Seed,
-		PolicyWarning: u.policies.policyWarning, Instance: u.gate, Services: u.gate,
+		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.APIListeners...),
+		AdvertiseAddr: u.apiAddr(),
+		ServiceCIDRs:  u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
+		MachineAddrs:  u.machineAddrs,
+		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
+		CertificateLifetime: u.cfg.CertificateLifetime, EventTTL: u.cfg.EventTTL, Notify: warn, Seed: gateways.Seed,
+		PolicyWarning: u.policies.policyWarning, InstanceHandler: u.gate, Services: u.gate,
 	})
 	if err != nil {
 		return err
 	}
 	u.api.Store(api)
-	u.Run("size of the store", func(ctx context.Context) error { return reportStore(ctx, u.board, api.Full) })
+	u.Run("size of the store", func(ctx context.Context) error { return reportStore(ctx, u.board, api.CheckQuota) })
 	u.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 	ctx, cancel := busy.WithTimeout(u.Context(), waitLimit, os.Getpid())
 	defer cancel()
-	if err := api.Ready(ctx); err != nil || u.cfg.NoGatewayAPI {
+	if err := api.WaitReady(ctx); err != nil || u.cfg.NoGatewayAPI {
 		return err
 	}
-	client, err := kube.Client(api.Privileged())
+	client, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
 		return err
 	}
-	return gatewayapi.FollowDefinitions(u.Context(), api.Definitions(), client.Discovery().RESTClient(), u.opt.Log)
+	return gatewayapi.WatchGatewayClassCRD(u.Context(), api.CRDInformer(), client.Discovery().RESTClient(), u.opt.Log)
 }
 
 // chooseAPIPort opens the API's port on loopback. It comes before the network, whose filter contains the port. If the
@@ -81,7 +81,7 @@ func (u *up) listenAPI(addr string) (net.Listener, error) {
 
 // apiAddr is where pods and nodes reach the API.
 func (u *up) apiAddr() netip.AddrPort {
-	if u.cfg.Host {
+	if u.cfg.HostIsNode {
 		return netip.AddrPortFrom(u.cfg.Nodes[0].Addrs[0], u.cfg.APIPort)
 	}
 	return netip.AddrPortFrom(u.cfg.HostAddrs()[0], u.cfg.APIPort)
@@ -90,7 +90,7 @@ func (u *up) apiAddr() netip.AddrPort {
 // dialAPI connects to the API from the namespace of a node.
 func (u *up) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 	at := u.apiAddr()
-	if u.cfg.Host { // this machine may lose its address for a while, for example with a wireless link
+	if u.cfg.HostIsNode { // this machine may lose its address for a while, for example with a wireless link
 		at = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), at.Port())
 	}
 	return from.DialContext(ctx, "tcp", at.String())
@@ -98,10 +98,10 @@ func (u *up) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 
 // dial connects the API to kubelets from this machine, and to pods and Services from a node.
 func (u *up) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	if to, err := netip.ParseAddrPort(addr); err == nil && model.Within(u.cfg.NodeCIDRs(), to.Addr()) {
+	if to, err := netip.ParseAddrPort(addr); err == nil && model.PrefixesContain(u.cfg.NodeCIDRs(), to.Addr()) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	return netns.At(u.fleet.Reachable().Netns).DialContext(ctx, network, addr)
+	return netns.FromPath(u.fleet.ReachableNode().Netns).DialContext(ctx, network, addr)
 }
 
 // writeKubeconfig writes the instance's own kubeconfig and adds the cluster to the user's.
@@ -111,7 +111,7 @@ func (u *up) writeKubeconfig() error {
 	if err != nil {
 		return err
 	}
-	file := u.inst.Kubeconfig()
+	file := u.inst.KubeconfigPath()
 	if _, err := os.Stat(file); err != nil { // the user has to reach the new file
 		if err := os.Chown(filepath.Dir(file), u.opt.Owner.UID, u.opt.Owner.GID); err != nil {
 			return fmt.Errorf("give the state folder to its user: %w", err)

@@ -15,30 +15,30 @@ func (u *up) followCertificates(ctx context.Context) error {
 	api := u.api.Load()
 	var written []byte
 	for {
-		var found []status.Finding
+		var found []status.Observation
 		pause := time.Second
 		if warning, err := api.CheckCertificates(); err != nil {
-			found = append(found, status.Finding{Part: "certificates", Text: err.Error(), Broken: true})
+			found = append(found, status.Observation{Part: "certificates", Text: err.Error(), Broken: true})
 		} else if warning != "" {
-			found = append(found, status.Finding{Part: "certificates", Text: warning})
+			found = append(found, status.Observation{Part: "certificates", Text: warning})
 		}
-		for _, warning := range api.ExpiringClients() {
-			found = append(found, status.Finding{Part: "certificates", Text: warning})
+		for _, warning := range api.ClientExpiryWarnings() {
+			found = append(found, status.Observation{Part: "certificates", Text: warning})
 		}
-		if cert, key := api.Admin(); !bytes.Equal(cert, written) {
-			err := kubeconfig.Refresh(u.inst.Kubeconfig(), u.inst.KubeContext(), cert, key)
+		if cert, key := api.AdminKeyPair(); !bytes.Equal(cert, written) {
+			err := kubeconfig.UpdateClientCert(u.inst.KubeconfigPath(), u.inst.KubeContext(), cert, key)
 			if u.cfg.Kubeconfig != "" {
-				err = errors.Join(err, kubeconfig.Refresh(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))
+				err = errors.Join(err, kubeconfig.UpdateClientCert(u.cfg.Kubeconfig, u.inst.KubeContext(), cert, key))
 			}
 			if err == nil {
 				written = cert
 			} else {
 				pause = 10 * time.Second
-				found = append(found, status.Finding{Part: "certificates",
+				found = append(found, status.Observation{Part: "certificates",
 					Text: "a kubeconfig lacks the renewed certificate: " + err.Error()})
 			}
 		}
-		u.board.Observe("certificates", found...)
+		u.board.SetFindings("certificates", found...)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -45,17 +45,17 @@ func (u *up) startCluster() error {
 	if err != nil {
 		return err
 	}
-	client, err := kube.Client(agentConfig)
+	client, err := kube.NewClient(agentConfig)
 	if err != nil {
 		return err
 	}
 	u.builder.Update(u.policy)
 	u.Run("revisions", func(ctx context.Context) error { return u.board.Follow(ctx, u.builder) })
-	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.Everything) })
-	events, stop := statuswriter.RecordTo(client)
+	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
+	events, stop := statuswriter.StartEventRecorder(client)
 	u.OnClose(stop)
 	writers := statuswriter.API{Client: client, Source: u.builder, Board: u.board, Log: u.opt.Log, Events: events,
-		FormerNetworks: u.cfg.Nodes[0].Former}
+		FormerNetworks: u.cfg.Nodes[0].PreviousAddrs}
 	if err := u.openPolicies(writers); err != nil {
 		return err
 	}
@@ -67,24 +67,30 @@ func (u *up) startCluster() error {
 		return err
 	}
 	u.Run("controllers", func(ctx context.Context) error {
-		return controllers.Run(ctx, controllers.Config{API: api.Privileged(), Informers: api.Informers(), RootCA: api.CA(),
-			SigningCA: api.CAFile(), Tokens: api.SecretTokens(), Volumes: folders.Dir(u.inst.VolumesDir()),
-			NodeAlive: u.nodeAlive})
+		return controllers.Run(ctx, controllers.Config{
+			RESTConfig:     api.PrivilegedConfig(),
+			Informers:      api.Informers(),
+			RootCA:         api.CACertPEM(),
+			SigningCAFile:  api.CAFile(),
+			TokenGenerator: api.SecretTokenGenerator(),
+			VolumeDir:      folders.Dir(u.inst.VolumesDir()),
+			IsNodeAlive:    u.nodeAlive,
+		})
 	})
 	schedulerConfig, err := api.SchedulerConfig()
 	if err != nil {
 		return err
 	}
 	u.Run("scheduler", func(ctx context.Context) error {
-		return scheduler.Run(ctx, scheduler.Config{API: schedulerConfig, Informers: api.Informers()})
+		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
-	return u.startControl(func(ctx context.Context) *kube.Pods { return &kube.Pods{Ctx: ctx, Client: client} })
+	return u.startControl(func(ctx context.Context) *kube.PodLookup { return &kube.PodLookup{Ctx: ctx, Client: client} })
 }
 
 // nodeAlive reports whether a node of this process could renew its Lease, given the time.
 func (u *up) nodeAlive(name string) bool {
-	n, err := u.fleet.Named(name)
-	return err == nil && !n.CutOff() && u.network.ReachesAPI(u.Context(), name)
+	n, err := u.fleet.LookupNode(name)
+	return err == nil && !n.IsPartitioned() && u.network.CanReachAPI(u.Context(), name)
 }
 
 // policy sets what the API does not know of this instance.
@@ -93,13 +99,19 @@ func (u *up) policy(b *source.Batch) {
 	for _, n := range u.cfg.Nodes {
 		machines = append(machines, n.Addrs...)
 	}
-	b.Policy = source.Policy{NodePorts: u.cfg.NodePorts, RefuseExternalIPs: u.cfg.NoExternalIPs, Machines: machines,
-		IngressPolicy: u.cfg.IngressPolicy, TrustsProxies: u.cfg.Ingress.TrustsProxies(), AgentNodes: u.cfg.NodeNames(),
-		ProxyProtocol: len(u.cfg.Ingress.ProxyProtocol) > 0}
-	b.ReserveAPI(u.apiAddr())
+	b.Restrictions = source.AdminRestrictions{
+		NodePortRanges:    u.cfg.NodePortAddresses,
+		RefuseExternalIPs: u.cfg.RefuseExternalIPs,
+		MachineAddrs:      machines,
+		IngressPolicy:     u.cfg.IngressPolicy,
+		TrustsProxies:     u.cfg.Ingress.TrustsProxies(),
+		AgentNodes:        u.cfg.NodeNames(),
+		ProxyProtocol:     len(u.cfg.Ingress.ProxyProtocol) > 0,
+	}
+	b.ReserveAPIAddr(u.apiAddr())
 	b.LoadBalancing = loadBalancerDefaults(u.cfg)
 	if u.neighbours != nil {
-		b.LoadBalancing.Taken = u.neighbours.Taken()
+		b.LoadBalancing.ReservedAddrs = u.neighbours.AddrsInUse()
 	}
 }
 
@@ -127,21 +139,21 @@ func (u *up) startServices(api statuswriter.API) error {
 	}
 
 	u.Run("events about Services", events.Run)
-	addresses := statuswriter.Config{API: api}
-	if u.cfg.Host {
+	addresses := statuswriter.AddressConfig{API: api}
+	if u.cfg.HostIsNode {
 		u.network.WatchIngress(u.hostIngress)
-		addresses.Claimed = u.neighbours.Look
+		addresses.ProbeAddrs = u.neighbours.Probe
 		u.Run("other machines on the LAN", u.neighbours.Run)
 		u.Run("address of this machine", func(ctx context.Context) error {
-			return machine.Follow(ctx, u.cfg, u.board, u.opt.Log)
+			return machine.WatchAddresses(ctx, u.cfg, u.board, u.opt.Log)
 		})
 	}
-	u.Run("load balancer addresses", statuswriter.New(addresses).Run)
+	u.Run("load balancer addresses", statuswriter.NewAddressWriter(addresses).Run)
 	u.startAnnounced(api)
 	u.Run("events about the DNS configuration",
-		statuswriter.DNSConfigWriter{API: api, Check: u.fleet.Nodes[0].DNS.Check}.Run)
+		statuswriter.DNSConfigWriter{API: api, Check: u.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
 	var err error
-	if api.Client, err = kube.Client(u.api.Load().Privileged()); err != nil { // an agent may not create objects
+	if api.Client, err = kube.NewClient(u.api.Load().PrivilegedConfig()); err != nil { // an agent may not create objects
 		return err
 	}
 	hostPorts, err := statuswriter.WatchHostPorts(u.api.Load().Informers().Core().V1().Pods().Informer(), proxies.Notify)
@@ -149,65 +161,88 @@ func (u *up) startServices(api statuswriter.API) error {
 		return err
 	}
 	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: api, Changed: proxies, HostPorts: hostPorts,
-		Listening: func(name string) (ports route.Ports, known bool) {
-			n, err := u.fleet.Named(name)
+		ProxyPorts: func(name string) (ports route.Ports, known bool) {
+			n, err := u.fleet.LookupNode(name)
 			if err != nil {
 				return route.Ports{}, true
 			}
-			return n.Services.Listening()
+			return n.Services.IngressPorts()
 		},
-		ServesTarget: u.servesTarget, Proxy: u.fleet.Nodes[0].Services.Routes,
+		ListensOnTargetPort: u.servesTarget, ProxyPlan: u.fleet.Nodes[0].Services.RoutePlan,
 	})
 	u.Run("ingress status", ingresses.Run)
-	u.Run("gateway status", gateway.New(gateway.Config{API: api, Listens: u.servesTarget, Changed: targets}).Run)
+	u.Run("gateway status",
+		gateway.New(gateway.Config{API: api, ListensOnTargetPort: u.servesTarget, Changed: targets}).Run)
 	return nil
 }
 
 // hostIngress says how other machines reach the Ingresses of a node that is this machine.
-func (u *up) hostIngress() nodes.Ingress {
-	ports, _ := u.fleet.Nodes[0].Services.Listening()
-	if ports != route.UsualPorts { // no client connects to other ports directly
-		return nodes.Ingress{}
+func (u *up) hostIngress() nodes.IngressExposure {
+	ports, _ := u.fleet.Nodes[0].Services.IngressPorts()
+	if ports != route.DefaultPorts { // no client connects to other ports directly
+		return nodes.IngressExposure{}
 	}
 	front := u.builder.Current().Service(model.IngressService)
-	return nodes.Ingress{Ports: [2]uint16{ports.HTTP, ports.HTTPS},
-		Balanced: front != nil && len(front.LoadBalancerAddrs) > 0}
+	return nodes.IngressExposure{Ports: [2]uint16{ports.HTTP, ports.HTTPS},
+		HasLoadBalancer: front != nil && len(front.LoadBalancerAddrs) > 0}
 }
 
 // servesTarget reports whether the proxy of a node listens at a target port of Gateways.
 func (u *up) servesTarget(name string, port uint16) (listening, known bool) {
-	n, err := u.fleet.Named(name)
+	n, err := u.fleet.LookupNode(name)
 	if err != nil {
 		return false, true
 	}
-	return n.Services.ServesTarget(port)
+	return n.Services.ServesTargetPort(port)
 }
 
 // nodeConfig is the Service layer of a node.
 func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswriter.EventRecorder,
 	proxyChanged func()) node.Config {
 	c := node.Config{
-		Node: n.Node, Source: n.View, Board: u.board, Sockets: u.sockets, Log: u.opt.Log.With("node", n.Name),
+		Node: n.Node,
+
+		Source: n.View,
+
+		Board: u.board,
+
+		Sockets: u.sockets,
+
+		Log:                 u.opt.Log.With("node", n.Name),
 		KeepDeadConnections: u.cfg.KeepDeadConnections,
 
-		Warn:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
-		Except:  map[model.ServiceName]bool{model.DNSService: true},
-		Metrics: []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
-		Proxy:   &node.Proxy{ServiceCIDRs: u.network.ServiceRanges(), IPv4Only: !u.cfg.HasIPv6(), Localhost: true},
-		DNS:     n.DNS, LoadBalancer: &node.LoadBalancer{Alone: u.cfg.Host, SessionChanged: events.RecordSession,
-			AwaitTurn: u.fleet.AwaitTurn,
-			IsNode:    NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNode},
-		Ingress: &node.Ingress{Settings: u.cfg.Ingress, Shared: u.cfg.Host, OnChange: proxyChanged, Spool: u.spool,
-			CertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"), Domain: u.cfg.ClusterDomain,
-			DNS: u.cfg.UpstreamDNS, Budget: u.limits.Budget, Failed: api.RecordFailure},
+		RecordWarning:    func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
+		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
+		Collectors:       []prometheus.Collector{u.limits, u.policies.Collector(n.Name)},
+		Dataplane: &node.DataplaneConfig{
+			ServiceCIDRs:       u.network.ServiceRanges(),
+			IPv4Only:           !u.cfg.HasIPv6(),
+			LocalhostNodePorts: true,
+		},
+		DNS: n.DNS,
+
+		LoadBalancer: &node.LoadBalancerConfig{SingleNode: u.cfg.HostIsNode, OnSessionChange: events.RecordBGPSession,
+			AwaitTurn: u.fleet.AcquireBGPReset,
+			IsNodeMAC: NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNodeMAC},
+		Ingress: &node.IngressConfig{
+			Settings:               u.cfg.Ingress,
+			SharedNetns:            u.cfg.HostIsNode,
+			OnListenChange:         proxyChanged,
+			Spool:                  u.spool,
+			DefaultCertificateFile: filepath.Join(u.inst.StateDir, "ingress-default.pem"),
+			ClusterDomain:          u.cfg.ClusterDomain,
+			Nameservers:            u.cfg.UpstreamDNS,
+			Budget:                 u.limits.Budget,
+			OnFailure:              api.RecordRequestFailure,
+		},
 	}
 	if u.cfg.NetworkPolicy != netpol.Off {
-		c.Ingress.Dial = u.policies.Dialer(netns.At(n.Netns))
+		c.Ingress.Dial = u.policies.Dialer(netns.FromPath(n.Netns))
 	}
 	if n.Heartbeat != nil {
-		c.Metrics, c.LoadBalancer.SetSpreads = append(c.Metrics, n.Heartbeat), n.Heartbeat.SetSpreads
+		c.Collectors, c.LoadBalancer.SetSupportsDSR = append(c.Collectors, n.Heartbeat), n.Heartbeat.SetSupportsDSR
 	}
-	if u.cfg.Host { // metrics need no password, and others use the machine's network
+	if u.cfg.HostIsNode { // metrics need no password, and others use the machine's network
 		c.MetricsAddrs = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}
 	}
 	return c
@@ -231,21 +266,21 @@ func (u *up) startKubelets() error {
 }
 
 func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
-	api, ns := u.api.Load(), netns.At(n.Netns)
+	api, ns := u.api.Load(), netns.FromPath(n.Netns)
 	cfg, err := api.NodeConfig(n.Name)
 	if err != nil {
 		return err
 	}
 	cfg.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialAPI(ctx) }
-	client, err := kube.Client(cfg)
+	client, err := kube.NewClient(cfg)
 	if err != nil {
 		return err
 	}
-	if _, err := api.KubeletServing(n.Name, n.Addrs...); err != nil {
+	if _, err := api.IssueKubeletCert(n.Name, n.Addrs...); err != nil {
 		return err
 	}
-	serving := func() *tls.Certificate { return api.RenewedKubeletServing(n.Name) }
-	runtime, images, err := u.containerd.CRI(u.Context())
+	serving := func() *tls.Certificate { return api.CurrentKubeletCert(n.Name) }
+	runtime, images, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
 	}
@@ -262,14 +297,14 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		},
 		Client: client, Services: core.Services().Lister(), ServicesSynced: core.Services().Informer().HasSynced,
 		ConfigMaps: core.ConfigMaps().Informer(), Secrets: core.Secrets().Informer(),
-		Runtime: runtime, Images: images, Exits: u.containerd.Exits, Registries: u.containerd.Registries,
-		Withdrawn: u.fleet.Withdrawn, Settled: u.fleet.Settled,
+		Runtime: runtime, Images: images, WatchExits: u.containerd.WatchExits, Registries: u.containerd.Registries,
+		WaitPodWithdrawn: u.fleet.AwaitPodWithdrawn, WaitDataplaneSynced: u.fleet.AwaitApplied,
 		ClusterDNS: u.cfg.DNSAddrs()[:1], ClusterDomain: u.cfg.ClusterDomain,
-		Serving: serving, ClientCA: api.ClientCA(), Volumes: folders.Dir(u.inst.VolumesDir()),
+		ServingCert: serving, ClientCA: api.ClientCA(), VolumeDir: folders.Dir(u.inst.VolumesDir()),
 		StateDir: dir, PodLogsDir: filepath.Join(dir, "logs"),
 		SeccompDir: filepath.Join(u.inst.StateDir, "seccomp"), CgroupRoot: u.inst.CgroupRoot(), Evictor: evictor,
-		CannotStart: func(err error) { u.reportStarts(n.Name, err) },
-		RuntimeDirs: u.containerd.PodDirs(), RuntimePrograms: u.containerd.PodPrograms(),
+		OnStartCheck: func(err error) { u.reportStarts(n.Name, err) },
+		RuntimeDirs:  u.containerd.PodDirs(), RuntimeBinaries: u.containerd.PodBinaries(),
 		LeaseInterval: leaseInterval, Log: u.opt.Log,
 	})
 	if err != nil {
@@ -282,42 +317,42 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 
 // reportStarts tells the board why no pod can start on a node; nil means that pods can.
 func (u *up) reportStarts(node string, cause error) {
-	var found []status.Finding
+	var found []status.Observation
 	if cause != nil {
-		found = append(found, status.Finding{Part: "pods", Broken: true,
+		found = append(found, status.Observation{Part: "pods", Broken: true,
 			Text: "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " ")})
 	}
-	u.board.Observe("pods of "+node, found...)
+	u.board.SetFindings("pods of "+node, found...)
 }
 
 // startControl starts the socket through which commands and the dashboard ask.
-func (u *up) startControl(pods func(context.Context) *kube.Pods) error {
-	runtime, unpacked, err := u.containerd.CRI(u.Context())
+func (u *up) startControl(pods func(context.Context) *kube.PodLookup) error {
+	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err
 	}
 	loader := &unpack.Loader{Store: u.images, Runtime: unpacked, Log: u.opt.Log,
-		RemoveDamaged: u.containerd.RemoveDamaged,
-		Loaded: func(refs []string) {
+		RemoveCorruptImages: u.containerd.RemoveCorruptImages,
+		OnLoad: func(refs []string) {
 			for _, n := range u.fleet.Nodes {
-				n.Kubelet.ImagesLoaded(refs)
+				n.Kubelet.NotifyImagesLoaded(refs)
 			}
 		}}
 	u.Run("loaded images", loader.Run)
 	if err := u.startRegistry(loader); err != nil {
 		return err
 	}
-	answers := control.Backend(control.Config{Instance: u.inst, Settings: u.cfg, Source: u.builder, Board: u.board,
-		Fleet: u.fleet, Network: u.network, Except: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
+	answers := control.NewBackend(control.Config{Instance: u.inst, Settings: u.cfg, Source: u.builder, Board: u.board,
+		Fleet: u.fleet, Network: u.network, ExcludedServices: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
 		Policies: u.policies.Enforcer, Log: u.opt.Log})
-	answers.Hold = u.holdKubelets
-	answers.Images, answers.Load = loader.Names, loader.Load
+	answers.PausePodSync = u.holdKubelets
+	answers.Images, answers.LoadImages = loader.ListImages, loader.Load
 	answers.RemoveImage = garbage.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
 		Untag: u.containerd.Untag}.Remove
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
-		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().Objects(ctx))
+		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))
 	}
-	u.gate.Answer(answers.ReadOnly())
+	u.gate.SetHandler(answers.ReadOnlyMux())
 	socket, err := u.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(u.inst.ControlSocket(), u.opt.Owner.UID)
 	})

@@ -17,13 +17,13 @@ const formerGrace = 10 * time.Second
 // clearFormerNodes removes what is left of nodes that the configuration no longer has. The cluster works without that,
 // and the next start tries again, so no failure ends the start.
 func (u *up) clearFormerNodes() {
-	former, err := u.inst.FormerNodes(u.cfg)
+	former, err := u.inst.RemovedNodes(u.cfg)
 	if err != nil {
-		u.Say("  warning: %v", err)
+		u.Printf("  warning: %v", err)
 	}
 	for _, name := range former {
 		if err := u.Step("remains of node "+name, func() error { return u.clearNode(name) }); err != nil {
-			u.Say("  warning: the next start tries again to clear node %s: %v", name, err)
+			u.Printf("  warning: the next start tries again to clear node %s: %v", name, err)
 		}
 	}
 }
@@ -32,27 +32,27 @@ func (u *up) clearFormerNodes() {
 func (u *up) clearNode(name string) error {
 	ctx, cancel := context.WithTimeout(u.Context(), waitLimit)
 	defer cancel()
-	runtime, _, err := u.containerd.CRI(ctx)
+	runtime, _, err := u.containerd.ConnectCRI(ctx)
 	if err != nil {
 		return err
 	}
-	pods := kubelet.Shutdown{NodeName: name, Runtime: runtime, Limit: formerGrace}
-	if err := teardown.StopPodsOfFormerNode(ctx, u.inst, pods, u.Progress); err != nil {
+	pods := kubelet.Shutdown{NodeName: name, Runtime: runtime, MaxGracePeriod: formerGrace}
+	if err := teardown.StopRemovedNodePods(ctx, u.inst, pods, u.Reporter); err != nil {
 		return err
 	}
 	dir := u.inst.NodeDir(name)
-	if err := kubelet.RemoveSandboxes(ctx, runtime, name, dir, u.inst.CgroupRoot(), u.opt.Log); err != nil {
+	if err := kubelet.RemoveNodeSandboxes(ctx, runtime, name, dir, u.inst.CgroupRoot(), u.opt.Log); err != nil {
 		return err
 	}
-	client, err := kube.Client(u.api.Load().Privileged())
+	client, err := kube.NewClient(u.api.Load().PrivilegedConfig())
 	if err != nil {
 		return err
 	}
-	if err := (membership.API{Client: client}).Forget(ctx, name); err != nil {
+	if err := (membership.API{Client: client}).DeleteNode(ctx, name); err != nil {
 		return fmt.Errorf("delete the node's objects: %w", err)
 	}
 	if err := u.fleet.SaveConditions(); err != nil {
 		return err
 	}
-	return kubelet.Remove(dir)
+	return kubelet.RemoveStateDir(dir)
 }

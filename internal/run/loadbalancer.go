@@ -11,19 +11,19 @@ import (
 // loadBalancerDefaults holds while no ConfigMap has pools. A network of the instance's own has room for one. On the
 // host's network every address may be another machine's, so there it has to be said which ones are free.
 func loadBalancerDefaults(c instance.Config) source.LoadBalancerDefaults {
-	d := source.LoadBalancerDefaults{Networks: c.NodeCIDRs(), Taken: map[netip.Addr]string{}}
+	d := source.LoadBalancerDefaults{NodeNetworks: c.NodeCIDRs(), ReservedAddrs: map[netip.Addr]string{}}
 	for _, a := range c.HostAddrs() {
-		d.Taken[a] = "this machine"
+		d.ReservedAddrs[a] = "this machine"
 	}
-	ranges := c.LoadBalancer
-	if len(ranges) == 0 && !c.Host {
+	ranges := c.LoadBalancerRanges
+	if len(ranges) == 0 && !c.HostIsNode {
 		for _, f := range c.Families {
 			first, last := f.LoadBalancerRange()
 			ranges = append(ranges, model.AddrRange{First: first, Last: last})
 		}
 	}
-	if c.Host {
-		d.Advice = "choose some of your network that your router does not give out, " +
+	if c.HostIsNode {
+		d.NoPoolHint = "choose some of your network that your router does not give out, " +
 			"and start with `minato up --host --lb-range FIRST-LAST`, or name them in an IPAddressPool"
 	}
 	if len(ranges) > 0 {

@@ -60,7 +60,7 @@ func (e *enforcer) denies(pod netip.Addr, to netip.AddrPort) bool {
 // openPolicies chooses the mode for NetworkPolicies, if the instance has none yet, and makes the Enforcer.
 func (u *up) openPolicies(writers statuswriter.API) (err error) {
 	api := u.api.Load()
-	if writers.Client, err = kube.Client(api.Privileged()); err != nil {
+	if writers.Client, err = kube.NewClient(api.PrivilegedConfig()); err != nil {
 		return err
 	}
 	if u.cfg.NetworkPolicy == "" {
@@ -68,21 +68,23 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 		if err != nil {
 			return err
 		}
-		u.cfg.NetworkPolicy = netpol.FirstMode(stored)
-		if err := u.inst.Save(u.cfg); err != nil {
+		u.cfg.NetworkPolicy = netpol.InitialMode(stored)
+		if err := u.inst.SaveConfig(u.cfg); err != nil {
 			return err
 		}
 	}
 	u.policies.warning.Store(new(u.cfg.NetworkPolicy.Warning()))
-	c := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWrite: api.LastWrite}
-	if c.Sandboxes, err = u.containerd.Sandboxes(u.Context()); err != nil {
+	c := policies.Config{API: writers, Mode: u.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
+	if c.Sandboxes, err = u.containerd.ListSandboxes(u.Context()); err != nil {
 		return err
 	}
 	c.Sandboxes = slices.DeleteFunc(c.Sandboxes, func(s model.Sandbox) bool { // with hostNetwork, or of a removed node
-		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool { return model.Within(n.PodCIDRs, s.Addrs[0]) })
+		return !slices.ContainsFunc(u.fleet.Nodes, func(n *fleet.Node) bool {
+			return model.PrefixesContain(n.PodCIDRs, s.Addrs[0])
+		})
 	})
 	for _, n := range u.fleet.Nodes {
-		c.Nodes = append(c.Nodes, kernel.Node{Name: n.Name, Netns: netns.At(n.Netns),
+		c.Nodes = append(c.Nodes, kernel.Node{Name: n.Name, Netns: netns.FromPath(n.Netns),
 			Families: policyFamilies(n.PodCIDRs, u.cfg.DNSAddrs()),
 			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) }})
 	}
@@ -92,7 +94,7 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 
 func policyFamilies(pods []netip.Prefix, dns []netip.Addr) (all []kernel.Family) {
 	for i := range pods {
-		all = append(all, kernel.Family{Pods: pods[i], DNS: dns[i]})
+		all = append(all, kernel.Family{PodCIDR: pods[i], ClusterDNS: dns[i]})
 	}
 	return all
 }
@@ -105,11 +107,11 @@ func (e *enforcer) start(p *lifecycle.Process) {
 }
 
 // awaitStored waits until the stored policies are in force, and says so if they are not.
-func (e *enforcer) awaitStored(ctx context.Context, user *progress.Progress) {
+func (e *enforcer) awaitStored(ctx context.Context, user *progress.Reporter) {
 	if err := e.Sync(ctx); err != nil {
-		user.Say("  problem: the NetworkPolicies are not in force: %v", err)
+		user.Printf("  problem: the NetworkPolicies are not in force: %v", err)
 	}
 	if text := e.Warning(); text != "" {
-		user.Say("  warning: %s", text)
+		user.Printf("  warning: %s", text)
 	}
 }

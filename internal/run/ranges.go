@@ -21,7 +21,7 @@ func resolvers(cfg instance.Config) (all []netip.Addr) {
 	servers := slices.Clone(cfg.UpstreamDNS)
 	for _, file := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"} {
 		if b, err := os.ReadFile(file); err == nil {
-			servers = append(servers, forward.Nameservers(b)...)
+			servers = append(servers, forward.ParseNameservers(b)...)
 		}
 	}
 	for _, s := range servers {
@@ -33,8 +33,8 @@ func resolvers(cfg instance.Config) (all []netip.Addr) {
 
 // established reports whether the instance exists with these ranges, so that only `minato delete` can change them.
 func established(inst instance.Instance, cfg instance.Config) bool {
-	saved, ok, err := inst.Load()
-	return ok && err == nil && saved.Changed(cfg) == ""
+	saved, ok, err := inst.LoadConfig()
+	return ok && err == nil && saved.ChangedImmutableFlag(cfg) == ""
 }
 
 // rangesInterval is how often the DNS servers of this machine are read again.
@@ -54,7 +54,7 @@ func (u *up) startRanges() error {
 		now, asked := serviceCIDRs(), resolvers(u.cfg)
 		if !slices.Equal(now, services) || !slices.Equal(asked, servers) {
 			services, servers = now, asked
-			u.network.SetRanges(ctx, services, servers)
+			u.network.SetServiceRanges(ctx, services, servers)
 		}
 		if wanted := u.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
 			guarded = u.guardServiceRanges(wanted)
@@ -80,14 +80,14 @@ func (u *up) startRanges() error {
 
 // guardServiceRanges gives the ranges to the data path of every node. It returns them, or nil after a failure.
 func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
-	var failed []status.Finding
+	var failed []status.Observation
 	for _, n := range u.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
-			failed = append(failed, status.Finding{Part: "host", Broken: true,
+			failed = append(failed, status.Observation{Part: "host", Broken: true,
 				Text: fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err)})
 		}
 	}
-	if u.board.Observe("Service ranges", failed...); len(failed) > 0 {
+	if u.board.SetFindings("Service ranges", failed...); len(failed) > 0 {
 		return nil
 	}
 	return ranges
@@ -97,7 +97,7 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 func (u *up) followClusterIPs(ctx context.Context) error {
 	changed, cancel := u.builder.Subscribe()
 	defer cancel()
-	for seen := model.Empty(); ; {
+	for seen := model.EmptySnapshot(); ; {
 		next := u.builder.Current()
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}

@@ -11,18 +11,18 @@ import (
 // followRegistries reports broken registry settings. The kubelets also read the settings before each pull.
 func (u *up) followRegistries() {
 	const period = 5 * time.Second
-	if u.cfg.RegistryHosts == "" {
+	if u.cfg.RegistryHostsDir == "" {
 		return
 	}
-	var reported []status.Finding
+	var reported []status.Observation
 	report := func() {
-		var findings []status.Finding
+		var findings []status.Observation
 		problems, err := u.containerd.Registries.Sync()
 		if err != nil {
-			findings = append(findings, status.Finding{Part: "registries", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Part: "registries", Text: err.Error(), Broken: true})
 		}
 		for _, p := range problems {
-			findings = append(findings, status.Finding{Part: "registries", Text: p.String(), Broken: p.Broken})
+			findings = append(findings, status.Observation{Part: "registries", Text: p.String(), Broken: p.Broken})
 		}
 		for _, f := range findings {
 			if !slices.Contains(reported, f) {
@@ -30,7 +30,7 @@ func (u *up) followRegistries() {
 			}
 		}
 		reported = findings
-		u.board.Observe("registries", findings...)
+		u.board.SetFindings("registries", findings...)
 	}
 	report()
 	u.Run("registry settings", func(ctx context.Context) error {

@@ -19,24 +19,24 @@ func (u *up) acquire(ctx context.Context) (unlock func(), replaced bool, err err
 	u.sockets = handover.New()
 	unlock, err = u.inst.Lock()
 	switch {
-	case !errors.Is(err, instance.ErrRunning):
+	case !errors.Is(err, instance.ErrAlreadyRunning):
 		return unlock, false, err
 	case !u.opt.Replace:
 		return nil, false, fmt.Errorf("%w; stop it with `minato down --name %s`, replace it with `minato up --replace`, or "+
 			"choose another --name", err, u.inst.Name)
 	}
-	if _, err := nodes.Look(NetworkConfig(u.inst, u.cfg, u.opt.Log)); err != nil {
+	if _, err := nodes.Preflight(NetworkConfig(u.inst, u.cfg, u.opt.Log)); err != nil {
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
 	err = u.Step("old process to stop", func() error {
-		sockets, err := handover.Take(ctx, u.inst.HandoverSocket())
+		sockets, err := handover.Inherit(ctx, u.inst.HandoverSocket())
 		if err == nil {
 			u.sockets = sockets
 		}
 		return err
 	})
 	if errors.Is(err, handover.ErrNoPredecessor) { // it has just started or ended, or does not support handover
-		unlock, err = teardown.StopProcess(ctx, u.inst, u.Progress)
+		unlock, err = teardown.StopProcess(ctx, u.inst, u.Reporter)
 		return unlock, err == nil, err
 	}
 	if err != nil {
@@ -54,7 +54,7 @@ func (u *up) succeed() error {
 	late, cancel := busy.WithTimeout(context.Background(), waitLimit, os.Getpid())
 	defer cancel()
 	for _, n := range u.fleet.Nodes {
-		for !n.View.Frozen() && !n.Services.Settled() {
+		for !n.View.IsFrozen() && !n.Services.IngressPortsKnown() {
 			select {
 			case <-u.Context().Done():
 				return context.Cause(u.Context())
@@ -65,7 +65,7 @@ func (u *up) succeed() error {
 			}
 		}
 	}
-	if err := u.sockets.Ready(); err != nil {
+	if err := u.sockets.NotifyReady(); err != nil {
 		u.opt.Log.Warn("the replaced process was not told to end", "error", err)
 	}
 	return nil

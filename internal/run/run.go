@@ -60,26 +60,26 @@ type Options struct {
 	Owner    Owner
 	Replace  bool   // take over from the process that runs the instance, if there is one
 	Detached bool   // the process runs in the background, and should outlive the login
-	Ready    func() // optional: called just before the user learns that the instance is ready
+	OnReady  func() // optional: called just before the user learns that the instance is ready
 	// FixedAPIPort makes Up fail if the port of the API is taken. Otherwise Up uses the next free port.
 	FixedAPIPort bool
 }
 
-// Running is an instance that is up.
-type Running struct {
+// RunningInstance is an instance that is up.
+type RunningInstance struct {
 	done    chan struct{}
 	err     error
 	sockets *handover.Set
 }
 
 // Done is closed when the instance has ended.
-func (r *Running) Done() <-chan struct{} { return r.done }
+func (r *RunningInstance) Done() <-chan struct{} { return r.done }
 
 // Replaced reports whether another process has taken over the instance.
-func (r *Running) Replaced() bool { return r.sockets.Handed() }
+func (r *RunningInstance) Replaced() bool { return r.sockets.HasSuccessor() }
 
 // Wait returns when the instance has ended. The error says why, unless it was asked to end. Pods continue to run.
-func (r *Running) Wait() error {
+func (r *RunningInstance) Wait() error {
 	<-r.done
 	return r.err
 }
@@ -89,7 +89,7 @@ type up struct {
 	inst instance.Instance
 	cfg  instance.Config
 	opt  Options
-	*progress.Progress
+	*progress.Reporter
 	builder *source.Builder
 	board   *status.Board
 
@@ -100,10 +100,10 @@ type up struct {
 
 	apiLoopback  net.Listener
 	published    publish.Ports
-	machineAddrs []netip.Addr // of model.MachineName
+	machineAddrs []netip.Addr // of model.HostDNSName
 	network      *nodes.Network
 	fleet        *fleet.Fleet
-	neighbours   *neighbours.Neighbours // nil if no other machines are on the nodes' network
+	neighbours   *neighbours.Prober // nil if no other machines are on the nodes' network
 	containerd   *containerd.Daemon
 	images       *images.Store
 	gate         *publish.Gate
@@ -113,28 +113,28 @@ type up struct {
 
 // Up starts the instance, and returns when its nodes are ready. The instance ends with ctx. After an error, pods that
 // ran before continue to run, and nothing else is left.
-func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Options) (*Running, error) {
-	defer heap.GrowFreely()()
+func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Options) (*RunningInstance, error) {
+	defer heap.RelaxGCForStartup()()
 	if err := inst.MakeDirs(); err != nil {
 		return nil, err
 	}
-	u := &up{inst: inst, cfg: cfg, opt: opt, Progress: progress.To(opt.Progress), builder: source.NewBuilder(),
+	u := &up{inst: inst, cfg: cfg, opt: opt, Reporter: progress.New(opt.Progress), builder: source.NewBuilder(),
 		board: new(status.Board), limits: connlimit.New(opt.Log, baseMemory)}
 	u.policies.ready = make(chan struct{})
-	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.Spare}, opt.Log)
-	u.Say("minato: instance %s, %s, state in %s", inst.Name, plural.Of(len(cfg.Nodes), "node"), inst.StateDir)
+	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
+	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
 	unlock, replaced, err := u.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
-	u.sockets.Guard(u.limits.Listener)
+	u.sockets.WrapListeners(u.limits.Listener)
 	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
 	u.OnClose(unlock)
 	u.Run("log rotation", u.rotateLogs)
 	failed, podsRan := false, containerd.InUse(u.containerdConfig())
 	u.OnClose(func() {
 		if failed && !podsRan {
-			if err := teardown.Remove(context.WithoutCancel(ctx), inst, progress.To(nil)); err != nil {
+			if err := teardown.RemoveRuntimeState(context.WithoutCancel(ctx), inst, progress.New(nil)); err != nil {
 				opt.Log.Warn("removing what was started failed", "error", err)
 			}
 		}
@@ -144,27 +144,27 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 			err = cause // the component that ended says more than those that waited for it
 		}
 		failed = true
-		u.End()
-		if late := progress.Limit("the cleanup", waitLimit, func() error { u.Finish(); return nil }); late != nil {
+		u.Stop()
+		if late := progress.RunWithTimeout("the cleanup", waitLimit, func() error { u.Shutdown(); return nil }); late != nil {
 			return nil, fmt.Errorf("%w; then %w, so run `minato down --name %s`", err, late, inst.Name)
 		}
 		u.sockets.Close()
 		if replaced && ctx.Err() != nil { // after a failure, the command starts the replaced program again
-			u.Say("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
+			u.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
 		}
 		return nil, err
 	}
-	if opt.Ready != nil {
-		opt.Ready()
+	if opt.OnReady != nil {
+		opt.OnReady()
 	}
-	u.Say("ready in %s", u.Took())
-	r := &Running{done: make(chan struct{}), sockets: u.sockets}
+	u.Printf("ready in %s", u.Elapsed())
+	r := &RunningInstance{done: make(chan struct{}), sockets: u.sockets}
 	go func() {
 		defer close(r.done)
 		r.err = u.Wait(inst.HandoverSocket(), func() {
 			for _, n := range u.fleet.Nodes {
-				n.Services.AwaitRelease()
+				n.Services.WaitForRelease()
 			}
 		})
 	}()
@@ -184,16 +184,21 @@ func (u *up) start() error {
 	if err := u.Step("network", u.startNetwork); err != nil {
 		return err
 	}
-	lan := control.LAN{Settings: u.cfg, Link: nodes.HostLink(u.inst.Name), Source: u.builder, Fleet: u.fleet}
+	lan := control.LANDialer{
+		Settings:  u.cfg,
+		Interface: nodes.HostLinkName(u.inst.Name),
+		Source:    u.builder,
+		Fleet:     u.fleet,
+	}
 	u.gate = publish.NewGate(u.Context(), lan)
 	others := make(chan error, 2)
 	go func() { others <- u.Step("containerd", u.startRuntime) }()
-	go func() { others <- progress.Limit("the search for used LAN addresses", waitLimit, u.probe) }()
+	go func() { others <- progress.RunWithTimeout("the search for used LAN addresses", waitLimit, u.probe) }()
 	err := u.Step("Kubernetes API", u.startAPI)
 	if err := errors.Join(err, <-others, <-others); err != nil {
 		return err
 	}
-	if err := progress.Limit("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
+	if err := progress.RunWithTimeout("the kubelets and controllers to start", waitLimit, u.startCluster); err != nil {
 		return err
 	}
 	u.published.Forward(lan)
@@ -202,25 +207,25 @@ func (u *up) start() error {
 	if err := names.Start(u.Process, waitLimit); err != nil {
 		return err
 	}
-	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Progress) })
+	err = u.Step("nodes ready", func() error { return u.fleet.AwaitReady(u.Context(), u.Reporter) })
 	if errors.Is(err, fleet.ErrNotReady) {
 		return fmt.Errorf("%w; see %s and `minato doctor`", err, u.inst.LogFile())
 	}
 	if err != nil {
 		return err
 	}
-	u.policies.awaitStored(u.Context(), u.Progress)
+	u.policies.awaitStored(u.Context(), u.Reporter)
 	for _, f := range u.board.Findings() {
 		if f.Broken {
-			u.Say("  problem: %s", f.Text)
+			u.Printf("  problem: %s", f.Text)
 		}
 	}
-	u.Run("free memory", heap.ReturnWhenIdle)
-	if err := progress.Limit("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
+	u.Run("free memory", heap.ReleaseWhenIdle)
+	if err := progress.RunWithTimeout("the kubeconfig to be written", waitLimit, u.writeKubeconfig); err != nil {
 		return err
 	}
 	if warning, _ := u.api.Load().CheckCertificates(); warning != "" {
-		u.Say("  warning: %s", warning)
+		u.Printf("  warning: %s", warning)
 	}
 	u.Run("certificates", u.followCertificates)
 	if err := u.succeed(); err != nil {

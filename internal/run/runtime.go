@@ -31,7 +31,7 @@ func (u *up) startRuntime() (err error) {
 	if u.images, err = images.Open(u.inst.ImagesDir(), u.opt.Log); err != nil {
 		return err
 	}
-	if err := u.images.EnsurePause(); err != nil {
+	if err := u.images.EnsurePauseImage(); err != nil {
 		return err
 	}
 	mirror, err := u.sockets.Listener("image mirror",
@@ -44,16 +44,17 @@ func (u *up) startRuntime() (err error) {
 		return err
 	}
 	authorization := "Bearer " + hex.EncodeToString(key)
-	u.runHTTP("image mirror", mirror, u.images.Mirror(authorization))
+	u.runHTTP("image mirror", mirror, u.images.MirrorHandler(authorization))
 	socket, err := u.sockets.Listener("cni", func() (net.Listener, error) { return listenRoot(u.inst.CNISocket()) })
 	if err != nil {
 		return err
 	}
-	u.runHTTP("pod attachment", socket, cni.Handler(attach.Attacher{Network: u.network, API: u.apiAddr(), Host: u.cfg.Host,
-		Services: u.cfg.ServiceCIDRs(), Policies: u.policies.await}, u.opt.Log))
+	u.runHTTP("pod attachment", socket,
+		cni.Handler(attach.Attacher{Network: u.network, APIAddr: u.apiAddr(), HostIsNode: u.cfg.HostIsNode,
+			ServiceRanges: u.cfg.ServiceCIDRs(), WaitForEnforcer: u.policies.await}, u.opt.Log))
 	c := u.containerdConfig()
-	c.RegistryHosts = u.cfg.RegistryHosts
-	c.Mirror, c.MirrorAuth = "http://"+mirror.Addr().String(), authorization
+	c.RegistryHostsDir = u.cfg.RegistryHostsDir
+	c.MirrorURL, c.MirrorAuth = "http://"+mirror.Addr().String(), authorization
 	if err := cni.Install(c.CNIBinDir(), c.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
 		return err
 	}
@@ -73,7 +74,7 @@ func (u *up) containerdConfig() containerd.Config {
 // startRegistry starts the image registry for development tools, if there is one, and announces it.
 func (u *up) startRegistry(loader *unpack.Loader) error {
 	api := u.api.Load()
-	client, err := kube.Client(api.Privileged())
+	client, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
 		return err
 	}
@@ -85,10 +86,10 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 		if err != nil {
 			return fmt.Errorf("listen for the image registry; choose another --registry-port: %w", err)
 		}
-		u.runHTTP("image registry", l, &images.Registry{Store: u.images, Host: host, Pushed: loader.Pushed})
+		u.runHTTP("image registry", l, &images.Registry{Store: u.images, Host: host, OnPush: loader.UnpackPushed})
 	}
 	u.Run("address of the image registry", func(ctx context.Context) error {
-		if err := images.Announce(ctx, client, api.Informers().Core().V1().ConfigMaps(), host); err != nil {
+		if err := images.PublishRegistryHost(ctx, client, api.Informers().Core().V1().ConfigMaps(), host); err != nil {
 			u.opt.Log.Warn("development tools do not find the image registry by themselves", "error", err)
 		}
 		<-ctx.Done()
@@ -100,7 +101,7 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 // runHTTP serves until the instance ends, and then waits a moment for requests in progress.
 func (u *up) runHTTP(name string, l net.Listener, h http.Handler) {
 	const grace = 2 * time.Second
-	u.Run(name, func(ctx context.Context) error { return drain.Until(ctx, &http.Server{Handler: h}, l, grace) })
+	u.Run(name, func(ctx context.Context) error { return drain.ServeUntilDone(ctx, &http.Server{Handler: h}, l, grace) })
 }
 
 // listenRoot opens a unix socket that only root can use.
@@ -122,14 +123,14 @@ func listenRoot(path string) (net.Listener, error) {
 // startEvictor starts what frees the disk when it fills up: unused images go first, then pods. Loaded images stay, and
 // so does the pause image, which counts as loaded.
 func (u *up) startEvictor() (*kubelet.Evictor, error) {
-	runtime, unpacked, err := u.containerd.CRI(u.Context())
+	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return nil, err
 	}
 	collector := &garbage.Collector{
 		Runtime: runtime, Images: unpacked, Log: u.opt.Log,
-		Keep: u.images.Keep, Removed: u.images.Remove,
-		Disk: func() (garbage.Disk, error) { return garbage.DiskOf(u.inst.ContainerdDir()) },
+		PinnedRefs: u.images.PinnedRefs, OnRemove: u.images.Remove,
+		StatDisk: func() (garbage.DiskStats, error) { return garbage.StatDisk(u.inst.ContainerdDir()) },
 	}
 	u.Run("garbage of images", collector.Run)
 	return kubelet.NewEvictor(u.inst.StateDir, collector, u.opt.Log)

@@ -18,28 +18,29 @@ func (u *up) becomeService() {
 		u.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
 	}
 	if !systemd.Available() {
-		if u.cfg.ShutdownGrace != 0 {
-			u.Say("  warning: --shutdown-grace has no effect without systemd; run `minato down` before a shutdown")
+		if u.cfg.ShutdownGracePeriod != 0 {
+			u.Printf("  warning: --shutdown-grace has no effect without systemd; run `minato down` before a shutdown")
 		}
 		return
 	}
 	ctx := context.WithoutCancel(u.Context()) // a signal must not leave running pods without their unit
-	if u.opt.Detached && systemd.InLogin() {
-		pids := append(containerd.Processes(u.containerdConfig()), os.Getpid())
-		scope := instance.Scope(u.inst, os.Getpid())
+	if u.opt.Detached && systemd.InLoginSession() {
+		pids := append(containerd.PIDs(u.containerdConfig()), os.Getpid())
+		scope := instance.ScopeUnit(u.inst, os.Getpid())
 		if err := systemd.StartScope(ctx, scope, "minato instance "+u.inst.Name, pids); err != nil {
-			u.Say("  warning: the cluster may end when you log out: %v", err)
+			u.Printf("  warning: the cluster may end when you log out: %v", err)
 		}
 	}
-	if err := teardown.AtShutdown(ctx, u.inst, cmp.Or(u.cfg.ShutdownGrace, instance.DefaultShutdownGrace)); err != nil {
-		u.Say("  warning: a shutdown will not stop the pods gracefully, so run `minato down` before it: %v", err)
+	if err := teardown.InstallShutdownUnit(ctx, u.inst,
+		cmp.Or(u.cfg.ShutdownGracePeriod, instance.DefaultShutdownGracePeriod)); err != nil {
+		u.Printf("  warning: a shutdown will not stop the pods gracefully, so run `minato down` before it: %v", err)
 	}
 }
 
 // holdKubelets is controlsocket.Backend.Hold.
 func (u *up) holdKubelets(ctx context.Context, held func()) {
 	for _, n := range u.fleet.Nodes {
-		n.Kubelet.Hold(ctx)
+		n.Kubelet.PauseSync(ctx)
 	}
 	held()
 	select {

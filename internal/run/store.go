@@ -10,11 +10,11 @@ import (
 // reportStore shows in `minato status` whether the store is full, until ctx ends.
 func reportStore(ctx context.Context, board *status.Board, full func() error) error {
 	for {
-		var findings []status.Finding
+		var findings []status.Observation
 		if err := full(); err != nil {
-			findings = append(findings, status.Finding{Part: "store", Text: err.Error(), Broken: true})
+			findings = append(findings, status.Observation{Part: "store", Text: err.Error(), Broken: true})
 		}
-		board.Observe("store", findings...)
+		board.SetFindings("store", findings...)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -14,16 +14,16 @@ type agents struct {
 }
 
 // commitAgents writes the nodes whose agent has come or gone. It reads only the slices that have changed.
-func (w *world) commitAgents(e *model.Edit) {
+func (w *world) commitAgents(e *model.Editor) {
 	var now []*SliceObject
-	if r := w.services[w.Policy.AgentService]; r != nil && r.object != nil { // slices without it go one by one
+	if r := w.services[w.Restrictions.AgentService]; r != nil && r.object != nil { // slices without it go one by one
 		now = r.slices
 	}
-	if slices.Equal(now, w.agents.slices) && w.agents.nodes == len(w.Policy.AgentNodes) {
+	if slices.Equal(now, w.agents.slices) && w.agents.nodes == len(w.Restrictions.AgentNodes) {
 		return
 	}
 	change := map[string]int{}
-	for _, node := range w.Policy.AgentNodes[w.agents.nodes:] {
+	for _, node := range w.Restrictions.AgentNodes[w.agents.nodes:] {
 		change[node]++
 	}
 	countAgents(change, w.agents.slices, now, -1)
@@ -35,7 +35,7 @@ func (w *world) commitAgents(e *model.Edit) {
 		count(w.agents.live, node, by)
 		e.SetAgent(node, w.agents.live[node] > 0)
 	}
-	w.agents.slices, w.agents.nodes = slices.Clone(now), len(w.Policy.AgentNodes)
+	w.agents.slices, w.agents.nodes = slices.Clone(now), len(w.Restrictions.AgentNodes)
 }
 
 // countAgents adds step for each live agent in the slices that are not among others. An agent that terminates counts

@@ -20,8 +20,8 @@ func agentPod(node string, serving, terminating bool) discoveryv1.Endpoint {
 
 // withAgents returns a Builder that has the agents' Service, and a function that sets one of its slices.
 func withAgents(t *testing.T) (*source.Builder, func(name string, pods ...discoveryv1.Endpoint)) {
-	b := complete(source.Service(newService("minato-agent", "None", "")))
-	b.Update(func(b *source.Batch) { b.Policy.AgentService = web("minato-agent") })
+	b := complete(source.ConvertService(newService("minato-agent", "None", "")))
+	b.Update(func(b *source.Batch) { b.Restrictions.AgentService = web("minato-agent") })
 	return b, func(name string, pods ...discoveryv1.Endpoint) {
 		o := newSlice(name, "minato-agent")
 		o.Endpoints = pods
@@ -63,7 +63,7 @@ func TestTheAgentsServiceSaysWhichNodesHaveALiveAgent(t *testing.T) {
 }
 
 func TestAFewLiveAgentsStandForElection(t *testing.T) {
-	if model.Empty().StandsForElection("node0") {
+	if model.EmptySnapshot().IsLeaderCandidate("node0") {
 		t.Error("an agent stands before it has read the cluster")
 	}
 	b, set := withAgents(t)
@@ -77,7 +77,7 @@ func TestAFewLiveAgentsStandForElection(t *testing.T) {
 			pods = append(pods, agentPod(n, true, false))
 		}
 		set("1", pods...)
-		return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return !b.Current().StandsForElection(n) })
+		return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return !b.Current().IsLeaderCandidate(n) })
 	}
 	if got := standing(nil); len(got) != len(nodes) {
 		t.Errorf("%d stand while the live agents are not known", len(got))
@@ -98,7 +98,7 @@ func TestAFewLiveAgentsStandForElection(t *testing.T) {
 
 func TestOnOneMachineOnlyItsOwnNodesHaveAnAgent(t *testing.T) {
 	b := complete()
-	b.Update(func(b *source.Batch) { b.Policy.AgentNodes = []string{"a", "b"} })
+	b.Update(func(b *source.Batch) { b.Restrictions.AgentNodes = []string{"a", "b"} })
 	if s := b.Current(); s.LacksAgent("a") || s.LacksAgent("b") || !s.LacksAgent("simulated") {
 		t.Errorf("without an agent: a %v, b %v, simulated %v", s.LacksAgent("a"), s.LacksAgent("b"),
 			s.LacksAgent("simulated"))

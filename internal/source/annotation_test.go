@@ -14,7 +14,7 @@ import (
 const nginx = "nginx.ingress.kubernetes.io/"
 
 func annotated(key, value string) *model.Ingress {
-	return ingress.Read(&networkingv1.Ingress{
+	return ingress.Convert(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site", Annotations: map[string]string{key: value}},
 	})
 }
@@ -54,19 +54,19 @@ func TestAnnotationsThatKeepRequestsOut(t *testing.T) {
 	} {
 		i := annotated(c.key, c.value)
 		if got := strings.Join(i.Protection().Annotations, " "); got != c.key ||
-			i.Protection().Hosts != (c.key == "nginx.org/server-snippets") {
+			i.Protection().CoversHosts != (c.key == "nginx.org/server-snippets") {
 			t.Errorf("%s: %q asks for protection %+v", c.key, c.value, i.Protection())
 		}
 	}
 	for _, key := range []string{nginx + "auth-tls-secret", nginx + "auth-tls-verify-client", nginx + "server-snippet"} {
-		if p := annotated(key, "on").Protection(); !p.Wanted() || !p.Hosts {
+		if p := annotated(key, "on").Protection(); !p.IsRequested() || !p.CoversHosts {
 			t.Errorf("%s: %+v, want protection of the whole host", key, p)
 		}
 	}
 }
 
 func TestAnAliasThatIsAHostAlreadyAddsNothing(t *testing.T) {
-	i := ingress.Read(&networkingv1.Ingress{
+	i := ingress.Convert(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{nginx + "server-alias": "a.example.com, b.example.com"}},
 		Spec:       networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{{Host: "a.example.com"}}},
 	})
@@ -100,7 +100,7 @@ func TestAnnotationsThatKeepNobodyOut(t *testing.T) {
 		{"kubectl.kubernetes.io/last-applied-configuration", `{"auth-url":1}`, true}, {"note", "x", true},
 	} {
 		i := annotated(c.key, c.value)
-		if i.Protection().Wanted() || i.Canary != nil {
+		if i.Protection().IsRequested() || i.Canary != nil {
 			t.Errorf("%s: %q keeps everybody out: %+v", c.key, c.value, i.Protection())
 		}
 		if told := strings.Contains(strings.Join(i.Findings.Texts(), "\n"), c.key); told == c.silent {
@@ -118,7 +118,7 @@ func TestServerSnippetsMayKeepRequestsOut(t *testing.T) {
 		"location /x { expires 1y; } deny all;":                                         false, "location /x { if ($a) { return 403; } }": false,
 	} {
 		for _, key := range []string{"custom.example.com/server-snippet", "nginx.org/server-snippets"} {
-			if p := annotated(key, snippet).Protection(); p.Wanted() == harmless || p.Hosts == harmless {
+			if p := annotated(key, snippet).Protection(); p.IsRequested() == harmless || p.CoversHosts == harmless {
 				t.Errorf("%s %q: %+v", key, snippet, p)
 			}
 		}

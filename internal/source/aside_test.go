@@ -32,8 +32,8 @@ func cluster(t testing.TB) *source.Builder {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	o.Fill(b)
-	readIngress(b, shop("open", "/"), works(ingress.Read))
+	o.Populate(b)
+	readIngress(b, shop("open", "/"), works(ingress.Convert))
 	return b
 }
 
@@ -59,11 +59,11 @@ func panics[O, T any](O) (T, bool) { panic("injected") }
 
 func readIngress(b *source.Builder, o *networkingv1.Ingress,
 	convert func(*networkingv1.Ingress) (*model.Ingress, bool)) {
-	b.Update(func(b *source.Batch) { source.Take(b, &b.Ingresses, source.Read(o, convert)) })
+	b.Update(func(b *source.Batch) { source.Store(b, &b.Ingresses, source.Convert(o, convert)) })
 }
 
 func readService(b *source.Builder, o *corev1.Service, convert func(*corev1.Service) (*source.ServiceObject, bool)) {
-	b.Update(func(b *source.Batch) { source.Take(b, &b.Services, source.Read(o, convert)) })
+	b.Update(func(b *source.Batch) { source.Store(b, &b.Services, source.Convert(o, convert)) })
 }
 
 // answerer says which Ingress gets a request for a path of shop.test, and whether it is closed.
@@ -74,11 +74,11 @@ func answerer(t *testing.T, s *model.Snapshot, path string) string {
 		t.Fatal(err)
 	}
 	q := table.Request{Port: route.IngressPort(false), Host: "shop.test", Path: p}
-	r := route.New(s).Lookup(q, table.PlainRequest).Rule
+	r := route.New(s).Lookup(q, table.DefaultVariables).Rule
 	switch {
 	case r == nil:
 		return "nobody"
-	case r.Closed():
+	case r.FailsClosed():
 		return "closed"
 	}
 	return r.Source.Name
@@ -87,7 +87,7 @@ func answerer(t *testing.T, s *model.Snapshot, path string) string {
 func wantAside(t *testing.T, s *model.Snapshot, want ...string) {
 	t.Helper()
 	var got []string
-	for _, a := range s.SetAside {
+	for _, a := range s.Quarantined {
 		got = append(got, a.Object.String())
 		if !strings.Contains(a.String(), "aside_test.go") {
 			t.Errorf("the text does not say where the panic was: %s", a)
@@ -109,16 +109,17 @@ func failing(bad func(*model.Snapshot) bool) model.Planner {
 			return wrap(plan(s))
 		}
 	}
-	return wrap(trial.New(trial.Config{}))
+	return wrap(trial.NewPlanner(trial.Config{}))
 }
 
 func TestAServiceThatCannotBeReadKeepsItsLastVersionUntilItIsCorrectedOrDeleted(t *testing.T) {
-	b, good, bad := cluster(t), works(source.Service), panics[*corev1.Service, *source.ServiceObject]
+	b, good, bad := cluster(t), works(source.ConvertService), panics[*corev1.Service, *source.ServiceObject]
 	readService(b, newService("web", "10.96.0.1", ""), good)
 	first := b.Current().Service(web("web"))
 	b.Update(func(b *source.Batch) { // a new list, as after a lost connection
-		source.TakeAll(b, &b.Services, []source.Reading[*source.ServiceObject]{
-			source.Read(newService("web", "10.96.0.1", "192.0.2.1"), bad), source.Read(newService("db", "10.96.0.2", ""), good)})
+		source.StoreAll(b, &b.Services, []source.Conversion[*source.ServiceObject]{
+			source.Convert(newService("web", "10.96.0.1", "192.0.2.1"), bad),
+			source.Convert(newService("db", "10.96.0.2", ""), good)})
 	})
 	wantAside(t, b.Current(), "Service default/web")
 	if s := b.Current(); s.Service(web("web")) != first || s.Service(web("db")) == nil {
@@ -129,7 +130,7 @@ func TestAServiceThatCannotBeReadKeepsItsLastVersionUntilItIsCorrectedOrDeleted(
 		t.Errorf("the corrected Service is not in force:\n%s", text(b.Current()))
 	}
 	readService(b, newService("web", "10.96.0.1", ""), bad)
-	b.Update(func(b *source.Batch) { source.Take(b, &b.Services, source.Gone[*source.ServiceObject](web("web"))) })
+	b.Update(func(b *source.Batch) { source.Store(b, &b.Services, source.Deleted[*source.ServiceObject](web("web"))) })
 	if wantAside(t, b.Current()); b.Current().Service(web("web")) != nil {
 		t.Error("the deleted Service is still there")
 	}
@@ -148,7 +149,7 @@ func TestAServiceThatIsSetAsideNeitherOpensNorLosesItsLoadBalancerAddress(t *tes
 		},
 		"plan": func(b *source.Builder) {
 			good := b.Current()
-			readService(b, balancer("10.0.0.0/8"), works(source.Service))
+			readService(b, balancer("10.0.0.0/8"), works(source.ConvertService))
 			b.Isolate(good, failing(func(s *model.Snapshot) bool {
 				return s.Service(web("web")) != nil && len(s.Service(web("web")).SourceRanges) > 0
 			}))
@@ -157,7 +158,7 @@ func TestAServiceThatIsSetAsideNeitherOpensNorLosesItsLoadBalancerAddress(t *tes
 		for _, before := range []int{0, 1} {
 			b := cluster(t)
 			if before > 0 {
-				readService(b, balancer(), works(source.Service))
+				readService(b, balancer(), works(source.ConvertService))
 			}
 			setAside(b)
 			wantAside(t, b.Current(), "Service default/web")
@@ -174,7 +175,7 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 	planFails := func(bad func(*model.Ingress) bool) func(*source.Builder, *networkingv1.Ingress) {
 		return func(b *source.Builder, o *networkingv1.Ingress) {
 			good := b.Current()
-			readIngress(b, o, works(ingress.Read))
+			readIngress(b, o, works(ingress.Convert))
 			b.Isolate(good, failing(func(s *model.Snapshot) bool {
 				return s.Ingress(web("admin")) != nil && bad(s.Ingress(web("admin")))
 			}))
@@ -209,17 +210,17 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := cluster(t)
 			if c.before != nil {
-				readIngress(b, c.before, works(ingress.Read))
+				readIngress(b, c.before, works(ingress.Convert))
 			}
 			c.setAside(b, c.now)
-			readService(b, newService("db", "10.96.0.2", ""), works(source.Service))
-			readIngress(b, shop("third", "/third"), works(ingress.Read))
+			readService(b, newService("db", "10.96.0.2", ""), works(source.ConvertService))
+			readIngress(b, shop("third", "/third"), works(ingress.Convert))
 			s := b.Current()
 			wantAside(t, s, "Ingress default/admin")
 			if admin, other := answerer(t, s, "/admin/x"), answerer(t, s, "/x"); admin != c.admin || other != c.other {
 				t.Errorf("/admin/x: %s, /x: %s; want %s and %s", admin, other, c.admin, c.other)
 			}
-			readIngress(b, shop("admin", "/new"), works(ingress.Read))
+			readIngress(b, shop("admin", "/new"), works(ingress.Convert))
 			if wantAside(t, b.Current()); answerer(t, b.Current(), "/new") != "admin" {
 				t.Error("the corrected Ingress is not in force")
 			}
@@ -229,40 +230,42 @@ func TestAProtectedIngressThatIsSetAsideIsClosed(t *testing.T) {
 
 func TestPasswordsThatCannotBeReadCloseTheirIngressAndAreNotQuoted(t *testing.T) {
 	b := cluster(t)
-	readIngress(b, shop("admin", "/admin", "auth-type", "basic", "auth-secret", "users"), works(ingress.Read))
+	readIngress(b, shop("admin", "/admin", "auth-type", "basic", "auth-secret", "users"), works(ingress.Convert))
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"},
 		Data: map[string][]byte{"auth": []byte("bob:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=")}}
-	b.Update(func(b *source.Batch) { source.Take(b, &b.Passwords, source.Read(secret, works(source.Passwords))) })
+	b.Update(func(b *source.Batch) {
+		source.Store(b, &b.Passwords, source.Convert(secret, works(source.ConvertPasswordSecret)))
+	})
 	if got := answerer(t, b.Current(), "/admin"); got != "admin" {
 		t.Fatalf("with its passwords, the Ingress is %s", got)
 	}
 	b.Update(func(b *source.Batch) {
-		source.Take(b, &b.Passwords, source.Read(secret, func(o *corev1.Secret) (*source.PasswordObject, bool) {
+		source.Store(b, &b.Passwords, source.Convert(secret, func(o *corev1.Secret) (*source.PasswordObject, bool) {
 			panic(string(o.Data["auth"]))
 		}))
 	})
 	s := b.Current()
 	if wantAside(t, s, "Secret default/users"); answerer(t, s, "/admin") != "closed" ||
-		strings.Contains(fmt.Sprint(s.SetAside), "bob") {
-		t.Errorf("/admin: %s; set aside: %v", answerer(t, s, "/admin"), s.SetAside)
+		strings.Contains(fmt.Sprint(s.Quarantined), "bob") {
+		t.Errorf("/admin: %s; set aside: %v", answerer(t, s, "/admin"), s.Quarantined)
 	}
 }
 
 func TestAConfigMapOfIngressNginxThatCannotBeReadClosesItsClass(t *testing.T) {
 	b := source.NewBuilder()
-	b.Update(func(b *source.Batch) { b.Policy.TakeOverClass = "nginx" })
-	new(file.Objects).Fill(b)
+	b.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass = "nginx" })
+	new(file.Objects).Populate(b)
 	adopted := shop("open", "/")
 	adopted.Annotations["kubernetes.io/ingress.class"] = "nginx"
-	readIngress(b, adopted, works(ingress.Read))
+	readIngress(b, adopted, works(ingress.Convert))
 	o := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}}
 	for i, want := range []string{"closed", "open", "closed"} {
-		convert := works(source.ControllerConfig)
+		convert := works(source.ConvertNginxConfigMap)
 		if want == "closed" {
 			convert = panics
 		}
 		b.Update(func(b *source.Batch) {
-			source.Take(b, b.ControllerMaps(b.Policy.ControllerQueries()[0]), source.Read(o, convert))
+			source.Store(b, b.NginxConfigMaps(b.Restrictions.NginxConfigMapQueries()[0]), source.Convert(o, convert))
 		})
 		if got := answerer(t, b.Current(), "/"); got != want {
 			t.Errorf("step %d: the route is %s, want %s", i, got, want)
@@ -280,8 +283,8 @@ func TestPoolsThatCannotBeReadAreAnErrorOfTheConfiguration(t *testing.T) {
 		convert func(*corev1.ConfigMap) (*metallb.PoolConfig, bool)
 		pools   int
 		problem bool
-	}{{bad, 0, true}, {metallb.PoolsIn(metallb.PoolConfigNamespace), 1, false}, {bad, 1, true}} {
-		b.Update(func(b *source.Batch) { source.Take(b, &b.Pools, source.Read(pools, step.convert)) })
+	}{{bad, 0, true}, {metallb.ConfigMapConverter(metallb.PoolConfigNamespace), 1, false}, {bad, 1, true}} {
+		b.Update(func(b *source.Batch) { source.Store(b, &b.PoolConfigs, source.Convert(pools, step.convert)) })
 		if l := b.Current().LoadBalancing; len(l.Pools) != step.pools || (l.Problem != "") != step.problem {
 			t.Errorf("step %d: %d pools, problem %q", i, len(l.Pools), l.Problem)
 		}
@@ -291,7 +294,8 @@ func TestPoolsThatCannotBeReadAreAnErrorOfTheConfiguration(t *testing.T) {
 func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 	b, trials := cluster(t), 0
 	for i := range 1000 {
-		readService(b, newService(fmt.Sprint("s", i), fmt.Sprintf("10.96.%d.%d", i/250, 1+i%250), ""), works(source.Service))
+		readService(b, newService(fmt.Sprint("s", i), fmt.Sprintf("10.96.%d.%d", i/250, 1+i%250), ""),
+			works(source.ConvertService))
 	}
 	plan := failing(func(s *model.Snapshot) bool {
 		trials++
@@ -301,8 +305,8 @@ func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 	})
 	b.Isolate(nil, plan) // as after a restart
 	wantAside(t, b.Current(), "Service default/s17", "Service default/s700")
-	if trials > 50 || b.Current().Len() != 1000 {
-		t.Errorf("%d trials, %d Services", trials, b.Current().Len())
+	if trials > 50 || b.Current().ServiceCount() != 1000 {
+		t.Errorf("%d trials, %d Services", trials, b.Current().ServiceCount())
 	}
 	isolated := b.Current()
 	b.Isolate(nil, plan) // as another node does
@@ -310,15 +314,15 @@ func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 		t.Error("there is a new revision without a change")
 	}
 	trials = 0
-	readService(b, newService("s1", "10.96.0.2", "192.0.2.1"), works(source.Service))
+	readService(b, newService("s1", "10.96.0.2", "192.0.2.1"), works(source.ConvertService))
 	if s := b.Current(); trials > 0 || len(model.Diff(isolated, s).Services) != 1 || s.Revision != isolated.Revision+1 {
 		t.Errorf("another Service changed: %d trials, revision %d after %d", trials, s.Revision, isolated.Revision)
 	}
-	readService(b, newService("s17", "10.96.9.9", ""), works(source.Service))
-	if !slices.Equal(b.Current().SetAside, isolated.SetAside) {
-		t.Errorf("a version that still panics changed the reports to %v", b.Current().SetAside)
+	readService(b, newService("s17", "10.96.9.9", ""), works(source.ConvertService))
+	if !slices.Equal(b.Current().Quarantined, isolated.Quarantined) {
+		t.Errorf("a version that still panics changed the reports to %v", b.Current().Quarantined)
 	}
-	readService(b, newService("s17", "10.96.9.9", "192.0.2.9"), works(source.Service))
+	readService(b, newService("s17", "10.96.9.9", "192.0.2.9"), works(source.ConvertService))
 	b.Update(func(b *source.Batch) { b.Services.Delete(web("s700")) })
 	if s := b.Current(); s.Service(web("s700")) != nil || len(s.Service(web("s17")).Frontends) != 2 {
 		t.Error("the corrected Service or the deletion is not in force")
@@ -329,7 +333,7 @@ func TestIsolateFindsEveryCulpritAmongManyServicesWithFewTrials(t *testing.T) {
 func TestAnIngressThatPanicsWithAnotherOneIsTakenWhenThatIsDeleted(t *testing.T) {
 	b := cluster(t)
 	good := b.Current()
-	readIngress(b, shop("second", "/second"), works(ingress.Read))
+	readIngress(b, shop("second", "/second"), works(ingress.Convert))
 	b.Isolate(good, failing(func(s *model.Snapshot) bool {
 		return s.Ingress(web("open")) != nil && s.Ingress(web("second")) != nil
 	}))
@@ -341,21 +345,23 @@ func TestAnIngressThatPanicsWithAnotherOneIsTakenWhenThatIsDeleted(t *testing.T)
 }
 
 func TestAJoinThatPanicsLeavesNoHalfChangedRecords(t *testing.T) {
-	b := complete(source.Service(newService("web", "10.96.0.1", "192.0.2.1")))
+	b := complete(source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1")))
 	// The test changes an object that the Builder owns, so that removing its claims panics.
-	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(newService("db", "10.96.0.2", "192.0.2.1"))) })
+	b.Update(func(b *source.Batch) {
+		b.Services.Set(source.ConvertService(newService("db", "10.96.0.2", "192.0.2.1")))
+	})
 	b.Update(func(b *source.Batch) {
 		twice := b.Services.Sorted()[0]
 		twice.Frontends = append(twice.Frontends, twice.Frontends...)
 	})
 	before := b.Current().Revision
 	b.Update(func(b *source.Batch) { b.Services.Delete(web("db")) })
-	want := complete(source.Service(newService("web", "10.96.0.1", "192.0.2.1"))).Current()
-	if s := b.Current(); s.Revision != before+1 || s.Len() != 1 || len(s.Conflicts()) > 0 ||
+	want := complete(source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1"))).Current()
+	if s := b.Current(); s.Revision != before+1 || s.ServiceCount() != 1 || len(s.Conflicts()) > 0 ||
 		!slices.Equal(s.Service(web("web")).Frontends, want.Service(web("web")).Frontends) {
 		t.Errorf("after revision %d:\n%s", before, text(s))
 	}
-	if got := fmt.Sprint(b.Current().SetAside); !strings.Contains(got, "all objects were joined anew") {
+	if got := fmt.Sprint(b.Current().Quarantined); !strings.Contains(got, "all objects were joined anew") {
 		t.Errorf("the panic is not reported: %s", got)
 	}
 	b.Update(func(*source.Batch) {})

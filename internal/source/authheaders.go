@@ -12,7 +12,7 @@ import (
 // authHeaderMap returns the ConfigMap with the headers for the server of auth-url; the zero value if there is none.
 func authHeaderMap(i *model.Ingress) model.ObjectName {
 	if a := i.Policy().Access; a != nil && a.External != nil {
-		return a.External.HeaderMap
+		return a.External.HeadersConfigMap
 	}
 	return model.ObjectName{}
 }
@@ -24,16 +24,16 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 	if name == (model.ObjectName{}) {
 		return
 	}
-	found := cmp.Or(w.Headers.known[name], NoHeaders(name, nil))
-	headers, err := nginx.AuthHeaders(found.data)
+	found := cmp.Or(w.Headers.known[name], MissingHeadersConfigMap(name, nil))
+	headers, err := nginx.ParseAuthHeaders(found.data)
 	if found.missing {
 		err = errors.New(found.problem)
 	}
 	if err != nil {
-		i.CloseFor(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.Prefix, name, err))
+		i.FailClosed(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.AnnotationPrefix, name, err))
 		return
 	}
 	access, external := *i.Policy().Access, *i.Policy().Access.External
-	external.Set = append(headers, external.Set...)
+	external.RequestHeaders = append(headers, external.RequestHeaders...)
 	i.EditPolicy().Access, access.External = &access, &external
 }

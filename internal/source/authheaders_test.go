@@ -11,7 +11,7 @@ import (
 )
 
 func setMap(b *source.Builder, name string, data keys) {
-	b.Update(func(b *source.Batch) { b.Headers.Set(source.Headers(controllerMap(name, "", data))) })
+	b.Update(func(b *source.Batch) { b.Headers.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", data))) })
 }
 
 func TestHeadersForTheServerOfAuthURL(t *testing.T) {
@@ -35,10 +35,10 @@ func TestHeadersForTheServerOfAuthURL(t *testing.T) {
 		setMap(b, c.exists, c.data)
 		i := b.Current().Ingress(site)
 		got := strings.Join(i.Protection().Annotations, " ")
-		for _, h := range i.Policy().Access.External.Set {
+		for _, h := range i.Policy().Access.External.RequestHeaders {
 			got += fmt.Sprintf("%s: %s", h.Name, h.Value)
 		}
-		if !strings.Contains(got, c.want) || i.Protection().Wanted() == strings.HasPrefix(c.want, "X-") {
+		if !strings.Contains(got, c.want) || i.Protection().IsRequested() == strings.HasPrefix(c.want, "X-") {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
@@ -47,13 +47,13 @@ func TestHeadersForTheServerOfAuthURL(t *testing.T) {
 func TestAClassFollowsTheConfigMapsOfItsStreams(t *testing.T) {
 	b := complete()
 	b.Update(func(b *source.Batch) {
-		b.Policy.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none",
+		b.Restrictions.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none",
 			TakeOverFlags: "--tcp-services-configmap=edge/tcp\n--udp-services-configmap=edge/udp"}
 		b.IngressClasses.Replace(nil)
 		b.Secrets.Replace(nil)
 		b.Ingresses.Replace(nil)
 	})
-	if got := fmt.Sprint(source.ClassMaps(b.Current().Controller("nginx"))); got != "[edge/tcp edge/udp]" {
+	if got := fmt.Sprint(source.ClassConfigMapRefs(b.Current().TakenOverConfig("nginx"))); got != "[edge/tcp edge/udp]" {
 		t.Errorf("these ConfigMaps are watched: %s", got)
 	}
 	setMap(b, "edge/udp", keys{"53": "home/dns:dns"})

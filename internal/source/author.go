@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// AddressManager is the field manager with which minato writes load balancer addresses.
-const AddressManager = "minato-addresses"
+// AddressFieldManager is the field manager with which minato writes load balancer addresses.
+const AddressFieldManager = "minato-addresses"
 
 // CloudFinalizer is put on a Service by the cloud controller that makes its load balancer.
 const CloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
@@ -23,7 +23,7 @@ const CloudFinalizer = "service.kubernetes.io/load-balancer-cleanup"
 func statusAuthor(o *corev1.Service) model.StatusAuthor {
 	ingress := o.Status.LoadBalancer.Ingress
 	if len(ingress) == 0 {
-		return model.ByMinato
+		return model.AuthorMinato
 	}
 	managed, byMetalLB := false, false
 	for _, f := range o.ManagedFields {
@@ -31,8 +31,8 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 			continue
 		}
 		managed = true
-		if f.Manager == AddressManager {
-			return model.ByMinato
+		if f.Manager == AddressFieldManager {
+			return model.AuthorMinato
 		}
 		// MetalLB names no manager, so the API takes the name of its program.
 		byMetalLB = byMetalLB || f.Manager == "controller" || strings.Contains(strings.ToLower(f.Manager), "metallb")
@@ -42,15 +42,15 @@ func statusAuthor(o *corev1.Service) model.StatusAuthor {
 	}
 	switch {
 	case slices.ContainsFunc(ingress, proxies):
-		return model.ByCloud
+		return model.AuthorCloud
 	case byMetalLB: // the finalizer may be left from an earlier load balancer, such as that of k3s
-		return model.ByMetalLB
+		return model.AuthorMetalLB
 	case slices.Contains(o.Finalizers, CloudFinalizer):
-		return model.ByCloud
+		return model.AuthorCloud
 	case !managed && metalLBAnnotation(o, "ip-allocated-from-pool") != "": // it stays when another program follows MetalLB
-		return model.ByMetalLB
+		return model.AuthorMetalLB
 	}
-	return model.ByUnknown
+	return model.AuthorUnknown
 }
 
 // ownsIngress reports whether the fields of a manager include status.loadBalancer.ingress. A label can have that name

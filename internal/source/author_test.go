@@ -20,12 +20,12 @@ func TestWhoHasWrittenAStatus(t *testing.T) {
 		fields fields
 		want   model.StatusAuthor
 	}{
-		"minato":                       {finalized, fields{AddressManager: status}, model.ByMinato},
-		"MetalLB":                      {finalized, fields{"controller": status}, model.ByMetalLB},
-		"MetalLB, without managers":    {fromPool, nil, model.ByMetalLB},
-		"kube-vip, after MetalLB":      {fromPool, fields{"kube-vip": status}, model.ByUnknown},
-		"a cloud":                      {finalized, fields{"cloud": status}, model.ByCloud},
-		"a cloud, and a label ingress": {finalized, fields{"cloud": status, "controller": label}, model.ByCloud},
+		"minato":                       {finalized, fields{AddressFieldManager: status}, model.AuthorMinato},
+		"MetalLB":                      {finalized, fields{"controller": status}, model.AuthorMetalLB},
+		"MetalLB, without managers":    {fromPool, nil, model.AuthorMetalLB},
+		"kube-vip, after MetalLB":      {fromPool, fields{"kube-vip": status}, model.AuthorUnknown},
+		"a cloud":                      {finalized, fields{"cloud": status}, model.AuthorCloud},
+		"a cloud, and a label ingress": {finalized, fields{"cloud": status, "controller": label}, model.AuthorCloud},
 	} {
 		o := &corev1.Service{ObjectMeta: c.meta}
 		o.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}

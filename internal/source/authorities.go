@@ -18,7 +18,7 @@ var errNoCAs = errors.New("it has no key ca.crt")
 
 // readAuthorities reads the keys ca.crt and ca.crl of a Secret. As in ingress-nginx, the chain in its tls.crt can
 // supply the CAs that a peer does not send.
-func (s *SecretObject) readAuthorities() (*model.Authorities, error) {
+func (s *SecretObject) readAuthorities() (*model.CABundle, error) {
 	if len(bytes.TrimSpace(s.cas)) == 0 {
 		return nil, errNoCAs
 	}
@@ -26,7 +26,7 @@ func (s *SecretObject) readAuthorities() (*model.Authorities, error) {
 	if err != nil {
 		return nil, fmt.Errorf("its ca.crt is invalid: %w", err)
 	}
-	a := &model.Authorities{All: x509.NewCertPool()}
+	a := &model.CABundle{All: x509.NewCertPool()}
 	for _, ca := range cas {
 		if a.All.AddCert(ca); !bytes.Equal(ca.RawIssuer, ca.RawSubject) {
 			a.Intermediates = append(a.Intermediates, ca)
@@ -72,28 +72,28 @@ func (w *world) joinTLS(i *model.Ingress) {
 	}
 	p := *i.Policy().TLS
 	i.EditPolicy().TLS = &p
-	if p.Clients != nil {
+	if p.ClientAuth != nil {
 		w.joinClientCAs(i)
 	}
-	if p.Backends != nil {
+	if p.BackendTLS != nil {
 		w.joinBackendSecret(i)
 	}
 }
 
 // authoritiesFor looks up a Secret that an annotation names. Both results are nil without an error if no Secrets are
 // read, as in `migrate ingress`.
-func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.Authorities, *model.Certificate,
+func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.CABundle, *model.Certificate,
 	error) {
 	switch foreign := name.Namespace != i.Name.Namespace; {
-	case foreign && i.Controller == nil:
+	case foreign && i.TakenOverConfig == nil:
 		return nil, nil, errors.New("it is in another namespace")
-	case foreign && !i.Controller.TLS.OtherNamespaces:
+	case foreign && !i.TakenOverConfig.TLS.AllowCrossNamespace:
 		return nil, nil, errors.New("it is in another namespace, and allow-cross-namespace-resources is not set")
-	case w.Policy.AdoptAll:
+	case w.Restrictions.TakeOverAll:
 		return nil, nil, nil
 	}
 	if w.Secrets.known[name] == nil {
-		i.EditPolicy().TLS.ByName = append(slices.Clip(i.Policy().TLS.ByName), name)
+		i.EditPolicy().TLS.SecretsByName = append(slices.Clip(i.Policy().TLS.SecretsByName), name)
 	}
 	s := w.secret(name)
 	if s.authorities == nil {
@@ -108,39 +108,39 @@ func (w *world) authoritiesFor(i *model.Ingress, name model.ObjectName) (*model.
 }
 
 func closeForSecret(i *model.Ingress, annotation string, secret model.ObjectName, err error) {
-	i.CloseFor(fmt.Sprintf("%s%s (Secret %s: %v)", nginx.Prefix, annotation, secret, err))
+	i.FailClosed(fmt.Sprintf("%s%s (Secret %s: %v)", nginx.AnnotationPrefix, annotation, secret, err))
 }
 
 // joinClientCAs closes the hosts of an Ingress if its CAs cannot be used.
 func (w *world) joinClientCAs(i *model.Ingress) {
-	a := *i.Policy().TLS.Clients
-	i.EditPolicy().TLS.Clients = &a
+	a := *i.Policy().TLS.ClientAuth
+	i.EditPolicy().TLS.ClientAuth = &a
 	var err error
-	if a.Authorities, _, err = w.authoritiesFor(i, a.Secret); err != nil {
+	if a.CAs, _, err = w.authoritiesFor(i, a.Secret); err != nil {
 		closeForSecret(i, "auth-tls-secret", a.Secret, err)
-		i.EditProtection().Hosts, i.EditPolicy().TLS.Clients = true, nil
+		i.EditProtection().CoversHosts, i.EditPolicy().TLS.ClientAuth = true, nil
 	}
 }
 
 func (w *world) joinBackendSecret(i *model.Ingress) {
-	b, adopted := *i.Policy().TLS.Backends, i.Controller != nil
-	i.EditPolicy().TLS.Backends = &b
+	b, adopted := *i.Policy().TLS.BackendTLS, i.TakenOverConfig != nil
+	i.EditPolicy().TLS.BackendTLS = &b
 	var err error
-	b.Authorities, b.Client, err = w.authoritiesFor(i, b.Secret)
-	switch onlyKey := errors.Is(err, errNoCAs) && b.Client != nil; {
+	b.CAs, b.ClientCertificate, err = w.authoritiesFor(i, b.Secret)
+	switch onlyKey := errors.Is(err, errNoCAs) && b.ClientCertificate != nil; {
 	case err == nil, onlyKey && !adopted && !b.Verify:
 	case onlyKey && adopted: // ingress-nginx then uses only the name
-		b = model.BackendTLS{Secret: b.Secret, Name: b.Name, SendName: b.SendName}
+		b = model.BackendTLS{Secret: b.Secret, ServerName: b.ServerName, SendSNI: b.SendSNI}
 		i.Findings.Add(model.SecretUnusable.Sharedf("backends get no client certificate and are not verified, because "+
 			"Secret %s has no key ca.crt", b.Secret))
 	case adopted || b.Verify:
 		closeForSecret(i, "proxy-ssl-secret", b.Secret, err)
-		i.EditPolicy().TLS.Backends = nil
+		i.EditPolicy().TLS.BackendTLS = nil
 		return
 	default:
 		i.Findings.Add(model.SecretUnusable.Findingf("backends get no client certificate, because Secret %s "+
 			"cannot be used (%v)", b.Secret, err))
-		i.EditPolicy().TLS.Backends = nil
+		i.EditPolicy().TLS.BackendTLS = nil
 	}
 	i.Server.VerifiesBackends = false // it would close the other Ingresses of the hosts
 }

@@ -73,12 +73,12 @@ func (h tlsHost) snapshot(t *testing.T) *model.Snapshot {
 `, namespace, name, written, year, h.class, host, path)
 	}
 	b := source.NewBuilder()
-	b.Update(func(b *source.Batch) { b.Policy.TakeOverClass, b.Policy.TakeOverDefaults = "nginx", h.key })
+	b.Update(func(b *source.Batch) { b.Restrictions.TakeOverClass, b.Restrictions.TakeOverDefaults = "nginx", h.key })
 	var objects file.Objects
 	if err := objects.Parse("test", []byte(text)); err != nil {
 		t.Fatal(err)
 	}
-	objects.Fill(b)
+	objects.Populate(b)
 	return b.Current()
 }
 
@@ -132,17 +132,18 @@ func TestWhatTheAnnotationsForTLSProtectAndClose(t *testing.T) {
 		{tlsHost{class: "minato", key: "ssl-protocols=TLSv1.2,TLSv1.3"}, "open open", ""},
 	} {
 		plan := route.New(c.snapshot(t))
-		_, clients := plan.Handshake(route.IngressPort(true), "x")
+		_, clients := plan.TLSOptions(route.IngressPort(true), "x")
 		state := func(path string) string {
 			r := plan.Explain("x", path, true).Rule
 			if r == nil {
 				return "none"
 			}
-			asked := plan.Lookup(table.Request{Port: 443, Host: "x", Path: table.Path{Match: path}}, table.PlainRequest).Security
-			switch backends, _ := r.Pool().Upstream.TLS.Get(); {
-			case r.Closed():
+			asked := plan.Lookup(table.Request{Port: 443, Host: "x", Path: table.Path{Normalized: path}},
+				table.DefaultVariables).Security
+			switch backends, _ := r.FirstPool().Upstream.TLS.Get(); {
+			case r.FailsClosed():
 				return "closed"
-			case clients != nil && asked != nil && asked.Clients == clients:
+			case clients != nil && asked != nil && asked.ClientAuth == clients:
 				return string(clients.Mode)
 			case backends.Verify:
 				return "verified"
@@ -178,7 +179,7 @@ func TestExplainMentionsClientCertificates(t *testing.T) {
 
 func TestOnlySecretsThatAnIngressMayUseAreRequested(t *testing.T) {
 	s := tlsHost{class: "nginx", a: "auth-tls-secret=default/ca proxy-ssl-secret=other/ca"}.snapshot(t)
-	got := source.CertificateSecrets(s.Ingress(model.IngressName{Namespace: "default", Name: "a"}))
+	got := source.CertificateSecretRefs(s.Ingress(model.IngressName{Namespace: "default", Name: "a"}))
 	if !slices.Equal(got, []model.ObjectName{{Namespace: "default", Name: "ca"}}) {
 		t.Errorf("%v", got)
 	}

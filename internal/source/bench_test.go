@@ -46,11 +46,11 @@ func benchCluster() (services []*corev1.Service, endpoints []*discoveryv1.Endpoi
 func build(b *source.Builder, services []*corev1.Service, endpoints []*discoveryv1.EndpointSlice) {
 	cs := make([]*source.ServiceObject, len(services))
 	for i, s := range services {
-		cs[i] = source.Service(s)
+		cs[i] = source.ConvertService(s)
 	}
 	ce := make([]*source.SliceObject, len(endpoints))
 	for i, s := range endpoints {
-		ce[i], _ = source.Slice(s)
+		ce[i], _ = source.ConvertEndpointSlice(s)
 	}
 	b.Update(func(batch *source.Batch) {
 		batch.Services.Replace(cs)
@@ -93,7 +93,7 @@ func BenchmarkOneEndpointChange(b *testing.B) {
 		n++
 		e.Endpoints[7].Conditions.Ready = ready[n%2]
 		before := builder.Current()
-		o, _ := source.Slice(e)
+		o, _ := source.ConvertEndpointSlice(e)
 		builder.Update(func(batch *source.Batch) { batch.Slices.Set(o) })
 		if c := model.Diff(before, builder.Current()); len(c.Services) != 1 {
 			b.Fatalf("%d Services changed", len(c.Services))

@@ -20,7 +20,7 @@ import (
 // bgpFields makes objects of the kinds for BGP, for a fuzzer.
 func bgpFields(c *choices, selectors func() []fields) (all []fields) {
 	add := func(kind string, spec fields) {
-		all = append(all, apiFields(metallb.Version, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
+		all = append(all, apiFields(metallb.APIVersion, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
 			fields{"spec": spec}))
 	}
 	for range c.below(4) {
@@ -46,12 +46,12 @@ func withBGP(t *testing.T, kind, spec string) *source.Builder {
 	}
 	b := complete()
 	b.Update(func(batch *source.Batch) {
-		batch.Pools.Replace(nil)
-		batch.Rivals.Replace(nil)
+		batch.PoolConfigs.Replace(nil)
+		batch.MetalLBPods.Replace(nil)
 		noCustomPools(batch)
 		for _, k := range source.BGPKinds() {
 			if k.Name == kind {
-				k.Objects(batch).Set(metallb.ReadBGP(&u))
+				k.Objects(batch).Set(metallb.DecodeBGPObject(&u))
 			}
 		}
 	})
@@ -156,7 +156,7 @@ func TestAFaultyEntryOfTheConfigMapIsReportedWithoutItsPassword(t *testing.T) {
 		"bgp-communities: [a]":                             "line 1: bgp-communities must be a mapping",
 	} {
 		c := pools(t, text)
-		if got := fmt.Sprint(c.Err, c.Faults); !strings.Contains(got, want) || strings.Contains(got, "4711") {
+		if got := fmt.Sprint(c.Err, c.BGPErrors); !strings.Contains(got, want) || strings.Contains(got, "4711") {
 			t.Errorf("%s: got %s, want %s", text, got, want)
 		}
 	}
@@ -173,7 +173,7 @@ func TestAPasswordIsInNoFormOfTheConfiguration(t *testing.T) {
 
 func TestTheConfigurationIsUnknownUntilAllListsForBGPWereRead(t *testing.T) {
 	lists := []func(*source.Batch){func(b *source.Batch) { b.BGPSecrets.Replace(nil) }}
-	objects := map[string][]*metallb.BGPObject{"BGPPeer": {metallb.ReadBGP(&unstructured.Unstructured{
+	objects := map[string][]*metallb.BGPObject{"BGPPeer": {metallb.DecodeBGPObject(&unstructured.Unstructured{
 		Object: map[string]any{"kind": "BGPPeer",
 			"metadata": map[string]any{"namespace": metallb.PoolConfigNamespace, "name": "router"},
 			"spec": map[string]any{"myASN": 1, "peerASN": 2, "peerAddress": "192.0.2.1",
@@ -184,11 +184,11 @@ func TestTheConfigurationIsUnknownUntilAllListsForBGPWereRead(t *testing.T) {
 	for last := range lists {
 		b := complete()
 		b.Update(func(b *source.Batch) {
-			b.Pools.Replace(nil)
+			b.PoolConfigs.Replace(nil)
 			b.AddressPools.Replace(nil)
-			b.Advertisements.Replace(nil)
-			b.Rivals.Replace(nil)
-			b.ChartRivals.Replace(nil)
+			b.L2Advertisements.Replace(nil)
+			b.MetalLBPods.Replace(nil)
+			b.MetalLBChartPods.Replace(nil)
 		})
 		for _, list := range slices.Concat(lists[:last], lists[last+1:]) {
 			b.Update(list)
@@ -204,7 +204,7 @@ func TestALabelledNodeIsTakenOverWhenItsSpeakerIsGone(t *testing.T) {
 	b := withBGP(t, "BGPPeer", peer)
 	label := func(name, value string) func(*source.Batch) {
 		return func(b *source.Batch) {
-			b.Nodes.Set(source.Node(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name,
+			b.Nodes.Set(source.ConvertNode(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name,
 				Labels: map[string]string{model.BGPNodeLabel: value}}}))
 		}
 	}
@@ -213,10 +213,10 @@ func TestALabelledNodeIsTakenOverWhenItsSpeakerIsGone(t *testing.T) {
 		o := &corev1.Pod{Spec: corev1.PodSpec{NodeName: node}, Status: corev1.PodStatus{ContainerStatuses: running},
 			ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: component + node, DeletionTimestamp: deleted,
 				Labels: map[string]string{"app": "metallb", key: component}}}
-		return func(b *source.Batch) { source.Take(b, &b.Rivals, source.Read(o, source.RivalPod)) }
+		return func(b *source.Batch) { source.Store(b, &b.MetalLBPods, source.Convert(o, source.ConvertMetalLBPod)) }
 	}
 	gone := func(b *source.Batch) {
-		b.Rivals.Delete(model.ObjectName{Namespace: "metallb-system", Name: "speakerb"})
+		b.MetalLBPods.Delete(model.ObjectName{Namespace: "metallb-system", Name: "speakerb"})
 	}
 	for i, step := range []struct {
 		edit func(*source.Batch)
@@ -245,7 +245,7 @@ func TestNodesKeepTheLabelsThatBGPSelectsBy(t *testing.T) {
 		b.Update(func(b *source.Batch) {
 			b.Nodes.Set(&model.Node{Name: "n", Labels: map[string]string{"rack": "a", "other": "b"}})
 		})
-		if got := b.Current().NodeNamed("n").Labels; len(got) != 1 || got["rack"] != "a" {
+		if got := b.Current().NodeByName("n").Labels; len(got) != 1 || got["rack"] != "a" {
 			t.Errorf("%s: got %v", kind, got)
 		}
 	}
@@ -258,18 +258,18 @@ func TestAPeerThatCannotBeReadIsSetAsideAndKeepsItsSession(t *testing.T) {
 	u.SetNamespace("metallb-system")
 	u.SetName("x")
 	b.Update(func(b *source.Batch) {
-		source.Take(b, &b.BGPPeers,
-			source.Read(&u, func(*unstructured.Unstructured) (*metallb.BGPObject, bool) { panic("on purpose") }))
+		source.Store(b, &b.BGPPeers,
+			source.Convert(&u, func(*unstructured.Unstructured) (*metallb.BGPObject, bool) { panic("on purpose") }))
 	})
-	if s := b.Current(); len(s.SetAside) != 1 || len(s.LoadBalancing.Peers) != 1 || len(s.LoadBalancing.Notes) != 1 {
-		t.Errorf("got %v and %+v", s.SetAside, s.LoadBalancing)
+	if s := b.Current(); len(s.Quarantined) != 1 || len(s.LoadBalancing.Peers) != 1 || len(s.LoadBalancing.Notes) != 1 {
+		t.Errorf("got %v and %+v", s.Quarantined, s.LoadBalancing)
 	}
 }
 
 func TestThePasswordInASecretEndsBeforeItsNewline(t *testing.T) {
 	for _, text := range []string{"sesame ", "sesame \n", "sesame \r\n"} {
 		b := withBGP(t, "BGPPeer", peer+"passwordSecret: {name: md5}")
-		secret, _ := metallb.BGPSecretOf(&corev1.Secret{Data: map[string][]byte{"password": []byte(text)},
+		secret, _ := metallb.ConvertBGPSecret(&corev1.Secret{Data: map[string][]byte{"password": []byte(text)},
 			ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "md5"}})
 		b.Update(func(b *source.Batch) { b.BGPSecrets.Replace([]metallb.BGPSecret{secret}) })
 		if got := string(b.Current().LoadBalancing.Peers[0].Session.Password); got != "sesame " {

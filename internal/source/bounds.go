@@ -46,7 +46,7 @@ func CheckSize(o metav1.Object) error {
 		size := 0
 		for blocked := range strings.SplitSeq(o.Data["block-user-agents"]+","+o.Data["block-referers"], ",") {
 			if size <= maxRegexSize {
-				size += regexsize.Of(strings.Trim(strings.ReplaceAll(blocked, `\\`, `\`), "\"'~* \t\r\n"))
+				size += regexsize.Estimate(strings.Trim(strings.ReplaceAll(blocked, `\\`, `\`), "\"'~* \t\r\n"))
 			}
 		}
 		return atMost(maxRegexSize, "or more steps in regular expressions", size)
@@ -74,7 +74,7 @@ func atMost(limit int, what string, factors ...int) error {
 
 func checkIngressSize(o *networkingv1.Ingress) error {
 	aliases, hosts, paths := ingress.CountAliases(o.Annotations), len(o.Spec.Rules), 0
-	size := regexsize.Of(o.Annotations[nginx.Prefix+"canary-by-header-pattern"])
+	size := regexsize.Estimate(o.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
 	for _, t := range o.Spec.TLS {
 		hosts += max(1, len(t.Hosts))
 	}
@@ -85,7 +85,7 @@ func checkIngressSize(o *networkingv1.Ingress) error {
 		paths += len(r.HTTP.Paths)
 		for _, p := range r.HTTP.Paths {
 			if size <= maxRegexSize {
-				size += regexsize.Of(p.Path) // another Ingress of the host may make it a regular expression
+				size += regexsize.Estimate(p.Path) // another Ingress of the host may make it a regular expression
 			}
 		}
 	}

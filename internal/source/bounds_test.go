@@ -93,10 +93,10 @@ func TestObjectsThatWouldTakeTooMuchAreRefused(t *testing.T) {
 
 func TestAnObjectThatIsTooLargeIsSetAside(t *testing.T) {
 	b := cluster(t)
-	readService(b, newService("web", "10.96.0.1", ""), works(source.Service))
+	readService(b, newService("web", "10.96.0.1", ""), works(source.ConvertService))
 	large := newService("web", "10.96.0.1", "")
 	large.Spec.Ports, large.Spec.ExternalIPs = make([]corev1.ServicePort, 20_000), numbered(50_000, "198.18.@")
-	readService(b, large, works(source.Service))
+	readService(b, large, works(source.ConvertService))
 	for _, o := range []*networkingv1.Ingress{
 		shop("public", "/public", "server-alias", repeated(30_000, "a#", ",")),
 		shop("secret", "/secret"+strings.Repeat("a{1000}", 1000), "auth-url", "http://auth.test"),
@@ -104,13 +104,13 @@ func TestAnObjectThatIsTooLargeIsSetAside(t *testing.T) {
 		if got := answerer(t, b.Current(), "/"); got != "open" {
 			t.Errorf("before Ingress %s, the host is %s", o.Name, got)
 		}
-		readIngress(b, o, works(ingress.Read))
+		readIngress(b, o, works(ingress.Convert))
 	}
 	s := b.Current()
 	want := "Service default/web is set aside, because it has 1000040000 pairs of a port and an address, and the limit " +
 		"is 200000; until it is changed, its last good version stays in force"
-	if len(s.SetAside) != 3 || s.SetAside[2].String() != want || len(s.Service(web("web")).Frontends) != 1 ||
+	if len(s.Quarantined) != 3 || s.Quarantined[2].String() != want || len(s.Service(web("web")).Frontends) != 1 ||
 		answerer(t, s, "/secret") != "closed" {
-		t.Errorf("set aside are %v, and /secret is %s", s.SetAside, answerer(t, s, "/secret"))
+		t.Errorf("set aside are %v, and /secret is %s", s.Quarantined, answerer(t, s, "/secret"))
 	}
 }

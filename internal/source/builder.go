@@ -64,7 +64,7 @@ type Builder struct {
 
 // NewBuilder makes a Builder without objects.
 func NewBuilder() *Builder {
-	b := &Builder{world: newWorld(), joined: model.Empty(), held: held{}}
+	b := &Builder{world: newWorld(), joined: model.EmptySnapshot(), held: held{}}
 	b.current.Store(b.joined)
 	return b
 }
@@ -80,7 +80,7 @@ func (b *Builder) Update(edit func(*Batch)) {
 	last := b.joined
 	b.joined = b.world.next(last)
 	switch {
-	case b.joined.Same(last):
+	case b.joined.SameContent(last):
 		b.publish(b.Current())
 	case len(b.held) == 0:
 		b.publish(b.joined)
@@ -95,8 +95,8 @@ func (b *Builder) publish(s *model.Snapshot) {
 	for _, h := range b.held {
 		aside = append(aside, h.objects...)
 	}
-	last, next := b.Current(), s.With(func(e *model.Edit) { e.SetAsides(aside) })
-	if next.Same(last) {
+	last, next := b.Current(), s.Edit(func(e *model.Editor) { e.SetQuarantined(aside) })
+	if next.SameContent(last) {
 		return
 	}
 	next.Revision = last.Revision + 1

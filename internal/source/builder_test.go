@@ -48,7 +48,7 @@ func newSlice(name, service string, addrs ...string) *discoveryv1.EndpointSlice 
 
 func slice(t testing.TB, s *discoveryv1.EndpointSlice) *source.SliceObject {
 	t.Helper()
-	o, ok := source.Slice(s)
+	o, ok := source.ConvertEndpointSlice(s)
 	if !ok {
 		t.Fatalf("slice %s was not converted", s.Name)
 	}
@@ -81,7 +81,7 @@ func TestNothingIsShownBeforeEveryKindWasReadOnce(t *testing.T) {
 	defer cancel()
 	steps := []func(*source.Batch){
 		func(t *source.Batch) {
-			t.Services.Replace([]*source.ServiceObject{source.Service(newService("web", "10.96.0.20", ""))})
+			t.Services.Replace([]*source.ServiceObject{source.ConvertService(newService("web", "10.96.0.20", ""))})
 		},
 		func(t *source.Batch) { t.Nodes.Replace(nil) },
 		func(t *source.Batch) { t.Namespaces.Replace([]source.Namespace{{Name: "default"}}) },
@@ -91,8 +91,8 @@ func TestNothingIsShownBeforeEveryKindWasReadOnce(t *testing.T) {
 	}
 	for i, step := range steps {
 		b.Update(step)
-		if s := b.Current(); s.Complete || s.Len() > 0 || s.Revision != 0 || len(changed) > 0 {
-			t.Fatalf("after step %d: complete %t, %d Services, revision %d", i, s.Complete, s.Len(), s.Revision)
+		if s := b.Current(); s.Complete || s.ServiceCount() > 0 || s.Revision != 0 || len(changed) > 0 {
+			t.Fatalf("after step %d: complete %t, %d Services, revision %d", i, s.Complete, s.ServiceCount(), s.Revision)
 		}
 	}
 	b.Update(func(b *source.Batch) {
@@ -116,7 +116,7 @@ func TestABatchIsOneRevision(t *testing.T) {
 	before := b.Current().Revision
 	b.Update(func(batch *source.Batch) {
 		for i := range 10 {
-			batch.Services.Set(source.Service(newService(fmt.Sprint("web-", i), fmt.Sprint("10.96.0.", i+1), "")))
+			batch.Services.Set(source.ConvertService(newService(fmt.Sprint("web-", i), fmt.Sprint("10.96.0.", i+1), "")))
 		}
 		batch.Nodes.Set(&model.Node{Name: "node1"})
 		batch.Namespaces.Set(source.Namespace{Name: "default"})
@@ -127,11 +127,11 @@ func TestABatchIsOneRevision(t *testing.T) {
 }
 
 func TestObjectsThatSayNothingNewMakeNoRevision(t *testing.T) {
-	b := complete(source.Service(newService("web", "10.96.0.20", "")))
+	b := complete(source.ConvertService(newService("web", "10.96.0.20", "")))
 	node := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}}
 	b.Update(func(batch *source.Batch) {
 		batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
-		batch.Nodes.Set(source.Node(&node))
+		batch.Nodes.Set(source.ConvertNode(&node))
 		batch.Namespaces.Set(source.Namespace{Name: "default"})
 	})
 	before := b.Current()
@@ -144,9 +144,9 @@ func TestObjectsThatSayNothingNewMakeNoRevision(t *testing.T) {
 	labelled.Labels = map[string]string{"app": "web"}
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeMemoryPressure, Status: corev1.ConditionFalse}}
 	b.Update(func(batch *source.Batch) {
-		batch.Services.Set(source.Service(labelled))
+		batch.Services.Set(source.ConvertService(labelled))
 		batch.Slices.Set(slice(t, annotated))
-		batch.Nodes.Set(source.Node(&node))
+		batch.Nodes.Set(source.ConvertNode(&node))
 		batch.Namespaces.Set(source.Namespace{Name: "default"})
 		batch.Services.Delete(web("none"))
 		batch.Slices.Delete(model.ObjectName{Namespace: "default", Name: "none"})
@@ -159,8 +159,8 @@ func TestObjectsThatSayNothingNewMakeNoRevision(t *testing.T) {
 }
 
 func TestUnchangedServicesAndSlicesAreShared(t *testing.T) {
-	b := complete(source.Service(newService("web", "10.96.0.20", "")),
-		source.Service(newService("other", "10.96.0.21", "")))
+	b := complete(source.ConvertService(newService("web", "10.96.0.20", "")),
+		source.ConvertService(newService("other", "10.96.0.21", "")))
 	b.Update(func(batch *source.Batch) {
 		batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5")))
 		batch.Slices.Set(slice(t, newSlice("web-2", "web", "10.244.1.6")))
@@ -184,14 +184,16 @@ func TestUnchangedServicesAndSlicesAreShared(t *testing.T) {
 func TestSlicesMayComeBeforeTheirServiceAndOutliveIt(t *testing.T) {
 	b := complete()
 	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
-	if b.Current().Len() != 0 || b.Current().Revision != 1 {
+	if b.Current().ServiceCount() != 0 || b.Current().Revision != 1 {
 		t.Fatalf("a slice alone is nothing to publish:\n%s", text(b.Current()))
 	}
-	set := func(batch *source.Batch) { batch.Services.Set(source.Service(newService("web", "10.96.0.20", ""))) }
+	set := func(batch *source.Batch) {
+		batch.Services.Set(source.ConvertService(newService("web", "10.96.0.20", "")))
+	}
 	b.Update(set)
 	want := text(b.Current())
 	b.Update(func(batch *source.Batch) { batch.Services.Delete(web("web")) })
-	if b.Current().Len() != 0 {
+	if b.Current().ServiceCount() != 0 {
 		t.Fatal("the Service is still there")
 	}
 	b.Update(set)
@@ -202,12 +204,12 @@ func TestSlicesMayComeBeforeTheirServiceAndOutliveIt(t *testing.T) {
 
 func TestAServiceMayGoAndComeBackInOneBatch(t *testing.T) {
 	for range 20 { // maps are walked in random order
-		b := complete(source.Service(newService("web", "10.96.0.20", "")))
+		b := complete(source.ConvertService(newService("web", "10.96.0.20", "")))
 		b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.5"))) })
 		b.Update(func(batch *source.Batch) {
 			batch.Services.Delete(web("web"))
 			batch.Slices.Delete(model.ObjectName{Namespace: "default", Name: "web-1"})
-			batch.Services.Set(source.Service(newService("web", "10.96.0.21", "")))
+			batch.Services.Set(source.ConvertService(newService("web", "10.96.0.21", "")))
 		})
 		if s := b.Current().Service(web("web")); s == nil || len(s.Slices) != 0 || s.ClusterIPs[0].String() != "10.96.0.21" {
 			t.Fatalf("after the batch:\n%s", text(b.Current()))
@@ -254,10 +256,10 @@ func TestTheOrderOfEventsDoesNotMatter(t *testing.T) {
 		fresh := complete()
 		fresh.Update(func(batch *source.Batch) {
 			for _, s := range services {
-				batch.Services.Set(source.Service(s))
+				batch.Services.Set(source.ConvertService(s))
 			}
 			for _, s := range endpoints {
-				o, _ := source.Slice(s)
+				o, _ := source.ConvertEndpointSlice(s)
 				batch.Slices.Set(o)
 			}
 		})
@@ -283,14 +285,14 @@ func drawEvent(t *rapid.T, batch *source.Batch, services map[string]*corev1.Serv
 			rapid.SampledFrom([]string{"", "192.0.2.1", "192.0.2.2"}).Draw(t, "external"))
 		s.CreationTimestamp = metav1.NewTime(time.Unix(int64(rapid.IntRange(1, 2).Draw(t, "age")), 0))
 		services[name] = s
-		batch.Services.Set(source.Service(s))
+		batch.Services.Set(source.ConvertService(s))
 	case 1:
 		delete(services, name)
 		batch.Services.Delete(web(name))
 	case 2:
 		s := newSlice(slice, name, fmt.Sprint("10.244.1.", rapid.IntRange(1, 9).Draw(t, "endpoint")))
 		endpoints[slice] = s
-		o, _ := source.Slice(s)
+		o, _ := source.ConvertEndpointSlice(s)
 		batch.Slices.Set(o)
 	case 3:
 		delete(endpoints, slice)
@@ -325,9 +327,9 @@ func TestNoAddressHasTwoServices(t *testing.T) {
 
 func TestRefusedExternalIPsAreNotServedAndSaidSo(t *testing.T) {
 	b := source.NewBuilder()
-	b.Update(func(t *source.Batch) { t.Policy = source.Policy{RefuseExternalIPs: true} })
+	b.Update(func(t *source.Batch) { t.Restrictions = source.AdminRestrictions{RefuseExternalIPs: true} })
 	b.Update(func(t *source.Batch) {
-		t.Services.Replace([]*source.ServiceObject{source.Service(newService("web", "10.96.0.1", "192.0.2.1"))})
+		t.Services.Replace([]*source.ServiceObject{source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1"))})
 		t.Slices.Replace(nil)
 		t.Nodes.Replace(nil)
 		t.Namespaces.Replace(nil)
@@ -337,7 +339,9 @@ func TestRefusedExternalIPsAreNotServedAndSaidSo(t *testing.T) {
 		t.Errorf("frontends %v, warnings %q", s.Frontends, s.Findings)
 	}
 	revision := b.Current().Revision
-	b.Update(func(t *source.Batch) { t.Services.Set(source.Service(newService("web", "10.96.0.1", "192.0.2.1"))) })
+	b.Update(func(t *source.Batch) {
+		t.Services.Set(source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1")))
+	})
 	if b.Current().Revision != revision {
 		t.Error("the same object again made a revision")
 	}
@@ -365,9 +369,9 @@ func TestNoServiceTakesWhereAgentsReachTheAPI(t *testing.T) {
 			o.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: c.balancer}}
 		}
 		b := source.NewBuilder()
-		b.Update(func(t *source.Batch) { t.ReserveAPI(netip.MustParseAddrPort(c.api + ":6443")) })
+		b.Update(func(t *source.Batch) { t.ReserveAPIAddr(netip.MustParseAddrPort(c.api + ":6443")) })
 		b.Update(func(t *source.Batch) {
-			t.Services.Replace([]*source.ServiceObject{source.Service(o)})
+			t.Services.Replace([]*source.ServiceObject{source.ConvertService(o)})
 			t.Slices.Replace(nil)
 			t.Nodes.Replace([]*model.Node{{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(node)}}})
 			t.Namespaces.Replace(nil)
@@ -388,8 +392,8 @@ func TestNoServiceTakesThePortsOfThePolicy(t *testing.T) {
 	o.Spec.Ports = []corev1.ServicePort{{Port: 10053}}
 	b := source.NewBuilder()
 	b.Update(func(t *source.Batch) {
-		t.Policy.Ports = []model.SystemPort{{Protocol: model.TCP, Port: 10053, Owner: "DNS"}}
-		t.Services.Replace([]*source.ServiceObject{source.Service(o)})
+		t.Restrictions.SystemPorts = []model.SystemPort{{Protocol: model.TCP, Port: 10053, Owner: "DNS"}}
+		t.Services.Replace([]*source.ServiceObject{source.ConvertService(o)})
 		t.Slices.Replace(nil)
 		t.Nodes.Replace([]*model.Node{{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(node)}}})
 		t.Namespaces.Replace(nil)
@@ -408,16 +412,16 @@ func TestNodesAnswerNodePortsWhereThePolicySays(t *testing.T) {
 	} {
 		b := complete()
 		b.Update(func(t *source.Batch) {
-			var p source.Policy
+			var p source.AdminRestrictions
 			for _, r := range strings.Fields(c.ranges) {
-				p.NodePorts = append(p.NodePorts, netip.MustParsePrefix(r))
+				p.NodePortRanges = append(p.NodePortRanges, netip.MustParsePrefix(r))
 			}
-			t.Policy = p
+			t.Restrictions = p
 			t.Nodes.Set(&model.Node{Name: "node1", Addrs: []netip.Addr{
 				netip.MustParseAddr("192.0.2.11"), netip.MustParseAddr("172.30.0.11"), netip.MustParseAddr("fd00::11"),
 			}})
 		})
-		n := b.Current().NodeNamed("node1")
+		n := b.Current().NodeByName("node1")
 		if got := fmt.Sprint(n.NodePortAddrs(false), n.NodePortAddrs(true)); got != c.want {
 			t.Errorf("%s: NodePorts are answered at %s, want %s", c.name, got, c.want)
 		}
@@ -427,15 +431,17 @@ func TestNodesAnswerNodePortsWhereThePolicySays(t *testing.T) {
 func TestTheLastOfManyServicesKeepsItsAddress(t *testing.T) {
 	var all []*source.ServiceObject
 	for i := range 200 {
-		all = append(all, source.Service(newService(fmt.Sprint("s", i), fmt.Sprint("10.96.1.", i), "")))
+		all = append(all, source.ConvertService(newService(fmt.Sprint("s", i), fmt.Sprint("10.96.1.", i), "")))
 	}
 	b := complete(all...)
 	b.Update(func(b *source.Batch) { b.Services.Replace(all[:1]) }) // the maps shrink
-	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(newService("rival", "10.96.2.1", "10.96.1.0"))) })
-	if s := b.Current(); s.Len() != 2 || len(s.Service(web("rival")).Frontends) != 1 {
+	b.Update(func(b *source.Batch) {
+		b.Services.Set(source.ConvertService(newService("rival", "10.96.2.1", "10.96.1.0")))
+	})
+	if s := b.Current(); s.ServiceCount() != 2 || len(s.Service(web("rival")).Frontends) != 1 {
 		t.Errorf("the rival must get only its ClusterIP:\n%s", text(s))
 	}
-	if b.Update(func(b *source.Batch) { b.Services.Replace(nil) }); b.Current().Len() != 0 {
+	if b.Update(func(b *source.Batch) { b.Services.Replace(nil) }); b.Current().ServiceCount() != 0 {
 		t.Errorf("Services are left:\n%s", text(b.Current()))
 	}
 }

@@ -21,15 +21,15 @@ type SecretObject struct {
 
 	cas, revoked []byte // its keys ca.crt and ca.crl
 	// authorities parses them when an Ingress first asks, because few are ever used. It is nil without a Secret.
-	authorities func() (*model.Authorities, error)
+	authorities func() (*model.CABundle, error)
 }
 
-// Secret converts an API object; ok is false if its type is not kubernetes.io/tls.
-func Secret(o *corev1.Secret) (out *SecretObject, ok bool) {
+// ConvertTLSSecret converts an API object; ok is false if its type is not kubernetes.io/tls.
+func ConvertTLSSecret(o *corev1.Secret) (out *SecretObject, ok bool) {
 	if o.Type != corev1.SecretTypeTLS {
 		return nil, false
 	}
-	return NamedSecret(o), true
+	return ConvertNamedSecret(o), true
 }
 
 const missingSecret, missingConfigMap = "there is no such Secret", "there is no such ConfigMap"
@@ -42,14 +42,14 @@ func whyMissing(refused error, otherwise string) string {
 	return otherwise
 }
 
-// NoSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
-func NoSecret(name model.ObjectName, refused error) *SecretObject {
+// MissingSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
+func MissingSecret(name model.ObjectName, refused error) *SecretObject {
 	return &SecretObject{Name: name, Problem: whyMissing(refused, missingSecret)}
 }
 
-// NamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the key, and
-// no error text contains any part of it.
-func NamedSecret(o *corev1.Secret) *SecretObject {
+// ConvertNamedSecret converts a Secret of any type, as ingress-nginx does. It is pure. Only the certificate holds the
+// key, and no error text contains any part of it.
+func ConvertNamedSecret(o *corev1.Secret) *SecretObject {
 	out := &SecretObject{Name: model.NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
 	out.authorities = sync.OnceValues(out.readAuthorities)
 	cert, key := withoutBOMs(o.Data[corev1.TLSCertKey]), withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
@@ -88,8 +88,8 @@ func (s *SecretObject) equal(o *SecretObject) bool {
 	return s.Certificate == nil || slices.EqualFunc(s.Certificate.Chain, o.Certificate.Chain, bytes.Equal)
 }
 
-// ClassObject is an IngressClass.
-type ClassObject struct {
+// IngressClassObject is an IngressClass.
+type IngressClassObject struct {
 	Name   string
 	Served bool // its controller is minato
 
@@ -99,8 +99,14 @@ type ClassObject struct {
 	namespace, instance string
 }
 
-// IngressClass converts an API object. It is pure.
-func IngressClass(o *networkingv1.IngressClass) *ClassObject {
-	return &ClassObject{Name: o.Name, Served: o.Spec.Controller == ingress.Controller, parameters: ParametersOf(o),
-		controller: o.Spec.Controller, namespace: o.Annotations[annotationNamespace], instance: o.Labels[labelInstance]}
+// ConvertIngressClass converts an API object. It is pure.
+func ConvertIngressClass(o *networkingv1.IngressClass) *IngressClassObject {
+	return &IngressClassObject{
+		Name:       o.Name,
+		Served:     o.Spec.Controller == ingress.ControllerName,
+		parameters: ClassParametersRef(o),
+		controller: o.Spec.Controller,
+		namespace:  o.Annotations[annotationNamespace],
+		instance:   o.Labels[labelInstance],
+	}
 }

@@ -52,7 +52,7 @@ func (k claim) allocation(r *record) int {
 	switch {
 	case !slices.Contains(r.object.LoadBalancerAddrs, k.addr.Addr()):
 		return 0
-	case r.object.LoadBalancer.Author == model.ByCloud:
+	case r.object.LoadBalancer.StatusAuthor == model.AuthorCloud:
 		return 1
 	}
 	return 2

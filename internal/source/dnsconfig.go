@@ -31,17 +31,17 @@ type DNSConfigMap struct {
 
 func (c *DNSConfigMap) objectName() model.ObjectName { return c.name }
 
-// DNSConfig converts a ConfigMap of CoreDNS; ok is false for any other. It is pure.
-func DNSConfig(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
+// ConvertDNSConfigMap converts a ConfigMap of CoreDNS; ok is false for any other. It is pure.
+func ConvertDNSConfigMap(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
 	if o.Namespace != DNSConfigNamespace || o.Name != DNSConfigName && o.Name != DNSConfigCustomName {
 		return nil, false
 	}
-	return &DNSConfigMap{model.NameOf(o), Files(o)}, true
+	return &DNSConfigMap{model.NameOf(o), ConfigMapFiles(o)}, true
 }
 
-// Files returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into binaryData,
-// even if only a comment is in another encoding. The caller must not change the result.
-func Files(o *corev1.ConfigMap) map[string]string {
+// ConfigMapFiles returns the files that a volume with a ConfigMap has. kubectl puts a file that is not UTF-8 into
+// binaryData, even if only a comment is in another encoding. The caller must not change the result.
+func ConfigMapFiles(o *corev1.ConfigMap) map[string]string {
 	if len(o.BinaryData) == 0 {
 		return o.Data
 	}
@@ -55,7 +55,7 @@ func Files(o *corev1.ConfigMap) map[string]string {
 
 // dnsConfig joins the ConfigMaps, which are nil if there are none. Without any file there is no configuration.
 func dnsConfig(main, custom *DNSConfigMap) *model.DNSConfig {
-	c := &model.DNSConfig{Custom: map[string]string{}, Maps: map[string]string{}}
+	c := &model.DNSConfig{Custom: map[string]string{}, ConfigMaps: map[string]string{}}
 	if main != nil {
 		c.Corefile = main.data["Corefile"]
 	}
@@ -64,16 +64,16 @@ func dnsConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 			continue
 		}
 		for file, text := range m.data { // such as NodeHosts of k3s
-			c.Custom[file], c.Maps[file] = text, m.name.Name
+			c.Custom[file], c.ConfigMaps[file] = text, m.name.Name
 		}
 	}
 	delete(c.Custom, "Corefile")
-	delete(c.Maps, "Corefile")
+	delete(c.ConfigMaps, "Corefile")
 	if c.Corefile == "" && len(c.Custom) == 0 {
 		return nil
 	}
 	if main == nil { // Events about the configuration as a whole need a ConfigMap that exists
-		c.Maps["Corefile"] = custom.name.Name
+		c.ConfigMaps["Corefile"] = custom.name.Name
 	}
 	return c
 }

@@ -24,7 +24,7 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 	})
 	set := func(o *corev1.ConfigMap) {
 		t.Helper()
-		c, ok := DNSConfig(o)
+		c, ok := ConvertDNSConfigMap(o)
 		if !ok {
 			t.Fatalf("%s/%s was not taken", o.Namespace, o.Name)
 		}
@@ -32,32 +32,32 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 			if o.Name == DNSConfigName {
 				b.DNSConfigs.Set(c)
 			} else {
-				b.DNSCustom.Set(c)
+				b.CustomDNSConfigs.Set(c)
 			}
 		})
 	}
-	if c, ok := DNSConfig(configMap("default", "coredns", "Corefile", ". {}")); ok {
+	if c, ok := ConvertDNSConfigMap(configMap("default", "coredns", "Corefile", ". {}")); ok {
 		t.Errorf("one of another namespace was taken: %v", c)
 	}
-	if b.Current().DNSKnown {
+	if b.Current().DNSSynced {
 		t.Error("the configuration is known before it was read")
 	}
 	b.Update(func(b *Batch) { b.DNSConfigs.Replace(nil) })
-	if b.Current().DNSKnown {
+	if b.Current().DNSSynced {
 		t.Error("the configuration is known before coredns-custom was read")
 	}
-	b.Update(func(b *Batch) { b.DNSCustom.Replace(nil) })
-	if !b.Current().DNSKnown || b.Current().DNS != nil {
+	b.Update(func(b *Batch) { b.CustomDNSConfigs.Replace(nil) })
+	if !b.Current().DNSSynced || b.Current().DNS != nil {
 		t.Error("that there is no configuration is not known")
 	}
 	set(configMap("kube-system", "coredns-custom", "a.server", "stub"))
-	if c := b.Current().DNS; c == nil || c.Custom["a.server"] != "stub" || c.Maps["Corefile"] != "coredns-custom" {
+	if c := b.Current().DNS; c == nil || c.Custom["a.server"] != "stub" || c.ConfigMaps["Corefile"] != "coredns-custom" {
 		t.Errorf("coredns-custom alone gives %+v", c)
 	}
 	set(configMap("kube-system", "coredns", "Corefile", "main"))
 	first := b.Current()
 	if c := first.DNS; c == nil || c.Corefile != "main" || c.Custom["a.server"] != "stub" ||
-		c.Maps["a.server"] != "coredns-custom" {
+		c.ConfigMaps["a.server"] != "coredns-custom" {
 		t.Errorf("got %+v", c)
 	}
 	set(configMap("kube-system", "coredns", "Corefile", "main"))
@@ -66,7 +66,7 @@ func TestTheConfigurationOfDNSComesFromTwoConfigMaps(t *testing.T) {
 	}
 	b.Update(func(b *Batch) { b.DNSConfigs.Delete(model.ObjectName{Namespace: "other", Name: "coredns"}) })
 	b.Update(func(b *Batch) {
-		b.DNSCustom.Delete(model.ObjectName{Namespace: "kube-system", Name: "coredns-custom"})
+		b.CustomDNSConfigs.Delete(model.ObjectName{Namespace: "kube-system", Name: "coredns-custom"})
 	})
 	if c := b.Current().DNS; c == nil || c.Corefile != "main" || len(c.Custom) != 0 {
 		t.Errorf("without coredns-custom: %+v", c)
@@ -81,7 +81,7 @@ func TestAFileThatIsNotUTF8CountsLikeAnyOther(t *testing.T) {
 	const latin1, shiftJIS = "# f\xfcr alle\n. {\n}", "# \x95\x5c\n"
 	o := configMap(DNSConfigNamespace, DNSConfigName, "NodeHosts", "192.0.2.1 n1")
 	o.BinaryData = map[string][]byte{"Corefile": []byte(latin1), "more.override": []byte(shiftJIS)}
-	main, _ := DNSConfig(o)
+	main, _ := ConvertDNSConfigMap(o)
 	if c := dnsConfig(main, nil); c.Corefile != latin1 || c.Custom["more.override"] != shiftJIS || len(c.Custom) != 2 {
 		t.Errorf("got %+v", c)
 	}

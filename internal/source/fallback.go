@@ -20,7 +20,7 @@ import (
 // let in clients whom the newest one may keep out, and without it, the object's addresses and paths must not go to
 // others.
 
-// The values of model.SetAside.Instead.
+// The values of model.QuarantinedObject.Instead.
 const (
 	lastGoodStays   = "its last good version stays in force"
 	withoutEffect   = "it has no effect"
@@ -68,16 +68,16 @@ func specialFallback(o metav1.Object, last any, known bool) (fallback any, inste
 			return &ServiceObject{*withoutBalancers(&last.Service)}, balancersClosed
 		}
 	case *model.Ingress:
-		if api := o.(*networkingv1.Ingress); ingress.MayProtect(api) {
+		if api := o.(*networkingv1.Ingress); ingress.MayRestrictAccess(api) {
 			return closedUnread(api)
 		}
 	case *PasswordObject: // a user may have been removed
-		return NoPasswords(name, errSetAside), usersClosed
-	case *ControllerMap: // it may ask for protection
-		g := nginx.ReadConfigMap(name, nil)
-		g.Protecting = []string{"all of them (the ConfigMap is set aside)"}
-		g.Closed.All = g.Protecting
-		return &ControllerMap{Name: name, labels: o.GetLabels(), global: g}, classClosed
+		return MissingPasswordSecret(name, errSetAside), usersClosed
+	case *NginxConfigMap: // it may ask for protection
+		g := nginx.ParseConfigMap(name, nil)
+		g.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
+		g.FailClosed.All = g.AccessControlKeys
+		return &NginxConfigMap{Name: name, labels: o.GetLabels(), global: g}, classClosed
 	case *metallb.PoolConfig: // for an error, the last valid version stays
 		return &metallb.PoolConfig{Name: name, UID: string(o.GetUID()), Err: errSetAside}, instead
 	case *metallb.PoolObject:
@@ -85,19 +85,22 @@ func specialFallback(o metav1.Object, last any, known bool) (fallback any, inste
 	case *metallb.AdvertisementObject:
 		return metallb.InvalidAdvertisement(objectOf(o), errSetAside), instead
 	case *metallb.BGPObject:
-		return metallb.InvalidBGP(objectOf(o), errSetAside), instead
+		return metallb.InvalidBGPObject(objectOf(o), errSetAside), instead
 	case *SecretObject:
 		if !known {
-			return NoSecret(name, errSetAside), instead
+			return MissingSecret(name, errSetAside), instead
 		}
 	case *HeadersObject:
 		if !known {
-			return NoHeaders(name, errSetAside), instead
+			return MissingHeadersConfigMap(name, errSetAside), instead
 		}
 	case *model.Node:
 		if !known {
 			conditions := corev1.NodeStatus{Conditions: o.(*corev1.Node).Status.Conditions}
-			return bareNode(Node(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name.Name}, Status: conditions})), instead
+			return bareNode(ConvertNode(&corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: name.Name},
+				Status:     conditions,
+			})), instead
 		}
 	}
 	return nil, ""
@@ -129,42 +132,42 @@ func withoutBalancers(s *model.Service) *model.Service {
 
 // closedUnread closes the paths of an Ingress that could not be read, or else its hosts.
 func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead string) {
-	plain := ingress.OnlyMatching(o)
+	plain := ingress.KeepRoutingAnnotations(o)
 	var i *model.Ingress
 	guard.Run(func() { // after a panic, i is nil
 		if CheckSize(plain) == nil {
-			i = ingress.Read(plain)
+			i = ingress.Convert(plain)
 		}
 	})
-	if i != nil && !ingress.MayProtectHosts(o) {
-		return ingress.ClosedPaths(i), pathsClosed
+	if i != nil && !ingress.MayRestrictHosts(o) {
+		return ingress.FailClosedPaths(i), pathsClosed
 	}
 	if i == nil {
 		i = &model.Ingress{Name: model.NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time,
-			Class: ingress.ClassOf(o)}
+			Class: ingress.ClassName(o)}
 		for _, r := range o.Spec.Rules[:min(maxHosts, len(o.Spec.Rules))] {
 			i.Rules = append(i.Rules, model.IngressRule{Host: strings.ToLower(r.Host)})
 		}
 		if o.Spec.DefaultBackend != nil {
-			i.Default = &model.IngressBackend{}
+			i.DefaultBackend = &model.IngressBackend{}
 		}
 	}
-	return ingress.ClosedHosts(i), hostsClosed
+	return ingress.FailClosedHosts(i), hostsClosed
 }
 
 // fallback is a version of a part that may take the place of one whose plan panics.
 type fallback struct {
-	set     func(*model.Edit)
+	set     func(*model.Editor)
 	instead string
 }
 
 // fallbacksForUnplanned returns the fallbacks for a part, the best one first. good has its last good version, if any.
-func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallback {
+func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) []fallback {
 	service := func(s *model.Service, instead string) []fallback {
-		return []fallback{{func(e *model.Edit) { e.SetService(s) }, instead}}
+		return []fallback{{func(e *model.Editor) { e.SetService(s) }, instead}}
 	}
 	closed := func(i *model.Ingress, instead string) fallback {
-		return fallback{func(e *model.Edit) { e.SetIngress(i) }, instead}
+		return fallback{func(e *model.Editor) { e.SetIngress(i) }, instead}
 	}
 	switch p.Kind {
 	case model.ServicePart:
@@ -176,19 +179,19 @@ func fallbacksForUnplanned(p model.Part, newest, good *model.Snapshot) []fallbac
 		}
 	case model.IngressPart:
 		i, last := newest.Ingress(p.Name), good.Ingress(p.Name)
-		if i == nil || !i.Restricts() && i.Policy().Answer == nil {
+		if i == nil || !i.RestrictsAccess() && i.Policy().StaticResponse == nil {
 			break
 		}
-		all := []fallback{closed(ingress.ClosedPaths(i), pathsClosed), closed(ingress.ClosedHosts(i), hostsClosed)}
+		all := []fallback{closed(ingress.FailClosedPaths(i), pathsClosed), closed(ingress.FailClosedHosts(i), hostsClosed)}
 		if last != nil {
-			all = append(all, closed(ingress.ClosedPaths(last), pathsClosed))
+			all = append(all, closed(ingress.FailClosedPaths(last), pathsClosed))
 		}
 		return all
 	case model.GatewayPart: // its last good version may rest on a grant that is gone
-		return []fallback{{func(e *model.Edit) { e.Copy(model.Empty(), p) }, withoutEffect}}
+		return []fallback{{func(e *model.Editor) { e.CopyParts(model.EmptySnapshot(), p) }, withoutEffect}}
 	case model.NodePart:
-		if n := newest.NodeNamed(p.Name.Name); n != nil && good.NodeNamed(n.Name) == nil {
-			return []fallback{{func(e *model.Edit) { e.SetNode(bareNode(n)) }, withoutEffect}}
+		if n := newest.NodeByName(p.Name.Name); n != nil && good.NodeByName(n.Name) == nil {
+			return []fallback{{func(e *model.Editor) { e.SetNode(bareNode(n)) }, withoutEffect}}
 		}
 	}
 	return nil

@@ -18,8 +18,8 @@ import (
 // noPanic fails if a guard has caught a panic.
 func noPanic(t *testing.T, s *model.Snapshot) {
 	t.Helper()
-	if len(s.SetAside) > 0 {
-		t.Fatal(s.SetAside)
+	if len(s.Quarantined) > 0 {
+		t.Fatal(s.Quarantined)
 	}
 }
 
@@ -30,11 +30,11 @@ func planAll(t *testing.T, snapshots ...*model.Snapshot) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, spare := trial.New(trial.Config{Names: names.Try}), &model.Node{Name: "node1"}
+	plan, spare := trial.NewPlanner(trial.Config{PlanDNS: names.DryRun}), &model.Node{Name: "node1"}
 	for _, s := range snapshots {
 		noPanic(t, s)
-		if s = s.On(spare); s.NodeNamed("node1") != nil {
-			s = s.On(s.NodeNamed("node1"))
+		if s = s.ForNode(spare); s.NodeByName("node1") != nil {
+			s = s.ForNode(s.NodeByName("node1"))
 		}
 		plan = plan(s)
 		if err := names.Publish(t.Context(), s, nil); err != nil {

@@ -21,11 +21,11 @@ import (
 // hostile applies a batch that brings an object to a small world, checks the world, and takes the object away.
 func hostile(t *testing.T, set, remove func(*source.Batch)) {
 	t.Helper()
-	b := complete(source.Service(newService("web", "10.96.0.1", "192.0.2.1")),
-		source.Service(newService("db", "10.96.0.2", "")))
+	b := complete(source.ConvertService(newService("web", "10.96.0.1", "192.0.2.1")),
+		source.ConvertService(newService("db", "10.96.0.2", "")))
 	b.Update(func(t2 *source.Batch) {
 		t2.Slices.Set(slice(t, newSlice("web-1", "web", "10.244.1.1", "10.244.2.1")))
-		t2.Nodes.Set(source.Node(&corev1.Node{}))
+		t2.Nodes.Set(source.ConvertNode(&corev1.Node{}))
 	})
 	before := text(b.Current())
 	b.Update(set)
@@ -98,7 +98,7 @@ func FuzzService(f *testing.F) {
 		if json.Unmarshal(b, &o) != nil || o.Namespace == "default" && (o.Name == "web" || o.Name == "db") {
 			return
 		}
-		hostile(t, func(b *source.Batch) { b.Services.Set(source.Service(&o)) },
+		hostile(t, func(b *source.Batch) { b.Services.Set(source.ConvertService(&o)) },
 			func(b *source.Batch) { b.Services.Delete(model.ServiceName{Namespace: o.Namespace, Name: o.Name}) })
 	})
 }
@@ -114,7 +114,7 @@ func FuzzSlice(f *testing.F) {
 		if json.Unmarshal(b, &o) != nil || o.Namespace == "default" && o.Name == "web-1" {
 			return
 		}
-		s, ok := source.Slice(&o)
+		s, ok := source.ConvertEndpointSlice(&o)
 		if !ok {
 			return
 		}
@@ -134,7 +134,7 @@ func FuzzNode(f *testing.F) {
 		if json.Unmarshal(b, &o) != nil || o.Name == "" {
 			return
 		}
-		hostile(t, func(b *source.Batch) { b.Nodes.Set(source.Node(&o)) },
+		hostile(t, func(b *source.Batch) { b.Nodes.Set(source.ConvertNode(&o)) },
 			func(b *source.Batch) { b.Nodes.Delete(model.ObjectName{Name: o.Name}) })
 	})
 }
@@ -155,7 +155,7 @@ func FuzzIngress(f *testing.F) {
 		if json.Unmarshal(b, &o) == nil {
 			metav1.SetMetaDataAnnotation(&o.ObjectMeta, "kubernetes.io/ingress.class", "minato")
 			b := cluster(t)
-			readIngress(b, &o, works(ingress.Read))
+			readIngress(b, &o, works(ingress.Convert))
 			planAll(t, b.Current())
 		}
 	})

@@ -14,30 +14,31 @@ import (
 	reader "minato/internal/source/nginx"
 )
 
-var parameterNames = strings.Fields(reader.TrustKeys + " " + reader.ConnectionKeys + " client-body-timeout " +
+var parameterNames = strings.Fields(reader.TrustedProxyKeys + " " + reader.ConnectionKeys + " client-body-timeout " +
 	"proxy-read-timeout ssl-ciphers ssl-protocols hsts hsts-max-age use-gzip gzip-level gzip-types enable-brotli " +
 	"brotli-level brotli-min-length useGzip ssl_protocols keep-alve")
 
 // FuzzParameters: each key is in force or reported, and a tenant gains neither trust nor higher limits.
 func FuzzParameters(f *testing.F) {
 	fuzz(f, func(t *testing.T, c *choices) {
-		m := reader.ParameterMap{Name: web("p"), Data: someSettings(c, parameterNames), Tenant: pick(c, false, true)}
-		if m.Tenant {
-			m.Barred = []reader.Barred{reader.TrustByFlags}
+		m := reader.ParameterMap{Name: web("p"), Data: someSettings(c, parameterNames), TenantOwned: pick(c, false, true)}
+		if m.TenantOwned {
+			m.Ignored = []reader.IgnoredKeys{reader.IgnoreTrustedProxyKeys}
 		}
-		got := reader.ReadParameters(m)
-		if len(got.Unprotected) > 0 {
+		got := reader.ParseParameters(m)
+		if len(got.FailClosedSettings) > 0 {
 			return // nothing is served
 		}
-		told := "\n" + strings.Join(slices.Concat(got.Keys(), got.Findings.Texts()), "\n")
+		told := "\n" + strings.Join(slices.Concat(got.ParameterKeys(), got.Findings.Texts()), "\n")
 		for key := range m.Data {
 			if !strings.Contains(told, "\n"+key+"=") && !strings.Contains(told, "key "+key+" ") {
 				t.Errorf("%q: %s is neither in force nor reported:%s", m.Data, key, told)
 			}
 		}
-		if times := got.Connections; m.Tenant && (!reflect.ValueOf(got.Edge).IsZero() || times.Idle > 75*time.Second ||
-			max(times.Head, times.Body) > time.Minute) {
-			t.Errorf("%q gives a tenant %+v and %+v", m.Data, got.Edge, times)
+		if times := got.ClientTimeouts; m.TenantOwned && (!reflect.ValueOf(got.TrustedProxies).IsZero() ||
+			times.Idle > 75*time.Second ||
+			max(times.Header, times.Body) > time.Minute) {
+			t.Errorf("%q gives a tenant %+v and %+v", m.Data, got.TrustedProxies, times)
 		}
 	})
 }
@@ -97,7 +98,7 @@ func FuzzGateways(f *testing.F) {
 				"protocol": pick(c, "HTTP", "HTTPS", "TLS", "TCP", "UDP"), "tls": pick(c, nil, fields{"mode": "Passthrough"})}
 		}
 		survive(t, c, func() []fields {
-			front := apiFields("v1", "Service", "default", model.FrontOf(web("g")).Name, nil, fields{"spec": fields{
+			front := apiFields("v1", "Service", "default", model.GatewayService(web("g")).Name, nil, fields{"spec": fields{
 				"ports": []fields{{"name": "a", "port": 80, "targetPort": 28000}, {"name": "b", "port": 443, "targetPort": 28001}}}})
 			front["metadata"].(fields)["ownerReferences"] = []fields{{"kind": "Gateway", "uid": "g", "controller": true}}
 			gateway := gatewayFields("Gateway", "g", fields{"gatewayClassName": "minato",

@@ -20,14 +20,14 @@ import (
 // that does not read it waits for nothing.
 type GatewayObjects map[string]*Objects[*gateway.Object]
 
-// ReadGateway converts an object of any of gateway.AllKinds.
-func ReadGateway(u *unstructured.Unstructured) (*gateway.Object, error) {
-	return gateway.Read(u, ingress.Protects)
+// ConvertGatewayObject converts an object of any of gateway.AllKinds.
+func ConvertGatewayObject(u *unstructured.Unstructured) (*gateway.Object, error) {
+	return gateway.Convert(u, ingress.RestrictsAccess)
 }
 
 // readGatewayInput ignores an object that does not fit the types. It comes from a definition that is not upstream's.
 func readGatewayInput(u *unstructured.Unstructured) (_ *gateway.Object, misfit error) {
-	switch o, err := ReadGateway(u); {
+	switch o, err := ConvertGatewayObject(u); {
 	case err != nil:
 		return nil, err
 	case o.Unknown != "":
@@ -46,8 +46,8 @@ func newGatewayObjects() GatewayObjects {
 	return all
 }
 
-// Await keeps all objects from the snapshots until each kind is listed.
-func (all GatewayObjects) Await() {
+// RequireInitialList keeps all objects from the snapshots until each kind is listed.
+func (all GatewayObjects) RequireInitialList() {
 	for _, s := range all {
 		s.listed = false
 	}
@@ -81,14 +81,15 @@ type CAObject struct {
 	missing string            // why these cannot be read; empty if they can
 }
 
-// NoCAs stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
-func NoCAs(name model.ObjectName, refused error) *CAObject {
+// MissingCAConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's
+// answer.
+func MissingCAConfigMap(name model.ObjectName, refused error) *CAObject {
 	why := whyMissing(refused, missingConfigMap)
 	return &CAObject{Name: name, problem: why, missing: why}
 }
 
-// CAs converts a ConfigMap that has certificates in its key ca.crt.
-func CAs(o *corev1.ConfigMap) *CAObject {
+// ConvertCAConfigMap converts a ConfigMap that has certificates in its key ca.crt.
+func ConvertCAConfigMap(o *corev1.ConfigMap) *CAObject {
 	out := &CAObject{Name: model.NameOf(o), data: o.Data, missing: binaryKeys(o)}
 	text := withoutBOMs(append([]byte(o.Data["ca.crt"]), o.BinaryData["ca.crt"]...))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -108,7 +109,7 @@ func (w *world) touchGateways() {
 	touchAll(w.gateways, gateway.KindService, w.Services.changed)
 	for name, old := range w.Slices.changed {
 		if s := cmp.Or(old, w.Slices.known[name]); s != nil && s.Slice.ManagedBy == model.GatewayManager {
-			w.gateways.Touch(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: s.Service})
+			w.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindEndpoints, ObjectName: s.Service})
 		}
 	}
 	touchAll(w.gateways, gateway.KindSecret, w.Secrets.changed)
@@ -118,7 +119,7 @@ func (w *world) touchGateways() {
 
 func touchAll[T any](g *gateway.Graph, kind string, changed map[model.ObjectName]T) {
 	for name := range changed {
-		g.Touch(model.ObjectRef{Kind: kind, ObjectName: name})
+		g.Invalidate(model.ObjectRef{Kind: kind, ObjectName: name})
 	}
 }
 
@@ -142,26 +143,27 @@ func (w *world) commitGateways(out *model.GatewayAPI) {
 		}
 	}
 	slices.Sort(unread)
-	w.gateways.SetUnread(unread)
+	w.gateways.SetUnreadableKinds(unread)
 	w.gateways.Commit(w.cluster(), out)
-	if !out.Known {
-		out.Known = true
+	if !out.Synced {
+		out.Synced = true
 		for name := range out.ConfigMaps.All() {
-			out.Known = out.Known && (w.CAs.read(name) || w.Policy.AdoptAll)
+			out.Synced = out.Synced && (w.CAs.read(name) || w.Restrictions.TakeOverAll)
 		}
 	}
 }
 
 func (w *world) cluster() gateway.Cluster {
 	return gateway.Cluster{
-		Class: w.Policy.GatewayClass, AdoptAll: w.Policy.AdoptAll,
+		Class:       w.Restrictions.GatewayClass,
+		TakeOverAll: w.Restrictions.TakeOverAll,
 		Service: func(name model.ServiceName) *model.Service {
 			if o := w.Services.known[name]; o != nil {
 				return &o.Service
 			}
 			return nil
 		},
-		Leads: func(front model.ServiceName, port uint16) bool {
+		HasProxyEndpoint: func(front model.ServiceName, port uint16) bool {
 			r := w.services[front]
 			return r != nil && slices.ContainsFunc(r.slices, func(s *SliceObject) bool {
 				return s.Slice.ManagedBy == model.GatewayManager &&
@@ -175,19 +177,21 @@ func (w *world) cluster() gateway.Cluster {
 			return nil, "there is no such Secret of the type kubernetes.io/tls"
 		},
 		CAs: func(name model.ObjectName) ([][]byte, string) {
-			o := cmp.Or(w.CAs.known[name], NoCAs(name, nil))
+			o := cmp.Or(w.CAs.known[name], MissingCAConfigMap(name, nil))
 			return o.der, o.problem
 		},
 		Parameters: func(name model.ObjectName) (nginx.ParameterMap, bool) {
-			o := cmp.Or(w.CAs.known[name], NoCAs(name, nil))
-			return w.Policy.parameterMap(name, o.data, o.missing), w.CAs.read(name)
+			o := cmp.Or(w.CAs.known[name], MissingCAConfigMap(name, nil))
+			return w.Restrictions.parameterMap(name, o.data, o.missing), w.CAs.read(name)
 		},
-		HasStream: func(port uint16) bool { return model.HasUDPStream(w.takenOver(), port) },
-		Labels:    func(name string) map[string]string { return w.Namespaces.known[model.ObjectName{Name: name}].Labels },
+		HasUDPStream: func(port uint16) bool { return model.HasUDPStream(w.takenOver(), port) },
+		NamespaceLabels: func(name string) map[string]string {
+			return w.Namespaces.known[model.ObjectName{Name: name}].Labels
+		},
 	}
 }
 
 // gatewayObject identifies an object of the Gateway API for Events.
-func gatewayObject(o *model.Object) model.ConfigObject {
+func gatewayObject(o *model.ObjectMeta) model.ConfigObject {
 	return model.ConfigObject{APIVersion: model.GatewayGroup + "/v1", Kind: o.Ref.Kind, Name: o.Ref.ObjectName, UID: o.UID}
 }

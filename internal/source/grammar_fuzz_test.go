@@ -29,14 +29,14 @@ import (
 func survive(t *testing.T, c *choices, objects func() []fields, flags ...string) {
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) {
-		b.Policy.ShareHosts, b.Policy.SSLPassthrough = pick(c, false, true), pick(c, false, true)
-		b.Policy.TakeOverClass, b.Policy.TakeOverFlags = "nginx", strings.Join(flags, "\n")
-		b.Policy.DefaultCertificate = pick(c, model.ObjectName{}, web("cert"))
+		b.Restrictions.ShareHosts, b.Restrictions.SSLPassthrough = pick(c, false, true), pick(c, false, true)
+		b.Restrictions.TakeOverClass, b.Restrictions.TakeOverFlags = "nginx", strings.Join(flags, "\n")
+		b.Restrictions.DefaultCertificate = pick(c, model.ObjectName{}, web("cert"))
 	})
 	var snapshots []*model.Snapshot
 	for _, all := range [][]fields{objects(), objects(), nil} {
 		t.Logf("%q", all)
-		loadFields(t, all...).Fill(b)
+		loadFields(t, all...).Populate(b)
 		sound(t, b.Current())
 		snapshots = append(snapshots, b.Current())
 	}
@@ -271,7 +271,7 @@ func FuzzMetalLBResourcesAndServices(f *testing.F) {
 		survive(t, c, func() []fields {
 			all := balancers(c)
 			add := func(kind string, spec fields) {
-				all = append(all, apiFields(metallb.Version, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
+				all = append(all, apiFields(metallb.APIVersion, kind, "metallb-system", pick(c, "web", "db", "a"), nil,
 					fields{"spec": spec}))
 			}
 			for range 1 + c.below(3) {

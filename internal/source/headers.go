@@ -25,18 +25,19 @@ type HeadersObject struct {
 	refused bool // it is missing, because it may not be read
 }
 
-// NoHeaders stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the API's answer.
-func NoHeaders(name model.ObjectName, refused error) *HeadersObject {
+// MissingHeadersConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the
+// API's answer.
+func MissingHeadersConfigMap(name model.ObjectName, refused error) *HeadersObject {
 	return &HeadersObject{Name: name, problem: whyMissing(refused, missingConfigMap), missing: true,
 		refused: refused != nil}
 }
 
-// Headers converts a ConfigMap whose keys are names of headers.
-func Headers(o *corev1.ConfigMap) *HeadersObject {
+// ConvertHeadersConfigMap converts a ConfigMap whose keys are names of headers.
+func ConvertHeadersConfigMap(o *corev1.ConfigMap) *HeadersObject {
 	out := &HeadersObject{Name: model.NameOf(o), data: o.Data, binary: binaryKeys(o)}
 	var unusable []string
 	for _, name := range slices.Sorted(maps.Keys(o.Data)) {
-		if h, ok := nginx.ResponseHeader(name, o.Data[name]); ok {
+		if h, ok := nginx.ParseResponseHeader(name, o.Data[name]); ok {
 			out.headers = append(out.headers, h)
 		} else {
 			unusable = append(unusable, name)
@@ -48,13 +49,13 @@ func Headers(o *corev1.ConfigMap) *HeadersObject {
 	return out
 }
 
-// HeaderMap returns the ConfigMap with headers for the responses of an Ingress, if it needs one. The Ingress may be
-// nil.
-func HeaderMap(i *model.Ingress) []model.ObjectName {
+// HeaderConfigMapRefs returns the ConfigMap with headers for the responses of an Ingress, if it needs one. The Ingress
+// may be nil.
+func HeaderConfigMapRefs(i *model.Ingress) []model.ObjectName {
 	if i == nil {
 		return nil
 	}
-	return references(i, i.Policy().HeaderMap, authHeaderMap(i))
+	return references(i, i.Policy().HeadersConfigMap, authHeaderMap(i))
 }
 
 // standardHeaders are patterns of headers that are meant for responses, and so are no secrets. A ConfigMap may also
@@ -67,12 +68,13 @@ const standardHeaders = "access-control-* cache-control clear-site-data content-
 // joinHeaders adds the headers of the ConfigMap that an Ingress names. If it is in another namespace, the Ingress must
 // not show what else it contains.
 func (w *world) joinHeaders(i *model.Ingress) {
-	if i.Policy().HeaderMap == (model.ObjectName{}) {
+	if i.Policy().HeadersConfigMap == (model.ObjectName{}) {
 		return
 	}
-	found := cmp.Or(w.Headers.known[i.Policy().HeaderMap], NoHeaders(i.Policy().HeaderMap, nil))
+	found := cmp.Or(w.Headers.known[i.Policy().HeadersConfigMap],
+		MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
 	headers, problem := found.headers, found.problem
-	if i.Policy().HeaderMap.Namespace != i.Name.Namespace {
+	if i.Policy().HeadersConfigMap.Namespace != i.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))
 		})
@@ -82,11 +84,12 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	}
 	i.EditPolicy().ResponseHeaders = slices.Concat(i.Policy().ResponseHeaders, headers)
 	if problem != "" {
-		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s", i.Policy().HeaderMap, problem))
+		i.Findings.Add(model.ConfigMapUnusable.Findingf("responses lack headers of ConfigMap %s: %s",
+			i.Policy().HeadersConfigMap, problem))
 	}
-	unlisted := func(name string) bool { return !slices.Contains(i.Controller.Headers.Allowed, name) }
-	if i.Controller != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
+	unlisted := func(name string) bool { return !slices.Contains(i.TakenOverConfig.Headers.Allowed, name) }
+	if i.TakenOverConfig != nil && slices.ContainsFunc(slices.Collect(maps.Keys(found.data)), unlisted) {
 		i.Findings.Add(model.SettingIgnored.Findingf("unlike minato, ingress-nginx answers with error 503, because its key "+
-			"global-allowed-response-headers lacks a header of ConfigMap %s", i.Policy().HeaderMap))
+			"global-allowed-response-headers lacks a header of ConfigMap %s", i.Policy().HeadersConfigMap))
 	}
 }

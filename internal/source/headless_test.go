@@ -25,7 +25,7 @@ func TestAServiceIsWhatItSaysWhateverItWasBefore(t *testing.T) {
 		ports := s.Spec.Ports
 		s.Spec = kinds[kind]
 		s.Spec.Ports = ports
-		return source.Service(s)
+		return source.ConvertService(s)
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		manager := rapid.SampledFrom([]string{model.SelectorController, model.MirroringController}).Draw(rt, "managed by")

@@ -14,29 +14,30 @@ import (
 // This file makes the settings of a class that is taken over, and says which Ingresses belong to it.
 
 // settingsOf joins the ConfigMap of a class, which may be nil, with its flags and with the objects that both name.
-func (w *world) settingsOf(class string, configMap *nginx.Global) *nginx.Global {
-	flags := w.Policy.FlagsOf(class)
+func (w *world) settingsOf(class string, configMap *nginx.GlobalConfig) *nginx.GlobalConfig {
+	flags := w.Restrictions.ClassFlags(class)
 	all := flags
-	if w.Policy.NoExternalNames { // also for its streams and snippets
+	if w.Restrictions.NoExternalNames { // also for its streams and snippets
 		all = append(slices.Clip(flags), "--disable-svc-external-name")
 	}
-	g := cmp.Or(configMap, new(nginx.Global)).For(class, all, w.Policy.DefaultsOf(class), w.namedMap)
+	g := cmp.Or(configMap, new(nginx.GlobalConfig)).ForClass(class, all, w.Restrictions.ClassDefaults(class), w.namedMap)
 	program := w.programOf(class)
-	g.Foreign = isOtherController(program) || configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx")
-	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Policy.AdoptAll {
+	g.MaybeOtherController = isOtherController(program) ||
+		configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx")
+	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Restrictions.TakeOverAll {
 		s := w.secret(name)
 		if g.DefaultCertificate = s.Certificate; s.Certificate == nil {
 			g.Findings.Add(model.SecretUnusable.Sharedf("%s", unusableDefault(s)))
 		}
 	}
-	w.Policy.placeController(&g.Controller)
+	w.Restrictions.placeController(&g.ProxyConfig)
 	return g
 }
 
-// namedMap is a nginx.NamedMaps.
+// namedMap is a nginx.ConfigMapLookup.
 func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem string, refused bool) {
 	switch m := w.Headers.known[name]; {
-	case m == nil && !gateway.Impossible(name) && !w.Headers.read(name):
+	case m == nil && !gateway.IsInvalidName(name) && !w.Headers.read(name):
 		return nil, "", false // no request is served before it is read
 	case m == nil:
 		return nil, missingConfigMap, false
@@ -47,20 +48,21 @@ func (w *world) namedMap(name model.ObjectName) (data map[string]string, problem
 	}
 }
 
-// ClassMaps returns the ConfigMaps that the settings of a class name.
-func ClassMaps(c *model.Controller) []model.ObjectName {
-	return slices.DeleteFunc(slices.Clone(c.Maps), gateway.Impossible)
+// ClassConfigMapRefs returns the ConfigMaps that the settings of a class name.
+func ClassConfigMapRefs(c *model.ProxyConfig) []model.ObjectName {
+	return slices.DeleteFunc(slices.Clone(c.ReferencedConfigMaps), gateway.IsInvalidName)
 }
 
-// ClassSecrets returns the Secrets that the settings of a class name.
-func ClassSecrets(c *model.Controller) []model.ObjectName {
-	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, gateway.Impossible)
+// ClassSecretRefs returns the Secrets that the settings of a class name.
+func ClassSecretRefs(c *model.ProxyConfig) []model.ObjectName {
+	return slices.DeleteFunc([]model.ObjectName{c.Flags.DefaultCertificate}, gateway.IsInvalidName)
 }
 
 // forgetSettings drops the settings that name a changed object, and reports whether there were any.
 func (c *controllers) forgetSettings(classes, configMaps, secrets func(model.ObjectName) bool) (forgot bool) {
 	for class, known := range c.byClass {
-		if s := known.settings; classes(model.ObjectName{Name: class}) || slices.ContainsFunc(s.Maps, configMaps) ||
+		if s := known.settings; classes(model.ObjectName{Name: class}) ||
+			slices.ContainsFunc(s.ReferencedConfigMaps, configMaps) ||
 			secrets(s.Flags.DefaultCertificate) {
 			known.settings, forgot = nil, true
 			c.byClass[class] = known
@@ -70,13 +72,13 @@ func (c *controllers) forgetSettings(classes, configMaps, secrets func(model.Obj
 }
 
 // takenOver returns the settings of the classes that are taken over, once they are known.
-func (w *world) takenOver() (all []*model.Controller) {
-	for _, class := range w.Policy.TakenOver() {
+func (w *world) takenOver() (all []*model.ProxyConfig) {
+	for _, class := range w.Restrictions.TakenOverClasses() {
 		if own := w.IngressClasses.known[model.ObjectName{Name: class}]; own != nil && own.Served {
 			continue
 		}
 		if c := w.controllerOf(class); c.settings != nil {
-			all = append(all, &c.settings.Controller)
+			all = append(all, &c.settings.ProxyConfig)
 		}
 	}
 	return all
@@ -84,16 +86,16 @@ func (w *world) takenOver() (all []*model.Controller) {
 
 // classesRead reports whether everything has been read that the classes name.
 func (w *world) classesRead() bool {
-	return !slices.ContainsFunc(append(w.takenOver(), w.classParameters()...), func(c *model.Controller) bool {
-		return slices.ContainsFunc(ClassMaps(c), func(n model.ObjectName) bool { return !w.Headers.read(n) }) ||
-			slices.ContainsFunc(ClassSecrets(c), func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) })
+	return !slices.ContainsFunc(append(w.takenOver(), w.classParameters()...), func(c *model.ProxyConfig) bool {
+		return slices.ContainsFunc(ClassConfigMapRefs(c), func(n model.ObjectName) bool { return !w.Headers.read(n) }) ||
+			slices.ContainsFunc(ClassSecretRefs(c), func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) })
 	})
 }
 
 // defaultClass returns the class that serves the Ingresses without one; empty if none does.
 func (w *world) defaultClass() string {
 	for _, c := range w.takenOver() {
-		if c.Flags.WithoutClass {
+		if c.Flags.WatchWithoutClass {
 			return c.Class
 		}
 	}
@@ -103,11 +105,11 @@ func (w *world) defaultClass() string {
 // leftOut says why the controller of an Ingress has not served it; empty if it has.
 func leftOut(i *model.Ingress) string {
 	const text = "minato does not serve this Ingress, because ingress-nginx does not with its flag "
-	switch c := i.Controller; {
+	switch c := i.TakenOverConfig; {
 	case c == nil:
-	case c.Flags.Namespace != "" && c.Flags.Namespace != i.Name.Namespace:
-		return text + "--watch-namespace=" + c.Flags.Namespace
-	case c.Flags.NoCatchAll && i.Default != nil:
+	case c.Flags.WatchNamespace != "" && c.Flags.WatchNamespace != i.Name.Namespace:
+		return text + "--watch-namespace=" + c.Flags.WatchNamespace
+	case c.Flags.NoCatchAll && i.DefaultBackend != nil:
 		return text + "--disable-catch-all; remove spec.defaultBackend"
 	}
 	return ""

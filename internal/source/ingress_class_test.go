@@ -36,15 +36,15 @@ func (a adoption) build(t *testing.T) *source.Builder {
 	}
 	b := complete()
 	b.Update(func(b *source.Batch) {
-		b.Policy.TakeOverClass = a.class
-		for _, err := range []error{b.Policy.AddTakeOverFlag(a.flags), b.Policy.AddTakeOverDefault(a.defaults)} {
+		b.Restrictions.TakeOverClass = a.class
+		for _, err := range []error{b.Restrictions.AddTakeOverFlag(a.flags), b.Restrictions.AddTakeOverDefault(a.defaults)} {
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
 		b.IngressClasses.Replace(nil)
 		b.Secrets.Replace(nil)
-		b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
+		b.Ingresses.Replace([]*model.Ingress{ingress.Convert(i)})
 	})
 	var all []*corev1.ConfigMap
 	if a.data != nil {
@@ -60,7 +60,7 @@ func (a adoption) outcome(t *testing.T) string {
 	switch i := a.build(t).Current().Ingress(site); {
 	case !i.Served:
 		return "not served"
-	case i.Protection().Wanted():
+	case i.Protection().IsRequested():
 		return "closed"
 	default:
 		all := strings.Fields(strings.Join(i.Policy().Attributes(), " ") + " " + i.Policy().Upstream.String())
@@ -158,12 +158,12 @@ func TestASettingOfAClassWorksOrIsReported(t *testing.T) {
 		{adoption{flags: "--default-backend-service=errors"}, "flag --default-backend-service", ""},
 		{adoption{flags: "--default-ssl-certificate=tls/all"}, "Secret tls/all", ""},
 	} {
-		class := c.build(t).Current().Controller("nginx")
+		class := c.build(t).Current().TakenOverConfig("nginx")
 		problems := class.Findings.Texts()
 		if got := fmt.Sprint(problems); !strings.Contains(got, c.problem) || (c.problem == "") != (len(problems) == 0) {
 			t.Errorf("%+v has the problems %s, want %q", c.adoption, got, c.problem)
 		}
-		if got := strings.Join(class.Ignored, " "); got != c.ignored {
+		if got := strings.Join(class.IgnoredKeys, " "); got != c.ignored {
 			t.Errorf("%+v ignores %q, want %q", c.adoption, got, c.ignored)
 		}
 	}
@@ -182,26 +182,28 @@ func TestAnInvalidRangeOfProxiesClosesOnlyIngressesWithLists(t *testing.T) {
 
 func TestAClassFollowsOnlyTheConfigMapsThatItNames(t *testing.T) {
 	b := adoption{data: keys{"add-headers": "edge/headers"}}.build(t)
-	if b.Current().IngressesKnown {
+	if b.Current().IngressesSynced {
 		t.Error("requests are served before the headers are read")
 	}
 	set := func(name, value string) *model.Ingress {
-		b.Update(func(b *source.Batch) { b.Headers.Set(source.Headers(controllerMap(name, "", keys{"X-A": value}))) })
+		b.Update(func(b *source.Batch) {
+			b.Headers.Set(source.ConvertHeadersConfigMap(controllerMap(name, "", keys{"X-A": value})))
+		})
 		return b.Current().Ingress(site)
 	}
 	for _, value := range []string{"1", "$host"} {
-		got := set("edge/headers", value).Controller.Headers.Response
+		got := set("edge/headers", value).TakenOverConfig.Headers.Response
 		if want := strings.ReplaceAll(value, "$host", "${host}"); len(got) != 1 || got[0].Value.String() != want {
 			t.Errorf("responses get %v, want X-A: %s", got, want)
 		}
 	}
-	if before := b.Current().Ingress(site); set("edge/other", "1") != before || !b.Current().IngressesKnown {
+	if before := b.Current().Ingress(site); set("edge/other", "1") != before || !b.Current().IngressesSynced {
 		t.Error("another ConfigMap has changed the Ingress, or it is not served")
 	}
 }
 
 func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
-	n := annotations.ReadFor(nil, "shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
+	n := annotations.ParseAnnotations(nil, "shop", keys{nginx + "canary": "true", nginx + "canary-weight": "150"})
 	if n.Canary.Weight != n.Canary.Total || len(n.Findings) > 0 {
 		t.Errorf("%v, with the problems %v", n.Canary, n.Findings)
 	}
@@ -210,14 +212,15 @@ func TestACanaryWeightAboveTheTotalIsAllRequests(t *testing.T) {
 func TestAnIngressFollowsTheSecretOfAnAnnotationWithAnotherPrefix(t *testing.T) {
 	b := adoption{flags: "--annotations-prefix=edge.test",
 		annotations: keys{"edge.test/auth-type": "basic", "edge.test/auth-secret": "users"}}.build(t)
-	if !b.Current().Ingress(site).Protection().Wanted() {
+	if !b.Current().Ingress(site).Protection().IsRequested() {
 		t.Error("it is open without the Secret")
 	}
 	b.Update(func(b *source.Batch) {
-		b.Passwords.Set(source.Passwords(&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
-			ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
+		b.Passwords.Set(source.ConvertPasswordSecret(
+			&corev1.Secret{Data: map[string][]byte{"auth": []byte("ada:{PLAIN}secret")},
+				ObjectMeta: metav1.ObjectMeta{Namespace: site.Namespace, Name: "users"}}))
 	})
-	if i := b.Current().Ingress(site); i.Protection().Wanted() ||
+	if i := b.Current().Ingress(site); i.Protection().IsRequested() ||
 		!i.Policy().Access.Basic.Passwords.Match("ada", "secret") {
 		t.Errorf("with the Secret: %v", i.Protection())
 	}

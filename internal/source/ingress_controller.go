@@ -38,10 +38,10 @@ var search = []Query{
 	{Namespace: "ingress", Name: "nginx-load-balancer-microk8s-conf"},
 }
 
-// ControllerQueries returns the lists of ConfigMaps that the classes which are taken over need.
-func (p Policy) ControllerQueries() (all []Query) {
-	classes := p.TakenOver()
-	if p.AdoptAll {
+// NginxConfigMapQueries returns the lists of ConfigMaps that the classes which are taken over need.
+func (p AdminRestrictions) NginxConfigMapQueries() (all []Query) {
+	classes := p.TakenOverClasses()
+	if p.TakeOverAll {
 		classes = append(slices.Sorted(maps.Keys(p.ConfigMaps())), "")
 	}
 	for _, class := range classes {
@@ -54,66 +54,67 @@ func (p Policy) ControllerQueries() (all []Query) {
 	return all
 }
 
-func (p Policy) queriesOf(class string) []Query {
-	switch name, named := p.ConfigMapOf(class); {
+func (p AdminRestrictions) queriesOf(class string) []Query {
+	switch name, named := p.ClassConfigMap(class); {
 	case !named:
 		return search
-	case gateway.Impossible(name): // also "none"
+	case gateway.IsInvalidName(name): // also "none"
 		return nil
 	default:
-		return []Query{Named(name)}
+		return []Query{QueryByName(name)}
 	}
 }
 
-// ControllerMap is a ConfigMap that may be that of ingress-nginx.
-type ControllerMap struct {
+// NginxConfigMap is a ConfigMap that may be that of ingress-nginx.
+type NginxConfigMap struct {
 	Name    model.ObjectName
 	labels  map[string]string
-	global  *nginx.Global
+	global  *nginx.GlobalConfig
 	refused string // the API's answer, if this stands for a list that may not be read
 }
 
-// ControllerConfig converts an API object. It is pure.
-func ControllerConfig(o *corev1.ConfigMap) *ControllerMap {
-	return &ControllerMap{Name: model.NameOf(o), labels: o.Labels, global: nginx.ReadConfigMap(model.NameOf(o), o.Data)}
+// ConvertNginxConfigMap converts an API object. It is pure.
+func ConvertNginxConfigMap(o *corev1.ConfigMap) *NginxConfigMap {
+	return &NginxConfigMap{Name: model.NameOf(o), labels: o.Labels, global: nginx.ParseConfigMap(model.NameOf(o), o.Data)}
 }
 
 // controllers has what is known about the controllers whose classes are taken over.
 type controllers struct {
-	lists   map[Query]*Objects[*ControllerMap]
-	read    bool                     // all lists
-	byClass map[string]controller    // until a list or a class changes
-	before  map[string]controller    // byClass before that change
-	last    map[string]*nginx.Global // by class; like ingress-nginx, minato keeps the settings of a deleted ConfigMap
+	lists   map[Query]*Objects[*NginxConfigMap]
+	read    bool                  // all lists
+	byClass map[string]controller // until a list or a class changes
+	before  map[string]controller // byClass before that change
+	// by class; like ingress-nginx, minato keeps the settings of a deleted ConfigMap
+	last map[string]*nginx.GlobalConfig
 }
 
 // controller is the result for a class.
 type controller struct {
-	global *nginx.Global // nil: it has no ConfigMap
+	global *nginx.GlobalConfig // nil: it has no ConfigMap
 	// settings are global with the flags and the defaults of the class; nil while the ConfigMaps are not read.
-	settings *nginx.Global
+	settings *nginx.GlobalConfig
 	unknown  string // why its settings are not known, with advice
 	warning  string
 }
 
-// ControllerMaps returns the ConfigMaps of one of the Policy's ControllerQueries.
-func (b *Batch) ControllerMaps(q Query) *Objects[*ControllerMap] {
+// NginxConfigMaps returns the ConfigMaps of one of the Policy's NginxConfigMapQueries.
+func (b *Batch) NginxConfigMaps(q Query) *Objects[*NginxConfigMap] {
 	c := &b.controllers
 	if c.lists[q] == nil {
-		c.lists[q] = new(objects(func(m *ControllerMap) model.ObjectName { return m.Name }))
+		c.lists[q] = new(objects(func(m *NginxConfigMap) model.ObjectName { return m.Name }))
 	}
 	return c.lists[q]
 }
 
 // refusedMaps is the stand-in for a list of ConfigMaps that may not be read.
-func refusedMaps(_ model.ObjectName, refused error) *ControllerMap {
-	return &ControllerMap{refused: refused.Error()}
+func refusedMaps(_ model.ObjectName, refused error) *NginxConfigMap {
+	return &NginxConfigMap{refused: refused.Error()}
 }
 
 // controllersRead reports whether all lists of ConfigMaps have been read.
 func (w *world) controllersRead() bool {
-	return !slices.ContainsFunc(w.Policy.ControllerQueries(), func(q Query) bool {
-		return !w.ControllerMaps(q).listed
+	return !slices.ContainsFunc(w.Restrictions.NginxConfigMapQueries(), func(q Query) bool {
+		return !w.NginxConfigMaps(q).listed
 	})
 }
 
@@ -135,29 +136,29 @@ func (w *world) renewControllers(classes, configMaps, secrets func(model.ObjectN
 			changed = w.controllerOf(class) != was || changed
 		}
 	}
-	return changed && (len(c.lists) > 0 || w.Policy.TakeOverClass != "")
+	return changed && (len(c.lists) > 0 || w.Restrictions.TakeOverClass != "")
 }
 
 // joinController gives an Ingress that is taken over the protection in the ConfigMap of its controller.
 func (w *world) joinController(i *model.Ingress) {
 	c := w.controllerOf(i.Class)
-	if other := w.IngressClasses.known[model.ObjectName{Name: i.OtherClass}]; other != nil && !other.Served {
-		c = w.controllerOfBoth(i.Class, i.OtherClass)
+	if other := w.IngressClasses.known[model.ObjectName{Name: i.SpecClassName}]; other != nil && !other.Served {
+		c = w.controllerOfBoth(i.Class, i.SpecClassName)
 	}
-	ingress.ReadAgain(i, c.settings)
-	i.TargetPorts = !w.Policy.AdoptAll || c.settings != nil && !c.settings.Foreign
-	i.OtherController = !i.TargetPorts || isOtherController(w.programOf(i.Class))
+	ingress.ReparseAnnotations(i, c.settings)
+	i.AllowTargetPorts = !w.Restrictions.TakeOverAll || c.settings != nil && !c.settings.MaybeOtherController
+	i.FromOtherController = !i.AllowTargetPorts || isOtherController(w.programOf(i.Class))
 	if c.warning != "" {
 		i.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
 	}
 	if c.unknown != "" {
-		i.EditProtection().Controller = []string{c.unknown}
+		i.EditProtection().ConfigMapReasons = []string{c.unknown}
 	}
 	if c.settings == nil {
 		return
 	}
-	i.Controller = &c.settings.Controller
-	access, closed := c.settings.Inherit(i.Policy().Access, i.Overrides)
+	i.TakenOverConfig = &c.settings.ProxyConfig
+	access, closed := c.settings.EffectiveAccess(i.Policy().Access, i.Overrides)
 	if access != i.Policy().Access {
 		i.EditPolicy().Access = access
 	}
@@ -166,17 +167,18 @@ func (w *world) joinController(i *model.Ingress) {
 		if c.global != nil {
 			where = "ConfigMap " + c.global.ConfigMap.String()
 		}
-		i.EditProtection().Controller = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
+		i.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("minato cannot give the protection that these keys of %s "+
 			"ask for: %s; remove them if everybody may have access", where, strings.Join(closed, ", "))}
 	}
-	if w.Policy.TrustsProxies { // minato's own flags decide
+	if w.Restrictions.TrustsProxies { // minato's own flags decide
 		return
 	}
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
-	if a, e := i.Policy().Access, i.Controller.Edge; a != nil && len(a.Allow)+len(a.Deny) > 0 && e.RealIP &&
-		slices.ContainsFunc(e.Trusted, everybody) {
+	if a, e := i.Policy().Access, i.TakenOverConfig.TrustedProxies; a != nil &&
+		len(a.Allow)+len(a.Deny) > 0 && e.UseRealIP &&
+		slices.ContainsFunc(e.Ranges, everybody) {
 		i.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses with "+
-			"the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", e.ForHeader))
+			"the header %s; set proxy-real-ip-cidr to the addresses of the proxies in front", e.ForwardedForHeader))
 	}
 }
 
@@ -185,11 +187,11 @@ func (w *world) joinController(i *model.Ingress) {
 func (w *world) controllerOfBoth(annotation, field string) controller {
 	conflict := fmt.Sprintf("annotation %s names class %q, but ingress-nginx follows spec.ingressClassName %q",
 		ingress.ClassAnnotation, annotation, field)
-	if !w.Policy.AdoptAll && !w.Policy.TakesOver(field) {
+	if !w.Restrictions.TakeOverAll && !w.Restrictions.TakesOver(field) {
 		return controller{unknown: conflict + ", which is not taken over; remove one of the two"}
 	}
 	c := w.controllerOf(field)
-	if w.Policy.AdoptAll && c.warning == "" {
+	if w.Restrictions.TakeOverAll && c.warning == "" {
 		c.warning = conflict + "; remove one of the two, or take over both classes"
 	}
 	return c
@@ -220,12 +222,12 @@ func (w *world) controllerOf(class string) controller {
 }
 
 func (w *world) findController(class string) controller {
-	all := map[model.ObjectName]*ControllerMap{}
-	for _, q := range w.Policy.queriesOf(class) {
-		maps.Copy(all, w.ControllerMaps(q).known)
+	all := map[model.ObjectName]*NginxConfigMap{}
+	for _, q := range w.Restrictions.queriesOf(class) {
+		maps.Copy(all, w.NginxConfigMaps(q).known)
 	}
 	if m := all[model.ObjectName{}]; m != nil {
-		if w.Policy.AdoptAll { // minato's own account may be able to
+		if w.Restrictions.TakeOverAll { // minato's own account may be able to
 			return controller{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it cannot be " +
 				"read: " + m.refused}
 		}
@@ -233,7 +235,7 @@ func (w *world) findController(class string) controller {
 			"protection (%s); allow it, or %s", m.refused, nameTheConfigMap)}
 	}
 	last := w.controllers.last[class]
-	name, named := w.Policy.ConfigMapOf(class)
+	name, named := w.Restrictions.ClassConfigMap(class)
 	var found controller
 	if m := all[name]; m != nil {
 		found.global = m.global
@@ -242,9 +244,9 @@ func (w *world) findController(class string) controller {
 	}
 	switch {
 	case found.global != nil || found.unknown != "":
-	case last != nil && len(last.Protecting) > 0 && all[last.ConfigMap] == nil:
+	case last != nil && len(last.AccessControlKeys) > 0 && all[last.ConfigMap] == nil:
 		found.global, found.warning = last, fmt.Sprintf("ConfigMap %s of ingress-nginx is gone, and its protection (%s) "+
-			"lasts only until minato restarts; create it again", last.ConfigMap, strings.Join(last.Protecting, ", "))
+			"lasts only until minato restarts; create it again", last.ConfigMap, strings.Join(last.AccessControlKeys, ", "))
 	case name != (model.ObjectName{}):
 		found.unknown = fmt.Sprintf("there is no ConfigMap %s, which --take-over-configmap names; create it, or give "+
 			"that flag the value none", name)
@@ -262,20 +264,20 @@ func isOtherController(name string) bool {
 
 // chooseConfigMap finds the ConfigMap of a class. c is nil if there is no such IngressClass, and last if no ConfigMap
 // was found before.
-func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*ControllerMap,
-	last *nginx.Global) controller {
-	c = cmp.Or(c, &ClassObject{})
+func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectName]*NginxConfigMap,
+	last *nginx.GlobalConfig) controller {
+	c = cmp.Or(c, &IngressClassObject{})
 	if isOtherController(c.controller) {
 		return controller{}
 	}
 	standard := c.controller == "k8s.io/ingress-nginx" || c.controller == "" && class == "nginx"
-	var certain, trusted, others, otherReleases []*nginx.Global
+	var certain, trusted, others, otherReleases []*nginx.GlobalConfig
 	for _, name := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
 		m := all[name]
 		g, release := m.global, m.labels[labelInstance]
 		switch {
 		case !strings.Contains(fmt.Sprint(name, m.labels), "nginx"):
-		case len(g.Protecting)+len(g.Forwarding) == 0 && !strings.HasSuffix(name.Name, "controller"):
+		case len(g.AccessControlKeys)+len(g.ClientIPKeys) == 0 && !strings.HasSuffix(name.Name, "controller"):
 		case c.instance != "" && release != "" && release != c.instance:
 			otherReleases = append(otherReleases, g)
 		case name.Namespace == c.namespace:
@@ -301,14 +303,14 @@ func chooseConfigMap(class string, c *ClassObject, all map[model.ObjectName]*Con
 	}
 	var doubtful []string
 	for _, g := range others {
-		if len(g.Protecting) > 0 {
-			doubtful = append(doubtful, fmt.Sprintf("%s (%s)", g.ConfigMap, strings.Join(g.Protecting, ", ")))
+		if len(g.AccessControlKeys) > 0 {
+			doubtful = append(doubtful, fmt.Sprintf("%s (%s)", g.ConfigMap, strings.Join(g.AccessControlKeys, ", ")))
 		}
 	}
 	switch {
 	case len(doubtful) > 0:
 		return controller{unknown: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s is for class "+
-			"%q; %s", ingress.Shortened(doubtful), class, nameTheConfigMap)}
+			"%q; %s", ingress.SummarizeNames(doubtful), class, nameTheConfigMap)}
 	case len(trusted) > 0:
 		return controller{global: trusted[0]}
 	}

@@ -57,13 +57,14 @@ func (c takeover) start() *source.Builder {
 	}
 	b := complete()
 	b.Update(func(b *source.Batch) {
-		b.Policy.TakeOverClass, b.Policy.TakeOverConfigMap, b.Policy.TrustsProxies = c.class, c.flag, c.trusts
+		b.Restrictions.TakeOverClass, b.Restrictions.TakeOverConfigMap, b.Restrictions.TrustsProxies = c.class,
+			c.flag, c.trusts
 		b.IngressClasses.Replace(nil)
 		if c.object != nil {
-			b.IngressClasses.Set(source.IngressClass(c.object))
+			b.IngressClasses.Set(source.ConvertIngressClass(c.object))
 		}
 		b.Secrets.Replace(nil)
-		b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
+		b.Ingresses.Replace([]*model.Ingress{ingress.Convert(i)})
 	})
 	return b
 }
@@ -71,20 +72,20 @@ func (c takeover) start() *source.Builder {
 // listMaps gives the Builder the ConfigMaps that it asks for, and describes the protection of the Ingress.
 func listMaps(b *source.Builder, maps ...*corev1.ConfigMap) string {
 	b.Update(func(b *source.Batch) {
-		for _, q := range b.Policy.ControllerQueries() {
-			var all []*source.ControllerMap
+		for _, q := range b.Restrictions.NginxConfigMapQueries() {
+			var all []*source.NginxConfigMap
 			matches, _ := q.Matcher()
 			for _, m := range maps {
 				if matches(m) {
-					all = append(all, source.ControllerConfig(m))
+					all = append(all, source.ConvertNginxConfigMap(m))
 				}
 			}
-			b.ControllerMaps(q).Replace(all)
+			b.NginxConfigMaps(q).Replace(all)
 		}
 	})
 	i := b.Current().Ingress(site)
-	if i.Protection().Wanted() {
-		return fmt.Sprint("closed ", i.Protection().Annotations, i.Protection().Controller)
+	if i.Protection().IsRequested() {
+		return fmt.Sprint("closed ", i.Protection().Annotations, i.Protection().ConfigMapReasons)
 	}
 	return strings.Join(i.Policy().Attributes(), " ")
 }
@@ -173,7 +174,7 @@ func TestWhichConfigMapCounts(t *testing.T) {
 		"two that fit": {takeover{class: "x", maps: maps{standard, controllerMap("ingress-nginx/b", "", other)}},
 			"closed /b"},
 		"other controller": {takeover{class: "t", object: helmClass("t", "traefik.io/c", "", ""), maps: maps{standard}}, ""},
-		"minato's class": {takeover{object: helmClass("nginx", ingress.Controller, "", ""),
+		"minato's class": {takeover{object: helmClass("nginx", ingress.ControllerName, "", ""),
 			maps: maps{standard}}, ""},
 		"named":          {takeover{flag: "nginx=a/b", maps: maps{controllerMap("a/b", "", office), tenants}}, protects},
 		"named, missing": {takeover{flag: "a/b", maps: maps{standard}}, "closed there is no ConfigMap a/b"},
@@ -186,11 +187,11 @@ func TestWhichConfigMapCounts(t *testing.T) {
 
 func TestIngressesFollowTheConfigMapOfIngressNginx(t *testing.T) {
 	b := takeover{}.start()
-	if s := b.Current(); s.IngressesKnown || !s.Ingress(site).Protection().Wanted() {
+	if s := b.Current(); s.IngressesSynced || !s.Ingress(site).Protection().IsRequested() {
 		t.Error("the Ingress is served before the ConfigMap is known")
 	}
-	if got := listMaps(b); got != "" || !b.Current().IngressesKnown {
-		t.Errorf("without a ConfigMap: %q, known %t", got, b.Current().IngressesKnown)
+	if got := listMaps(b); got != "" || !b.Current().IngressesSynced {
+		t.Errorf("without a ConfigMap: %q, known %t", got, b.Current().IngressesSynced)
 	}
 	const protects = "deny=192.0.2.0/24"
 	if got := listMaps(b, controllerMap(standardMap, "", keys{"block-cidrs": "192.0.2.0/24"})); got != protects {
@@ -220,7 +221,7 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 	for _, c := range []struct{ takenOver, controller, want string }{
 		{"nginx", "k8s.io/inner", `ingress-nginx follows spec.ingressClassName "inner"`},
 		{"nginx,inner", "k8s.io/inner", "allow=192.0.2.0/24"},
-		{"nginx", ingress.Controller, "deny=198.51.100.0/24"},
+		{"nginx", ingress.ControllerName, "deny=198.51.100.0/24"},
 	} {
 		field := "inner"
 		i := &networkingv1.Ingress{Spec: networkingv1.IngressSpec{IngressClassName: &field}, ObjectMeta: metav1.ObjectMeta{
@@ -229,14 +230,14 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 			controllerMap("edge/inner-controller", "inner", keys{"whitelist-source-range": "192.0.2.0/24"})}
 		b := complete()
 		b.Update(func(b *source.Batch) {
-			b.Policy.TakeOverClass = c.takenOver
+			b.Restrictions.TakeOverClass = c.takenOver
 			b.IngressClasses.Replace(nil)
 			b.Secrets.Replace(nil)
-			b.Ingresses.Replace([]*model.Ingress{ingress.Read(i)})
+			b.Ingresses.Replace([]*model.Ingress{ingress.Convert(i)})
 		})
 		listMaps(b, maps...)
 		b.Update(func(b *source.Batch) {
-			b.IngressClasses.Set(source.IngressClass(helmClass(field, c.controller, "edge", "inner")))
+			b.IngressClasses.Set(source.ConvertIngressClass(helmClass(field, c.controller, "edge", "inner")))
 		})
 		if got := listMaps(b, maps...); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %q", c, got)
@@ -247,7 +248,7 @@ func TestTheFieldChoosesTheControllerIfTheAnnotationNamesAnotherClass(t *testing
 func TestALineBreakExemptsNoPathFromAuthentication(t *testing.T) {
 	b := takeover{}.start()
 	listMaps(b, controllerMap(standardMap, "", keys{"no-auth-locations": "/a, /b\n"}))
-	if got := b.Current().Ingress(site).Controller.NoAuth; !slices.Equal(got, []string{"/a", "/b\n"}) {
+	if got := b.Current().Ingress(site).TakenOverConfig.NoAuthPrefixes; !slices.Equal(got, []string{"/a", "/b\n"}) {
 		t.Errorf("%q", got)
 	}
 }

@@ -28,7 +28,7 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 			false, false},
 	} {
 		i := c.build(t).Current().Ingress(site)
-		closed := i.Protection().Wanted() || len(i.Server.Snippet.ClosedParts()) > 0
+		closed := i.Protection().IsRequested() || len(i.Server.Snippet.FailClosedReasons()) > 0
 		if closed != c.closed || len(i.Findings) > 0 != c.reported {
 			t.Errorf("%+v: closed: %t, warnings: %q", c, closed, i.Findings)
 		}
@@ -38,13 +38,14 @@ func TestTheKeysThatLimitAnnotationsCount(t *testing.T) {
 func TestAnErrorPageWithAQueryNeedsTheFlagThatIngressNginxNeeds(t *testing.T) {
 	const page = "https://help.test/watch?v=abc"
 	read := func(flags ...string) annotations.Settings {
-		return annotations.ReadFor(annotations.ReadInstallation(annotations.Installation{Flags: flags}), "shop",
+		return annotations.ParseAnnotations(annotations.ParseInstallation(annotations.Installation{Flags: flags}), "shop",
 			keys{nginx + "auth-tls-secret": "shop/ca", nginx + "auth-tls-error-page": page})
 	}
-	if s := read(); len(s.Closed) != 1 {
-		t.Errorf("without the flag, it is closed for %q", s.Closed)
+	if s := read(); len(s.FailClosed) != 1 {
+		t.Errorf("without the flag, it is closed for %q", s.FailClosed)
 	}
-	if s := read("--enable-annotation-validation=false"); len(s.Closed) > 0 || s.Policy.TLS.Clients.ErrorPage != page {
-		t.Errorf("with the flag: %q, %+v", s.Closed, s.Policy.TLS.Clients)
+	if s := read("--enable-annotation-validation=false"); len(s.FailClosed) > 0 ||
+		s.Policy.TLS.ClientAuth.ErrorPage != page {
+		t.Errorf("with the flag: %q, %+v", s.FailClosed, s.Policy.TLS.ClientAuth)
 	}
 }

@@ -57,7 +57,7 @@ func newTLSSecret(t *testing.T, name, host string) (o *corev1.Secret, keyText st
 
 func secret(t *testing.T, o *corev1.Secret) *source.SecretObject {
 	t.Helper()
-	s, ok := source.Secret(o)
+	s, ok := source.ConvertTLSSecret(o)
 	if !ok || s.Problem != "" {
 		t.Fatalf("not converted: %t %q", ok, s.Problem)
 	}
@@ -66,7 +66,7 @@ func secret(t *testing.T, o *corev1.Secret) *source.SecretObject {
 
 func newIngress(name, secret string) *model.Ingress {
 	class := "minato"
-	return ingress.Read(&networkingv1.Ingress{
+	return ingress.Convert(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
 		Spec:       networkingv1.IngressSpec{IngressClassName: &class, TLS: []networkingv1.IngressTLS{{SecretName: secret}}},
 	})
@@ -76,7 +76,7 @@ func newIngress(name, secret string) *model.Ingress {
 func withIngresses(secrets []*source.SecretObject, all ...*model.Ingress) *source.Builder {
 	b := complete()
 	b.Update(func(t *source.Batch) {
-		t.IngressClasses.Replace([]*source.ClassObject{{Name: "minato", Served: true}})
+		t.IngressClasses.Replace([]*source.IngressClassObject{{Name: "minato", Served: true}})
 		t.Secrets.Replace(secrets)
 		t.Ingresses.Replace(all)
 	})
@@ -89,17 +89,19 @@ func TestIngressesAreShownWhenClassesAndSecretsWereReadToo(t *testing.T) {
 	b := complete()
 	steps := []func(*source.Batch){
 		func(b *source.Batch) { b.Ingresses.Replace([]*model.Ingress{newIngress("site", "")}) },
-		func(b *source.Batch) { b.IngressClasses.Replace([]*source.ClassObject{{Name: "minato", Served: true}}) },
+		func(b *source.Batch) {
+			b.IngressClasses.Replace([]*source.IngressClassObject{{Name: "minato", Served: true}})
+		},
 	}
 	for i, step := range steps {
 		b.Update(step)
-		if s := b.Current(); s.IngressesKnown || s.Ingress(site) != nil {
+		if s := b.Current(); s.IngressesSynced || s.Ingress(site) != nil {
 			t.Fatalf("after step %d there are Ingresses", i)
 		}
 	}
 	b.Update(func(b *source.Batch) { b.Secrets.Replace(nil) })
-	if s := b.Current(); !s.IngressesKnown || s.Ingress(site) == nil || !s.Ingress(site).Served {
-		t.Errorf("known %t\n%s", s.IngressesKnown, text(s))
+	if s := b.Current(); !s.IngressesSynced || s.Ingress(site) == nil || !s.Ingress(site).Served {
+		t.Errorf("known %t\n%s", s.IngressesSynced, text(s))
 	}
 }
 
@@ -109,8 +111,8 @@ func TestPassthroughNeedsItsFlag(t *testing.T) {
 		i.Passthrough = true
 		b := complete()
 		b.Update(func(t *source.Batch) {
-			t.Policy.SSLPassthrough = allowed
-			t.IngressClasses.Replace([]*source.ClassObject{{Name: "minato", Served: true}})
+			t.Restrictions.SSLPassthrough = allowed
+			t.IngressClasses.Replace([]*source.IngressClassObject{{Name: "minato", Served: true}})
 			t.Secrets.Replace(nil)
 			t.Ingresses.Replace([]*model.Ingress{i})
 		})
@@ -131,7 +133,7 @@ func TestCertificatesInSecretsOfAnyType(t *testing.T) {
 		o, _ := newTLSSecret(t, "one", "one.example.com")
 		o.Type = kind
 		b := withIngresses(nil, newIngress("site", "one"))
-		b.Update(func(b *source.Batch) { b.NamedSecrets.Set(source.NamedSecret(o)) })
+		b.Update(func(b *source.Batch) { b.NamedSecrets.Set(source.ConvertNamedSecret(o)) })
 		if i := b.Current().Ingress(site); i.TLS[0].Certificate == nil || len(i.Findings) > 0 {
 			t.Errorf("type %q: %+v", kind, i)
 		}
@@ -172,8 +174,8 @@ func TestTheDefaultCertificateIsFollowed(t *testing.T) {
 		return s.DefaultCertificate
 	}
 	step(func(b *source.Batch) {
-		b.Policy.DefaultCertificate = name
-		b.IngressClasses.Replace([]*source.ClassObject{{Name: "minato", Served: true}})
+		b.Restrictions.DefaultCertificate = name
+		b.IngressClasses.Replace([]*source.IngressClassObject{{Name: "minato", Served: true}})
 		b.Secrets.Replace(nil)
 		b.Ingresses.Replace([]*model.Ingress{i})
 	}, false)
@@ -244,7 +246,7 @@ func TestSecretsThatAreNoCertificate(t *testing.T) {
 	} {
 		o := good.DeepCopy()
 		c.change(o)
-		if s, ok := source.Secret(o); !ok || s.Certificate != nil || !strings.Contains(s.Problem, c.want) {
+		if s, ok := source.ConvertTLSSecret(o); !ok || s.Certificate != nil || !strings.Contains(s.Problem, c.want) {
 			t.Errorf("%s: %t %+v", name, ok, s)
 		}
 	}

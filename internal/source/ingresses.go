@@ -12,7 +12,7 @@ import (
 )
 
 // commitIngresses writes no Ingress before the classes and Secrets were read too.
-func (w *world) commitIngresses(e *model.Edit) {
+func (w *world) commitIngresses(e *model.Editor) {
 	if !w.Ingresses.listed || !w.IngressClasses.listed || !w.Secrets.listed {
 		return
 	}
@@ -27,11 +27,11 @@ func (w *world) commitIngresses(e *model.Edit) {
 		}
 		w.adopted.set(name, i)
 	}
-	e.SetControllers(w.takenOver())
+	e.SetTakenOverConfigs(w.takenOver())
 	e.SetClassParameters(w.classParameters())
 	if !w.ingressesKnown && w.referencesRead() {
 		w.ingressesKnown = true
-		e.SetIngressesKnown()
+		e.SetIngressesSynced()
 	}
 }
 
@@ -58,13 +58,13 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 	if len(classes)+len(configMaps) > 0 {
 		addReferrers(toClass, slices.Values(w.renewParameters()))
 	}
-	if _, changed := secrets[w.Policy.DefaultCertificate]; changed {
+	if _, changed := secrets[w.Restrictions.DefaultCertificate]; changed {
 		maps.Copy(stale, w.referrers[reference{kind: toDefaultCertificate}])
 	}
 	if w.renewControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets)) { // rare, and usually for all Ingresses
-		w.gateways.Touch(model.ObjectRef{Kind: gateway.KindStreams})
+		w.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindStreams})
 		for name, i := range w.Ingresses.known {
-			if w.Policy.AdoptAll || i.Class == "" || w.Policy.TakesOver(i.Class) {
+			if w.Restrictions.TakeOverAll || i.Class == "" || w.Restrictions.TakesOver(i.Class) {
 				stale[name] = struct{}{}
 			}
 		}
@@ -78,13 +78,13 @@ func hasKey[T any](m map[model.ObjectName]T) func(model.ObjectName) bool {
 
 // secret returns the Secret with a certificate that has a name. It is never nil.
 func (w *world) secret(name model.ObjectName) *SecretObject {
-	return cmp.Or(w.Secrets.known[name], w.NamedSecrets.known[name], NoSecret(name, nil))
+	return cmp.Or(w.Secrets.known[name], w.NamedSecrets.known[name], MissingSecret(name, nil))
 }
 
 // defaultCertificate returns the certificate for hosts that have no other, or the reason why the Secret that the
 // administrator has named has none.
 func (w *world) defaultCertificate() (c *model.Certificate, problem string) {
-	name := w.Policy.DefaultCertificate
+	name := w.Restrictions.DefaultCertificate
 	if name == (model.ObjectName{}) {
 		return nil, ""
 	}
@@ -101,21 +101,21 @@ func references(i *model.Ingress, to ...model.ObjectName) []model.ObjectName {
 	if !i.Served {
 		return nil
 	}
-	return slices.DeleteFunc(to, gateway.Impossible)
+	return slices.DeleteFunc(to, gateway.IsInvalidName)
 }
 
 // referencesRead reports whether everything has been read that Ingresses and the administrator name. Before that,
 // Ingresses with passwords are closed, responses lack headers, and some hosts have the wrong certificate.
 func (w *world) referencesRead() bool {
 	unread := func(n model.ObjectName) bool { return !w.NamedSecrets.read(n) }
-	if !w.controllers.read || !w.classesRead() || slices.ContainsFunc(w.Policy.DefaultSecret(), unread) {
+	if !w.controllers.read || !w.classesRead() || slices.ContainsFunc(w.Restrictions.DefaultSecretRefs(), unread) {
 		return false
 	}
 	for _, i := range w.Ingresses.known {
 		i = w.joinOrClose(i)
-		if slices.ContainsFunc(CertificateSecrets(i), unread) ||
-			slices.ContainsFunc(PasswordSecret(i), func(n model.ObjectName) bool { return !w.Passwords.read(n) }) ||
-			slices.ContainsFunc(HeaderMap(i), func(n model.ObjectName) bool { return !w.Headers.read(n) }) {
+		if slices.ContainsFunc(CertificateSecretRefs(i), unread) ||
+			slices.ContainsFunc(PasswordSecretRefs(i), func(n model.ObjectName) bool { return !w.Passwords.read(n) }) ||
+			slices.ContainsFunc(HeaderConfigMapRefs(i), func(n model.ObjectName) bool { return !w.Headers.read(n) }) {
 			return false
 		}
 	}
@@ -125,31 +125,32 @@ func (w *world) referencesRead() bool {
 // joinIngress returns an Ingress with its class looked up, and with its certificates if it is served.
 func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	out := *i
-	out.SharesHosts = w.Policy.ShareHosts
+	out.SharesHosts = w.Restrictions.ShareHosts
 	if i.Class == "" {
 		out.Class = w.defaultClass()
 	}
 	c := w.IngressClasses.known[model.ObjectName{Name: out.Class}]
 	foreign := c == nil || !c.Served
-	out.Adopted = w.Policy.AdoptAll || w.Policy.TakesOver(out.Class) && foreign
-	if out.Served = out.Adopted || !foreign && w.Policy.serves(i.Class); !out.Served {
-		out.Findings, out.Passthrough = w.Policy.unserved(i, c), false
+	out.TakenOver = w.Restrictions.TakeOverAll || w.Restrictions.TakesOver(out.Class) && foreign
+	if out.Served = out.TakenOver || !foreign && w.Restrictions.serves(i.Class); !out.Served {
+		out.Findings, out.Passthrough = w.Restrictions.unserved(i, c), false
 		return &out
 	}
 	out.TLS = slices.Clone(i.TLS)
-	if out.Adopted && foreign {
+	if out.TakenOver && foreign {
 		w.joinController(&out)
-		w.Policy.placeIngress(&out)
+		w.Restrictions.placeIngress(&out)
 	}
 	w.joinParameters(&out)
 	if why := leftOut(&out); why != "" {
 		out.Served, out.Passthrough, out.Findings = false, false, model.Findings{model.ClassUnserved.Sharedf("%s", why)}
 		return &out
 	}
-	out.NoExternalNames = w.Policy.NoExternalNames || out.Controller != nil && out.Controller.Flags.NoExternalNames
+	out.NoExternalNames = w.Restrictions.NoExternalNames ||
+		out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames
 	w.allowPassthrough(&out)
 	w.joinTLS(&out)
-	if w.Policy.AdoptAll {
+	if w.Restrictions.TakeOverAll {
 		return &out
 	}
 	w.joinPasswords(&out)
@@ -161,16 +162,19 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 
 // allowPassthrough leaves TLS to the backends of an Ingress only if the administrator allows that.
 func (w *world) allowPassthrough(i *model.Ingress) {
-	if !i.Passthrough || w.Policy.SSLPassthrough || i.Controller != nil && i.Controller.Flags.SSLPassthrough {
+	if !i.Passthrough || w.Restrictions.SSLPassthrough ||
+		i.TakenOverConfig != nil && i.TakenOverConfig.Flags.SSLPassthrough {
 		return
 	}
 	i.Passthrough = false
-	if w.Policy.AdoptAll { // nobody knows the flags with which minato would run
-		i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.Prefix + "ssl-passthrough works with the flag " +
+	if w.Restrictions.TakeOverAll { // nobody knows the flags with which minato would run
+		i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
+			"ssl-passthrough works with the flag " +
 			"--ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
 		return
 	}
-	i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.Prefix + "ssl-passthrough has no effect without " +
+	i.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
+		"ssl-passthrough has no effect without " +
 		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy"))
 }
 
@@ -178,9 +182,10 @@ func (w *world) allowPassthrough(i *model.Ingress) {
 func (w *world) joinCertificates(i *model.Ingress) {
 	unnamed := func(t model.IngressTLS) bool { return t.Secret == "" }
 	namesHost := func(r model.IngressRule) bool { return r.Host != "" }
-	hasDefault := len(w.Policy.DefaultSecret()) > 0 || i.Controller != nil && i.Controller.DefaultCertificate != nil
+	hasDefault := len(w.Restrictions.DefaultSecretRefs()) > 0 ||
+		i.TakenOverConfig != nil && i.TakenOverConfig.DefaultCertificate != nil
 	_, problem := w.defaultCertificate()
-	if c := i.Controller; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
+	if c := i.TakenOverConfig; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
 		if problem = ""; c.DefaultCertificate == nil {
 			problem = unusableDefault(w.secret(c.Flags.DefaultCertificate))
 		}
@@ -195,7 +200,7 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		}
 		name := model.ObjectName{Namespace: i.Name.Namespace, Name: t.Secret}
 		s := w.secret(name)
-		t.Certificate, t.ByName = s.Certificate, w.Secrets.known[name] == nil
+		t.Certificate, t.LookupByName = s.Certificate, w.Secrets.known[name] == nil
 		switch {
 		case s.Certificate != nil && hasDefault && len(t.Hosts) == 0 && !slices.ContainsFunc(i.Rules, namesHost):
 			i.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before Secret "+
@@ -211,16 +216,17 @@ func (w *world) joinCertificates(i *model.Ingress) {
 	}
 }
 
-// CertificateSecrets returns the Secrets of an Ingress that can only be found by their names. The Ingress may be nil.
-func CertificateSecrets(i *model.Ingress) (all []model.ObjectName) {
+// CertificateSecretRefs returns the Secrets of an Ingress that can only be found by their names. The Ingress may be
+// nil.
+func CertificateSecretRefs(i *model.Ingress) (all []model.ObjectName) {
 	if i == nil {
 		return nil
 	}
 	if p := i.Policy().TLS; p != nil {
-		all = slices.Clone(p.ByName)
+		all = slices.Clone(p.SecretsByName)
 	}
 	for _, t := range i.TLS {
-		if t.ByName {
+		if t.LookupByName {
 			all = append(all, model.ObjectName{Namespace: i.Name.Namespace, Name: t.Secret})
 		}
 	}
@@ -228,7 +234,7 @@ func CertificateSecrets(i *model.Ingress) (all []model.ObjectName) {
 }
 
 // serves reports whether this process serves a class whose controller is minato.
-func (p Policy) serves(class string) bool {
+func (p AdminRestrictions) serves(class string) bool {
 	return p.IngressClass == "" || p.IngressClass == class || p.TakesOver(class)
 }
 
@@ -237,7 +243,7 @@ const DefaultIngressClass = "minato"
 
 // unserved warns about an Ingress that no controller serves. Other problems of an Ingress with a foreign class are left
 // to the controller of that class. If each class has its own processes, those of the default class speak for all.
-func (p Policy) unserved(i *model.Ingress, c *ClassObject) model.Findings {
+func (p AdminRestrictions) unserved(i *model.Ingress, c *IngressClassObject) model.Findings {
 	switch class, own := i.Class, p.IngressClass == "" || p.IngressClass == i.Class; {
 	case !own && (p.IngressClass != DefaultIngressClass || len(i.Addrs)+len(i.Hostnames) > 0):
 		// With an address, its class is probably taken over by other pods.

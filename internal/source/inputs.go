@@ -14,8 +14,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Jobs select the Inputs, beside the Services and EndpointSlices that every job needs.
-type Jobs struct {
+// Components select the Inputs, beside the Services and EndpointSlices that every job needs.
+type Components struct {
 	Nodes         bool
 	DNS           bool
 	LoadBalancing bool
@@ -23,23 +23,23 @@ type Jobs struct {
 	Gateways      bool // needs Ingresses
 }
 
-// AllJobs selects all Inputs.
-var AllJobs = Jobs{true, true, true, true, true}
+// AllComponents selects all Inputs.
+var AllComponents = Components{true, true, true, true, true}
 
 // Inputs is the table of all that snapshots are made of. The watch, Load and the readers of files follow it, so a new
 // kind needs only a row here. Use each result for one Builder only.
-func Inputs(j Jobs, p Policy, balancing LoadBalancerDefaults) []Input {
+func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) []Input {
 	nodes := NodeInput("")
 	nodes.Omitted = !j.Nodes
 	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
 	namespaces := Input{Kind: NamespaceKind,
-		Converter: every(NamespaceOf, func(b *Batch) *Objects[Namespace] { return &b.Namespaces })}
+		Converter: every(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces })}
 	if !j.DNS && !j.LoadBalancing {
-		namespaces.Omitted, namespaces.OnRefusal = !j.Gateways, Ignore
+		namespaces.Omitted, namespaces.OnForbidden = !j.Gateways, ForbiddenIgnore
 	}
 	all := []Input{
-		{Kind: ServiceKind, Converter: every(Service, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
-		{Kind: SliceKind, Converter: some(Slice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices })},
+		{Kind: ServiceKind, Converter: every(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
+		{Kind: EndpointSliceKind, Converter: some(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices })},
 		nodes, namespaces,
 	}
 	if j.DNS {
@@ -58,10 +58,12 @@ func Inputs(j Jobs, p Policy, balancing LoadBalancerDefaults) []Input {
 }
 
 // DefaultInputs returns the Inputs of all jobs with the default settings.
-func DefaultInputs() []Input { return Inputs(AllJobs, Policy{}, LoadBalancerDefaults{}) }
+func DefaultInputs() []Input {
+	return Inputs(AllComponents, AdminRestrictions{}, LoadBalancerDefaults{})
+}
 
-// InputOf returns the first of the DefaultInputs for the objects of a type.
-func InputOf(t schema.GroupVersionKind) (in Input, ok bool) {
+// LookupInput returns the first of the DefaultInputs for the objects of a type.
+func LookupInput(t schema.GroupVersionKind) (in Input, ok bool) {
 	for _, in := range DefaultInputs() {
 		if in.Name == t.Kind && in.Group == t.Group && slices.Contains(in.Versions, t.Version) {
 			return in, true
@@ -72,8 +74,8 @@ func InputOf(t schema.GroupVersionKind) (in Input, ok bool) {
 
 // NodeInput returns the Input of the Node with a name, or of all Nodes if the name is empty.
 func NodeInput(name string) Input {
-	return Input{Kind: NodeKind, Query: Query{Name: name}, Converter: every(Node, func(b *Batch) *Objects[*model.Node] {
-		b.OneNode = name != "" // in the same batch as the list
+	return Input{Kind: NodeKind, Query: Query{Name: name}, Converter: every(ConvertNode, func(b *Batch) *Objects[*model.Node] {
+		b.LocalNodeOnly = name != "" // in the same batch as the list
 		return &b.Nodes
 	})}
 }
@@ -81,47 +83,47 @@ func NodeInput(name string) Input {
 // dnsInputs names each ConfigMap, so that an account needs no right to read the others.
 func dnsInputs() []Input {
 	return []Input{
-		{Kind: ConfigMapKind, Query: Named(mainDNSConfig),
-			Converter: some(DNSConfig, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs })},
-		{Kind: ConfigMapKind, Query: Named(customDNSConfig),
-			Converter: some(DNSConfig, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSCustom })},
+		{Kind: ConfigMapKind, Query: QueryByName(mainDNSConfig),
+			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs })},
+		{Kind: ConfigMapKind, Query: QueryByName(customDNSConfig),
+			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs })},
 	}
 }
 
 // balancingInputs has MetalLB's custom resources of all namespaces, so that misplaced ones get an Event. Only pods in
 // the namespace of the pools count as MetalLB: whoever may write there controls all addresses anyway.
 func balancingInputs(namespace string) []Input {
-	rivals := RivalLabels
+	rivals := MetalLBLabels
 	if namespace == metallb.PoolConfigNamespace { // it has hardly any other pods, so one list does for both labels
 		rivals = [2]string{}
 	}
 	passwords := make(chan struct{})
 	needPasswords := sync.OnceFunc(func() { close(passwords) })
 	readBGP := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
-		o := metallb.ReadBGP(u)
-		if o.NamesSecret() && u.GetNamespace() == namespace {
+		o := metallb.DecodeBGPObject(u)
+		if o.HasPasswordSecret() && u.GetNamespace() == namespace {
 			needPasswords()
 		}
-		return o, o.Misfit
+		return o, o.DecodeErr
 	}
 	all := []Input{
 		{Kind: ConfigMapKind, Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
-			Converter: some(metallb.PoolsIn(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] { return &b.Pools })},
+			Converter: some(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] { return &b.PoolConfigs })},
 		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[0]},
-			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.Rivals })},
+			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods })},
 		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[1]}, Omitted: rivals[1] == "",
-			Converter: some(RivalPod, func(b *Batch) *Objects[Rival] { return &b.ChartRivals })},
+			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods })},
 		{Kind: metalLB("IPAddressPool", "ipaddresspools"),
-			Converter: untyped(metallb.ReadAddressPool,
+			Converter: untyped(metallb.DecodeAddressPool,
 				func(b *Batch) *Objects[*metallb.PoolObject] { return &b.AddressPools })},
 		{Kind: metalLB("L2Advertisement", "l2advertisements"),
-			Converter: untyped(metallb.ReadAdvertisement,
-				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.Advertisements })},
-		{Kind: SecretKind, Query: secretsOfType(namespace, corev1.SecretTypeBasicAuth), OnRefusal: Report, Needed: passwords,
-			Converter: some(metallb.BGPSecretOf, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets })},
+			Converter: untyped(metallb.DecodeL2Advertisement,
+				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.L2Advertisements })},
+		{Kind: SecretKind, Query: secretsOfType(namespace, corev1.SecretTypeBasicAuth), OnForbidden: ForbiddenReport, StartSignal: passwords,
+			Converter: some(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets })},
 	}
 	for _, k := range BGPKinds() {
-		all = append(all, Input{Kind: k.Kind, OnRefusal: Report, Converter: untyped(readBGP, k.Objects)})
+		all = append(all, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: untyped(readBGP, k.Objects)})
 	}
 	return all
 }
@@ -132,7 +134,7 @@ type BGPKind struct {
 	Objects func(*Batch) *Objects[*metallb.BGPObject]
 }
 
-// BGPKinds returns the kinds that metallb.ReadBGP converts. The first one is BGPAdvertisement.
+// BGPKinds returns the kinds that metallb.DecodeBGPObject converts. The first one is BGPAdvertisement.
 func BGPKinds() []BGPKind {
 	type list = *Objects[*metallb.BGPObject]
 	return []BGPKind{
@@ -152,52 +154,52 @@ func secretsOfType(namespace string, t corev1.SecretType) Query {
 }
 
 // ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
-func ingressInputs(p Policy) []Input {
+func ingressInputs(p AdminRestrictions) []Input {
 	all := []Input{
-		{Kind: IngressKind, Converter: every(ingress.Read, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
+		{Kind: IngressKind, Converter: every(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
 		{Kind: IngressClassKind,
-			Converter: every(IngressClass, func(b *Batch) *Objects[*ClassObject] { return &b.IngressClasses })},
+			Converter: every(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses })},
 		{Kind: SecretKind, Query: secretsOfType("", corev1.SecretTypeTLS),
-			Converter: some(Secret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets })},
-		{Kind: SecretKind, Names: namedBy(CertificateSecrets, ClassSecrets), Always: p.DefaultSecret(), OnRefusal: Substitute,
-			Converter: every(NamedSecret, func(b *Batch) *Objects[*SecretObject] { return &b.NamedSecrets }).or(NoSecret)},
-		{Kind: SecretKind, Names: namedBy(PasswordSecret, nil), OnRefusal: Substitute,
-			Converter: every(Passwords, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).or(NoPasswords)},
-		{Kind: ConfigMapKind, Names: namedBy(HeaderMap, ClassMaps), OnRefusal: Substitute,
-			Converter: every(Headers, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(NoHeaders)},
+			Converter: some(ConvertTLSSecret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets })},
+		{Kind: SecretKind, DiffRefs: namedBy(CertificateSecretRefs, ClassSecretRefs), StaticRefs: p.DefaultSecretRefs(), OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] { return &b.NamedSecrets }).or(MissingSecret)},
+		{Kind: SecretKind, DiffRefs: namedBy(PasswordSecretRefs, nil), OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).or(MissingPasswordSecret)},
+		{Kind: ConfigMapKind, DiffRefs: namedBy(HeaderConfigMapRefs, ClassConfigMapRefs), OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(MissingHeadersConfigMap)},
 	}
-	for _, q := range p.ControllerQueries() {
+	for _, q := range p.NginxConfigMapQueries() {
 		matches, _ := q.Matcher() // the selectors are constants
-		convert := func(o *corev1.ConfigMap) (*ControllerMap, bool) { return ControllerConfig(o), matches(o) }
-		all = append(all, Input{Kind: ConfigMapKind, Query: q, OnRefusal: Substitute,
-			Converter: some(convert, func(b *Batch) *Objects[*ControllerMap] { return b.ControllerMaps(q) }).or(refusedMaps)})
+		convert := func(o *corev1.ConfigMap) (*NginxConfigMap, bool) { return ConvertNginxConfigMap(o), matches(o) }
+		all = append(all, Input{Kind: ConfigMapKind, Query: q, OnForbidden: ForbiddenFailClosed,
+			Converter: some(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).or(refusedMaps)})
 	}
 	return all
 }
 
 func gatewayInputs() []Input {
-	all := []Input{{Kind: ConfigMapKind, Names: namedByGateways, OnRefusal: Substitute,
-		Converter: every(CAs, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(NoCAs)}}
+	all := []Input{{Kind: ConfigMapKind, DiffRefs: namedByGateways, OnForbidden: ForbiddenFailClosed,
+		Converter: every(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(MissingCAConfigMap)}}
 	for _, k := range gateway.AllKinds() {
-		in := Input{Kind: Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions}, OnRefusal: Doubt,
+		in := Input{Kind: Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions}, OnForbidden: ForbiddenReportIfInstalled,
 			Converter: untyped(readGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] })}
 		if k.Group == model.GatewayGroup { // only the policies of other vendors close routes
-			in.OnRefusal = Ignore
+			in.OnForbidden = ForbiddenIgnore
 		}
 		all = append(all, in)
 	}
 	return all
 }
 
-// namedBy makes Input.Names of a function for an Ingress, and of an optional one for the settings of a class.
+// namedBy makes Input.DiffRefs of a function for an Ingress, and of an optional one for the settings of a class.
 func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
-	class func(*model.Controller) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
+	class func(*model.ProxyConfig) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 		for _, c := range model.Diff(last, next).Ingresses {
 			added, removed = append(added, ofIngress(c.New)...), append(removed, ofIngress(c.Old)...)
 		}
-		before := slices.Concat(last.Controllers, last.ClassParameters)
-		now := slices.Concat(next.Controllers, next.ClassParameters)
+		before := slices.Concat(last.TakenOverConfigs, last.ClassParameters)
+		now := slices.Concat(next.TakenOverConfigs, next.ClassParameters)
 		if class == nil || slices.Equal(before, now) {
 			return added, removed
 		}

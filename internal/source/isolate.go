@@ -18,20 +18,20 @@ func (b *Builder) Isolate(good *model.Snapshot, plan model.Planner) {
 	defer b.mu.Unlock()
 	current := b.Current()
 	t := &trial{plan}
-	if good == nil || !t.passes(good.WithoutSilent()) {
-		good = model.Empty()
+	if good == nil || !t.passes(good.WithoutDeadNodes()) {
+		good = model.EmptySnapshot()
 	}
-	b.publish(b.held.admit(t, good.WithoutSilent(), current))
+	b.publish(b.held.admit(t, good.WithoutDeadNodes(), current))
 }
 
 // Isolate is as Builder.Isolate. The plans see the peers of this View.
-func (v *View) Isolate(good *model.Snapshot, plan model.Planner) {
-	v.from.Isolate(good, withPeers(plan, v.node, v.Current().Peers, model.Empty()))
+func (v *NodeView) Isolate(good *model.Snapshot, plan model.Planner) {
+	v.from.Isolate(good, withPeers(plan, v.node, v.Current().Peers, model.EmptySnapshot()))
 }
 
 func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.Snapshot) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
-		s = s.WithPeers(peers).WithSilent(model.SilentNodes(node, peers), last)
+		s = s.WithPeers(peers).WithDeadNodes(model.DeadNodes(node, peers), last)
 		return withPeers(plan(s), node, peers, s)
 	}
 }
@@ -39,30 +39,32 @@ func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.
 // trial has the Planner that starts from the last snapshot that it planned without a panic.
 type trial struct{ plan model.Planner }
 
-func (t *trial) try(s *model.Snapshot) *guard.Panic { return guard.Run(func() { t.plan = t.plan(s) }) }
+func (t *trial) try(s *model.Snapshot) *guard.PanicError {
+	return guard.Run(func() { t.plan = t.plan(s) })
+}
 
 func (t *trial) passes(s *model.Snapshot) bool { return t.try(s) == nil }
 
 // held has the parts whose plans panic. The published snapshot has their fallbacks.
-type held map[model.Part]hold
+type held map[model.SnapshotPart]hold
 
 type hold struct {
 	trial   *trial          // that the next version must pass
 	good    *model.Snapshot // has the last good version, if there is one
-	objects []model.SetAside
+	objects []model.QuarantinedObject
 }
 
 // admit goes from good to next, and returns next with fallbacks for the parts that do not pass the trial. It finds them
 // by halving the changes, so it also finds an object that panics only together with another one.
 func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 	parts, found := model.ChangedParts(good, next), false
-	admitted := next.With(func(e *model.Edit) { e.Copy(good, parts...) })
+	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(good, parts...) })
 	if !t.passes(admitted) {
 		return next // none of the changes is the cause
 	}
-	var add func(parts []model.Part)
-	add = func(parts []model.Part) {
-		s := admitted.With(func(e *model.Edit) { e.Copy(next, parts...) })
+	var add func(parts []model.SnapshotPart)
+	add = func(parts []model.SnapshotPart) {
+		s := admitted.Edit(func(e *model.Editor) { e.CopyParts(next, parts...) })
 		switch failure := t.try(s); {
 		case failure == nil:
 			admitted = s
@@ -80,18 +82,20 @@ func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 }
 
 // setAside returns good with the first fallback for a part of next that passes the trial.
-func (h held) setAside(t *trial, p model.Part, good, next *model.Snapshot, failure *guard.Panic) *model.Snapshot {
+func (h held) setAside(
+	t *trial, p model.SnapshotPart, good, next *model.Snapshot, failure *guard.PanicError,
+) *model.Snapshot {
 	objects, known := objectsOf(p, good, next)
 	instead, result := lastOrNothing(known), good
 	for _, fallback := range fallbacksForUnplanned(p, next, good) {
-		if s := good.With(fallback.set); t.passes(s) {
+		if s := good.Edit(fallback.set); t.passes(s) {
 			result, instead = s, fallback.instead
 			break
 		}
 	}
-	var all []model.SetAside
+	var all []model.QuarantinedObject
 	for _, o := range objects {
-		all = append(all, model.SetAside{Object: o, Failure: bug("plan it", failure).Error(), Instead: instead})
+		all = append(all, model.QuarantinedObject{Object: o, Failure: bug("plan it", failure).Error(), Fallback: instead})
 	}
 	h[p] = hold{t, good, all}
 	return result
@@ -101,16 +105,16 @@ func (h held) setAside(t *trial, p model.Part, good, next *model.Snapshot, failu
 // when something that rarely changes may have been the other half of the cause.
 func (h held) follow(published, last, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(last, next)
-	all := slices.ContainsFunc(changed, func(p model.Part) bool { return p.Kind != model.ServicePart })
+	all := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
 	trials, good := map[*trial]bool{}, published
 	for p, hold := range h {
 		if all || slices.Contains(changed, p) {
 			trials[hold.trial] = true
-			good = good.With(func(e *model.Edit) { e.Copy(hold.good, p) })
+			good = good.Edit(func(e *model.Editor) { e.CopyParts(hold.good, p) })
 			delete(h, p)
 		}
 	}
-	next = next.With(func(e *model.Edit) { e.Copy(published, slices.Collect(maps.Keys(h))...) })
+	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, slices.Collect(maps.Keys(h))...) })
 	for t := range trials {
 		next = h.admit(t, good, next)
 	}
@@ -118,26 +122,27 @@ func (h held) follow(published, last, next *model.Snapshot) *model.Snapshot {
 }
 
 // objectsOf returns the API objects behind the change of a part, and whether good has a version of the part.
-func objectsOf(p model.Part, good, next *model.Snapshot) (all []model.ConfigObject, known bool) {
+func objectsOf(p model.SnapshotPart, good, next *model.Snapshot) (all []model.ConfigObject, known bool) {
 	object := func(kind string, name model.ObjectName, uid string) []model.ConfigObject {
 		return []model.ConfigObject{{APIVersion: apiVersion(kind), Kind: kind, Name: name, UID: uid}}
 	}
 	switch p.Kind {
 	case model.NodePart:
-		return object("Node", p.Name, p.Name.Name), good.NodeNamed(p.Name.Name) != nil // Events have its name as UID
+		return object("Node", p.Name, p.Name.Name), good.NodeByName(p.Name.Name) != nil // Events have its name as UID
 	case model.ServicePart:
 		return object("Service", p.Name, ""), good.Service(p.Name) != nil
 	case model.IngressPart:
 		return object("Ingress", p.Name, cmp.Or(next.Ingress(p.Name), &model.Ingress{}).UID), good.Ingress(p.Name) != nil
 	case model.GatewayPart:
-		return []model.ConfigObject{gatewayObject(&model.Object{Ref: model.ObjectRef{Kind: p.Of, ObjectName: p.Name}})}, false
+		return []model.ConfigObject{gatewayObject(&model.ObjectMeta{Ref: model.ObjectRef{Kind: p.ObjectKind,
+			ObjectName: p.Name}})}, false
 	case model.DNSPart:
 		for _, name := range []model.ObjectName{mainDNSConfig, customDNSConfig} {
 			if !maps.Equal(filesOf(good.DNS, name), filesOf(next.DNS, name)) {
 				all = append(all, object("ConfigMap", name, "")...)
 			}
 		}
-		known = good.DNSKnown
+		known = good.DNSSynced
 	case model.LoadBalancingPart:
 		all, known = changedPools(good.LoadBalancing, next.LoadBalancing), good.LoadBalancing != nil
 	}
@@ -154,7 +159,7 @@ func filesOf(c *model.DNSConfig, configMap model.ObjectName) map[string]string {
 	}
 	files := map[string]string{}
 	for file, text := range c.Custom {
-		if c.Maps[file] == configMap.Name {
+		if c.ConfigMaps[file] == configMap.Name {
 			files[file] = text
 		}
 	}

@@ -44,7 +44,7 @@ var (
 	PodKind           = builtIn(corev1.GroupName, "pods", &corev1.Pod{})
 	ConfigMapKind     = builtIn(corev1.GroupName, "configmaps", &corev1.ConfigMap{})
 	SecretKind        = builtIn(corev1.GroupName, "secrets", &corev1.Secret{})
-	SliceKind         = builtIn(discoveryv1.GroupName, "endpointslices", &discoveryv1.EndpointSlice{})
+	EndpointSliceKind = builtIn(discoveryv1.GroupName, "endpointslices", &discoveryv1.EndpointSlice{})
 	IngressKind       = builtIn(networkingv1.GroupName, "ingresses", &networkingv1.Ingress{})
 	IngressClassKind  = builtIn(networkingv1.GroupName, "ingressclasses", &networkingv1.IngressClass{})
 	NetworkPolicyKind = builtIn(networkingv1.GroupName, "networkpolicies", &networkingv1.NetworkPolicy{})
@@ -73,32 +73,32 @@ func kindName(o metav1.Object) string {
 	return reflect.Indirect(reflect.ValueOf(o)).Type().Name()
 }
 
-// Is reports whether k is one of some kinds.
-func (k Kind) Is(some ...Kind) bool {
+// IsOneOf reports whether k is one of some kinds.
+func (k Kind) IsOneOf(some ...Kind) bool {
 	return slices.ContainsFunc(some, func(other Kind) bool { return other.Name == k.Name })
 }
 
-// Custom reports whether the kind needs a CustomResourceDefinition, so that a cluster may lack it.
-func (k Kind) Custom() bool { return k.empty == nil }
+// IsCustomResource reports whether the kind needs a CustomResourceDefinition, so that a cluster may lack it.
+func (k Kind) IsCustomResource() bool { return k.empty == nil }
 
-// Namespaced reports whether the objects are in namespaces.
-func (k Kind) Namespaced() bool {
-	return !k.Is(NodeKind, NamespaceKind, IngressClassKind, ServiceCIDRKind) && k.Name != model.KindGatewayClass
+// IsNamespaced reports whether the objects are in namespaces.
+func (k Kind) IsNamespaced() bool {
+	return !k.IsOneOf(NodeKind, NamespaceKind, IngressClassKind, ServiceCIDRKind) && k.Name != model.KindGatewayClass
 }
 
-// ForGateways reports whether the kind belongs to the Gateway API, or is a policy that attaches to its objects.
-func (k Kind) ForGateways() bool {
+// IsGatewayAPI reports whether the kind belongs to the Gateway API, or is a policy that attaches to its objects.
+func (k Kind) IsGatewayAPI() bool {
 	return slices.ContainsFunc(gateway.AllKinds(), func(g gateway.Kind) bool { return g.Name == k.Name })
 }
 
-// In returns the resource of the kind in one version.
-func (k Kind) In(version string) schema.GroupVersionResource {
+// GroupVersionResource returns the resource of the kind in one version.
+func (k Kind) GroupVersionResource(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
 }
 
-// New returns an empty object.
-func (k Kind) New() Object {
-	if k.Custom() {
+// NewObject returns an empty object.
+func (k Kind) NewObject() Object {
+	if k.IsCustomResource() {
 		return &unstructured.Unstructured{}
 	}
 	return k.empty.DeepCopyObject().(Object)

@@ -10,17 +10,17 @@ import (
 	"minato/internal/model"
 )
 
-// Options say what Load reads, and with which settings.
-type Options struct {
-	Jobs          Jobs
-	Policy        Policy
+// LoadOptions say what Load reads, and with which settings.
+type LoadOptions struct {
+	Components    Components
+	Restrictions  AdminRestrictions
 	LoadBalancing LoadBalancerDefaults
-	// NoSecrets omits all Secrets, and takes the passwords of BGP peers for granted.
-	NoSecrets bool
+	// SkipSecrets omits all Secrets, and takes the passwords of BGP peers for granted.
+	SkipSecrets bool
 	// Omit selects further Inputs that are not requested. It may be nil.
 	Omit func(Input) bool
-	// Amend may change the lists and the settings before they are joined for the first time. It may be nil.
-	Amend func(*Batch)
+	// EditBatch may change the lists and the settings before they are joined for the first time. It may be nil.
+	EditBatch func(*Batch)
 }
 
 // maxRequests limits those at the same time, because the Secrets of all Ingresses are asked for at once.
@@ -28,38 +28,40 @@ const maxRequests = 16
 
 // Load reads the Inputs of some jobs, then the objects that these name, until none is missing. Objects that cannot be
 // seen count as absent, or get the stand-in of their Input; the caller decides whether that is an error.
-func Load(ctx context.Context, r Reader, o Options) (s *model.Snapshot, unread []*Unread, err error) {
-	b, inputs := NewBuilder(), Inputs(o.Jobs, o.Policy, o.LoadBalancing)
-	b.Update(func(b *Batch) { b.Policy, b.LoadBalancing, b.AssumeBGPSecrets = o.Policy, o.LoadBalancing, o.NoSecrets })
+func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unread []*UnreadableError, err error) {
+	b, inputs := NewBuilder(), Inputs(o.Components, o.Restrictions, o.LoadBalancing)
+	b.Update(func(b *Batch) {
+		b.Restrictions, b.LoadBalancing, b.AssumeBGPSecrets = o.Restrictions, o.LoadBalancing, o.SkipSecrets
+	})
 	for i, in := range inputs {
-		inputs[i].Omitted = in.Omitted || o.NoSecrets && in.Is(SecretKind) || o.Omit != nil && o.Omit(in)
+		inputs[i].Omitted = in.Omitted || o.SkipSecrets && in.IsOneOf(SecretKind) || o.Omit != nil && o.Omit(in)
 	}
 	asked := map[lookup]bool{}
-	for last, amend := b.Current(), o.Amend; ; amend = nil {
+	for last, amend := b.Current(), o.EditBatch; ; amend = nil {
 		due := dueLookups(inputs, asked, last, b.Current())
 		if last = b.Current(); len(due) == 0 {
 			break
 		}
 		results := lookUp(ctx, r, due)
 		for _, result := range results {
-			if u, ok := errors.AsType[*Unread](result.err); ok {
+			if u, ok := errors.AsType[*UnreadableError](result.err); ok {
 				unread = append(unread, u)
 			} else if result.err != nil {
-				return nil, nil, result.query().Failed(result.input.Kind, result.err)
+				return nil, nil, result.query().WrapError(result.input.Kind, result.err)
 			}
 		}
 		b.Update(func(b *Batch) {
 			for _, result := range results {
-				result.input.Answer(b, result.name, result.found, result.err)
+				result.input.StoreResponse(b, result.name, result.found, result.err)
 			}
 			if amend != nil {
 				amend(b)
 			}
 		})
 	}
-	if o.Policy.AdoptAll { // such a reader has no settings that name the Service
+	if o.Restrictions.TakeOverAll { // such a reader has no settings that name the Service
 		agents := FindAgentService(b.Current())
-		b.Update(func(b *Batch) { b.Policy.AgentService = agents })
+		b.Update(func(b *Batch) { b.Restrictions.AgentService = agents })
 	}
 	return b.Current(), unread, nil
 }
@@ -70,7 +72,7 @@ type lookup struct {
 	name  model.ObjectName // zero: the whole list
 }
 
-func (l lookup) query() Query { return cmp.Or(Named(l.name), l.input.Query) }
+func (l lookup) query() Query { return cmp.Or(QueryByName(l.name), l.input.Query) }
 
 // dueLookups returns those that are needed by now and were not asked before, and adds them to asked.
 func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapshot) (due []lookup) {
@@ -78,12 +80,12 @@ func dueLookups(inputs []Input, asked map[lookup]bool, last, next *model.Snapsho
 		names := []model.ObjectName{{}}
 		switch {
 		case in.Omitted:
-		case in.Names != nil:
-			names, _ = in.Names(last, next)
-			names = append(names, in.Always...)
-		case in.Needed != nil:
+		case in.DiffRefs != nil:
+			names, _ = in.DiffRefs(last, next)
+			names = append(names, in.StaticRefs...)
+		case in.StartSignal != nil:
 			select {
-			case <-in.Needed:
+			case <-in.StartSignal:
 			default:
 				continue
 			}
@@ -116,7 +118,7 @@ func lookUp(ctx context.Context, r Reader, all []lookup) []result {
 		turns <- struct{}{}
 		running.Go(func() {
 			to.err = r.Each(ctx, l.input.Kind, l.query(), func(o Object) { to.found = append(to.found, l.input.Convert(o)) })
-			if to.err != nil && !IsUnread(to.err) {
+			if to.err != nil && !IsUnreadable(to.err) {
 				failed.Store(true)
 			}
 			<-turns

@@ -44,13 +44,13 @@ func TestLargeObjectsTakeLittleMemory(t *testing.T) {
 		"pools": {pools("address-pools: [" +
 			repeated(5001, "{name: a#, protocol: layer2, addresses: [198.18.@]}", ",") + "]"),
 			"more than 5000 ranges"},
-		"ranges": {apiFields(metallb.Version, "IPAddressPool", "metallb-system", "a", nil,
+		"ranges": {apiFields(metallb.APIVersion, "IPAddressPool", "metallb-system", "a", nil,
 			fields{"spec": fields{"addresses": numbered(5001, "198.18.@")}}), "more than 5000 ranges"},
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		b := source.NewBuilder()
-		loadFields(t, c.object).Fill(b)
+		loadFields(t, c.object).Populate(b)
 		planAll(t, b.Current())
 		runtime.ReadMemStats(&after)
 		megabytes, problem := (after.TotalAlloc-before.TotalAlloc)>>20, b.Current().LoadBalancing.Problem

@@ -11,9 +11,9 @@ import (
 // beingScaledDown is the taint that the cluster autoscaler puts on a node before deleting it.
 const beingScaledDown = "ToBeDeletedByClusterAutoscaler"
 
-// Node converts an API object. It is pure. Addrs has the internal addresses or, if there are none, the external ones.
-// Netns stays empty, because the API does not know it.
-func Node(o *corev1.Node) *model.Node {
+// ConvertNode converts an API object. It is pure. Addrs has the internal addresses or, if there are none, the external
+// ones. Netns stays empty, because the API does not know it.
+func ConvertNode(o *corev1.Node) *model.Node {
 	n := &model.Node{Name: o.Name, Zone: o.Labels[corev1.LabelTopologyZone], Labels: o.Labels}
 	_, n.NoLoadBalancers = o.Labels[corev1.LabelNodeExcludeBalancers]
 	n.Leaving = o.DeletionTimestamp != nil ||
@@ -56,5 +56,5 @@ type Namespace struct {
 	Labels map[string]string
 }
 
-// NamespaceOf converts an API object. It is pure.
-func NamespaceOf(o *corev1.Namespace) Namespace { return Namespace{o.Name, o.Labels} }
+// ConvertNamespace converts an API object. It is pure.
+func ConvertNamespace(o *corev1.Namespace) Namespace { return Namespace{o.Name, o.Labels} }

@@ -15,18 +15,18 @@ func TestOnlyLabelsThatSelectNodesAreInSnapshots(t *testing.T) {
 	b := complete()
 	label := func(labels map[string]string) {
 		b.Update(func(batch *source.Batch) {
-			batch.Nodes.Set(source.Node(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1", Labels: labels}}))
+			batch.Nodes.Set(source.ConvertNode(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1", Labels: labels}}))
 		})
 	}
 	advertise := func(selector ...metav1.LabelSelector) {
 		var o metallb.L2Advertisement
 		o.Namespace, o.Name, o.Spec.NodeSelectors = metallb.PoolConfigNamespace, "lan", selector
-		a := metallb.Advertisement(&o)
-		b.Update(func(batch *source.Batch) { batch.Advertisements.Set(a) })
+		a := metallb.ConvertL2Advertisement(&o)
+		b.Update(func(batch *source.Batch) { batch.L2Advertisements.Set(a) })
 	}
 	expect := func(when string, want map[string]string) {
 		t.Helper()
-		if got := b.Current().NodeNamed("node1").Labels; !maps.Equal(got, want) {
+		if got := b.Current().NodeByName("node1").Labels; !maps.Equal(got, want) {
 			t.Errorf("%s, the labels are %v, want %v", when, got, want)
 		}
 	}

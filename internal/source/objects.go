@@ -14,24 +14,24 @@ import (
 // Batch changes the objects and the settings of a Builder. It must not be used after the function that Builder.Update
 // calls has returned.
 type Batch struct {
-	Services       Objects[*ServiceObject]
-	Slices         Objects[*SliceObject]
-	Nodes          Objects[*model.Node]
-	Namespaces     Objects[Namespace]
-	Ingresses      Objects[*model.Ingress]
-	IngressClasses Objects[*ClassObject]
-	Secrets        Objects[*SecretObject]       // of type kubernetes.io/tls
-	NamedSecrets   Objects[*SecretObject]       // of any type, because an Ingress or the administrator names them
-	Passwords      Objects[*PasswordObject]     // Secrets that Ingresses name
-	Headers        Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes name
-	Pools          Objects[*metallb.PoolConfig] // has at most one
-	AddressPools   Objects[*metallb.PoolObject]
-	Advertisements Objects[*metallb.AdvertisementObject]
-	Rivals         Objects[Rival] // pods of MetalLB in the namespace of the pools
-	ChartRivals    Objects[Rival] // those of its Helm chart, if they are listed separately
+	Services         Objects[*ServiceObject]
+	Slices           Objects[*SliceObject]
+	Nodes            Objects[*model.Node]
+	Namespaces       Objects[Namespace]
+	Ingresses        Objects[*model.Ingress]
+	IngressClasses   Objects[*IngressClassObject]
+	Secrets          Objects[*SecretObject]       // of type kubernetes.io/tls
+	NamedSecrets     Objects[*SecretObject]       // of any type, because an Ingress or the administrator names them
+	Passwords        Objects[*PasswordObject]     // Secrets that Ingresses name
+	Headers          Objects[*HeadersObject]      // ConfigMaps that Ingresses and their classes name
+	PoolConfigs      Objects[*metallb.PoolConfig] // has at most one
+	AddressPools     Objects[*metallb.PoolObject]
+	L2Advertisements Objects[*metallb.AdvertisementObject]
+	MetalLBPods      Objects[MetalLBPod] // pods of MetalLB in the namespace of the pools
+	MetalLBChartPods Objects[MetalLBPod] // those of its Helm chart, if they are listed separately
 	// The ConfigMaps coredns and coredns-custom are requested one by one, so each has a list of its own. Others in the
 	// lists do not matter.
-	DNSConfigs, DNSCustom Objects[*DNSConfigMap]
+	DNSConfigs, CustomDNSConfigs Objects[*DNSConfigMap]
 
 	BGPPeers, BGPAdvertisements, BFDProfiles, Communities Objects[*metallb.BGPObject]
 
@@ -42,45 +42,46 @@ type Batch struct {
 	GatewayAPI GatewayObjects
 	CAs        Objects[*CAObject] // ConfigMaps that objects of the Gateway API name
 
-	controllers controllers // see ControllerMaps
+	controllers controllers // see NginxConfigMaps
 
-	Policy        Policy // must be set before any object is known
+	Restrictions  AdminRestrictions // must be set before any object is known
 	LoadBalancing LoadBalancerDefaults
 
-	// OneNode says that Nodes has only the agent's own. Any address may then be that of another node.
-	OneNode  bool
-	APIAddrs []netip.Addr // see model.LoadBalancing
+	// LocalNodeOnly says that Nodes has only the agent's own. Any address may then be that of another node.
+	LocalNodeOnly bool
+	APIAddrs      []netip.Addr // see model.LoadBalancing
 
 	api      []netip.AddrPort // addresses at which agents reach the API
 	reserved bool             // the addresses in api are reserved
 
-	unread map[collection]map[model.ObjectName]model.SetAside // objects that are set aside by Take
+	unread map[collection]map[model.ObjectName]model.QuarantinedObject // objects that are set aside by Take
 }
 
 func newBatch() Batch {
 	return Batch{
-		unread:      map[collection]map[model.ObjectName]model.SetAside{},
-		controllers: controllers{lists: map[Query]*Objects[*ControllerMap]{}, last: map[string]*nginx.Global{}},
+		unread:      map[collection]map[model.ObjectName]model.QuarantinedObject{},
+		controllers: controllers{lists: map[Query]*Objects[*NginxConfigMap]{}, last: map[string]*nginx.GlobalConfig{}},
 
 		Services:       comparedObjects((*ServiceObject).name, (*ServiceObject).equal),
 		Slices:         comparedObjects((*SliceObject).name, (*SliceObject).equal),
 		Nodes:          objects(func(n *model.Node) model.ObjectName { return model.ObjectName{Name: n.Name} }),
 		Namespaces:     objects(func(n Namespace) model.ObjectName { return model.ObjectName{Name: n.Name} }),
 		Ingresses:      objects(func(i *model.Ingress) model.ObjectName { return i.Name }),
-		IngressClasses: objects(func(c *ClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
+		IngressClasses: objects(func(c *IngressClassObject) model.ObjectName { return model.ObjectName{Name: c.Name} }),
 		Secrets:        comparedObjects(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
 		NamedSecrets:   comparedObjects(func(s *SecretObject) model.ObjectName { return s.Name }, (*SecretObject).equal),
-		Passwords:      comparedObjects(func(p *PasswordObject) model.ObjectName { return p.Name }, (*PasswordObject).equal),
-		Headers:        objects(func(h *HeadersObject) model.ObjectName { return h.Name }),
-		Pools:          objects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
-		AddressPools:   objects((*metallb.PoolObject).Name),
-		Advertisements: objects((*metallb.AdvertisementObject).Name),
-		Rivals:         objects(func(r Rival) model.ObjectName { return r.Pod }),
-		ChartRivals:    objects(func(r Rival) model.ObjectName { return r.Pod }),
-		DNSConfigs:     objects((*DNSConfigMap).objectName),
-		DNSCustom:      objects((*DNSConfigMap).objectName),
-		GatewayAPI:     newGatewayObjects(),
-		CAs:            objects(func(o *CAObject) model.ObjectName { return o.Name }),
+		Passwords: comparedObjects(func(p *PasswordObject) model.ObjectName { return p.Name },
+			(*PasswordObject).equal),
+		Headers:          objects(func(h *HeadersObject) model.ObjectName { return h.Name }),
+		PoolConfigs:      objects(func(c *metallb.PoolConfig) model.ObjectName { return c.Name }),
+		AddressPools:     objects((*metallb.PoolObject).Name),
+		L2Advertisements: objects((*metallb.AdvertisementObject).Name),
+		MetalLBPods:      objects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		MetalLBChartPods: objects(func(r MetalLBPod) model.ObjectName { return r.Pod }),
+		DNSConfigs:       objects((*DNSConfigMap).objectName),
+		CustomDNSConfigs: objects((*DNSConfigMap).objectName),
+		GatewayAPI:       newGatewayObjects(),
+		CAs:              objects(func(o *CAObject) model.ObjectName { return o.Name }),
 
 		BGPPeers:          objects((*metallb.BGPObject).Name),
 		BGPAdvertisements: objects((*metallb.BGPObject).Name),
@@ -90,9 +91,9 @@ func newBatch() Batch {
 	}
 }
 
-// ReserveAPI keeps Services from an address at which agents of this process reach the API. It may be called before any
-// object is known: an agent that a Service cuts off from the API would never learn that the Service is gone.
-func (b *Batch) ReserveAPI(at netip.AddrPort) {
+// ReserveAPIAddr keeps Services from an address at which agents of this process reach the API. It may be called before
+// any object is known: an agent that a Service cuts off from the API would never learn that the Service is gone.
+func (b *Batch) ReserveAPIAddr(at netip.AddrPort) {
 	if !slices.Contains(b.api, at) {
 		b.api, b.reserved = append(b.api, at), false
 	}
@@ -106,7 +107,7 @@ type Objects[T any] struct {
 	known   map[model.ObjectName]T
 	changed map[model.ObjectName]T // what the newest snapshot has in place of each changed object; the zero T: nothing
 	listed  bool                   // a complete list was read
-	peak    model.Peak             // of known
+	peak    model.PeakSize         // of known
 
 	refused, rightsChanged bool // see setRefused
 }
@@ -184,8 +185,8 @@ func (s *Objects[T]) remember(n model.ObjectName) {
 func (s *Objects[T]) changes() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}
-	if s.peak.Passed(len(s.known)) {
-		model.Shrink(&s.known)
+	if s.peak.ShouldShrink(len(s.known)) {
+		model.ShrinkMap(&s.known)
 	}
 	return changed
 }

@@ -30,7 +30,7 @@ func contender(namespace string, created int, externalIP string) *source.Service
 	if externalIP == "" {
 		s.Spec.Type, s.Spec.Ports[0].NodePort = corev1.ServiceTypeNodePort, contestedPort
 	}
-	return source.Service(s)
+	return source.ConvertService(s)
 }
 
 // answering returns the namespaces whose plans have the contested port at the address of a node.
@@ -72,8 +72,8 @@ func TestANodePortAndAnExternalIPContestOnlyOneAddress(t *testing.T) {
 func TestAnAddressWithoutNodePortsIsNotContested(t *testing.T) {
 	b := complete()
 	b.Update(func(batch *source.Batch) {
-		batch.Policy.Proxy = &model.ProxySettings{}
-		batch.Policy.Proxy.NodePorts.Ranges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+		batch.Restrictions.ProxySettings = &model.KubeProxySettings{}
+		batch.Restrictions.ProxySettings.NodePorts.Ranges = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 		batch.Nodes.Set(nodeAt("node1", "192.0.2.11"))
 		batch.Services.Set(contender("shop", 1, ""))
 		batch.Services.Set(contender("blog", 2, "192.0.2.11"))

@@ -20,8 +20,8 @@ import (
 
 // This file reads spec.parameters of minato's own IngressClasses.
 
-// ParametersOf returns the object that an IngressClass names as its parameters; zero if it names none.
-func ParametersOf(o *networkingv1.IngressClass) model.ObjectRef {
+// ClassParametersRef returns the object that an IngressClass names as its parameters; zero if it names none.
+func ClassParametersRef(o *networkingv1.IngressClass) model.ObjectRef {
 	p := o.Spec.Parameters
 	if p == nil {
 		return model.ObjectRef{}
@@ -41,13 +41,15 @@ func binaryKeys(o *corev1.ConfigMap) string {
 }
 
 // parameterMap returns a ConfigMap with parameters, or with the problem that it has none.
-func (p Policy) parameterMap(name model.ObjectName, data map[string]string, problem string) nginx.ParameterMap {
+func (p AdminRestrictions) parameterMap(
+	name model.ObjectName, data map[string]string, problem string,
+) nginx.ParameterMap {
 	m := nginx.ParameterMap{Name: name, Data: data, Problem: problem}
 	if p.TrustsProxies {
-		m.Barred = []nginx.Barred{nginx.TrustByFlags}
+		m.Ignored = []nginx.IgnoredKeys{nginx.IgnoreTrustedProxyKeys}
 	}
 	if p.ProxyProtocol {
-		m.Barred = append(m.Barred, nginx.BalancedByFlag)
+		m.Ignored = append(m.Ignored, nginx.IgnoreHTTP3Key)
 	}
 	return m
 }
@@ -55,17 +57,17 @@ func (p Policy) parameterMap(name model.ObjectName, data map[string]string, prob
 // renewParameters reads the parameters of the served classes again, and returns the classes whose settings differ.
 func (w *world) renewParameters() (changed []model.ObjectName) {
 	before := w.parameters
-	w.parameters = map[string]*model.Controller{}
+	w.parameters = map[string]*model.ProxyConfig{}
 	for name, c := range w.IngressClasses.known {
-		if !c.Served || !w.Policy.serves(c.Name) {
+		if !c.Served || !w.Restrictions.serves(c.Name) {
 			continue
 		}
 		old, served := before[c.Name]
-		var now *model.Controller
+		var now *model.ProxyConfig
 		if c.parameters.Kind == ConfigMapKind.Name && served && w.unreadMap(c.parameters) {
 			// The Ingresses must not close for the moment between new parameters and their ConfigMap.
-			now = new(*cmp.Or(old, w.readParameters(&ClassObject{Name: c.Name})))
-			now.Maps = []model.ObjectName{c.parameters.ObjectName}
+			now = new(*cmp.Or(old, w.readParameters(&IngressClassObject{Name: c.Name})))
+			now.ReferencedConfigMaps = []model.ObjectName{c.parameters.ObjectName}
 		} else if c.parameters != (model.ObjectRef{}) {
 			now = w.readParameters(c)
 		}
@@ -80,32 +82,32 @@ func (w *world) renewParameters() (changed []model.ObjectName) {
 }
 
 func (w *world) unreadMap(to model.ObjectRef) bool {
-	return !gateway.Impossible(to.ObjectName) && !w.Headers.read(to.ObjectName)
+	return !gateway.IsInvalidName(to.ObjectName) && !w.Headers.read(to.ObjectName)
 }
 
 // readParameters returns the settings of a class.
-func (w *world) readParameters(c *ClassObject) *model.Controller {
-	p, to := w.Policy, c.parameters
-	main := p.AdoptAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
+func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
+	p, to := w.Restrictions, c.parameters
+	main := p.TakeOverAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
 	var all []nginx.ParameterMap
 	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
-		found := cmp.Or(w.Headers.known[to.ObjectName], NoHeaders(to.ObjectName, nil))
+		found := cmp.Or(w.Headers.known[to.ObjectName], MissingHeadersConfigMap(to.ObjectName, nil))
 		m := p.parameterMap(to.ObjectName, found.data, found.binary)
 		if found.missing {
 			m.Problem = found.problem
 		}
-		m.Barred = append(m.Barred, nginx.Barred{Keys: model.InternalKey, Why: "it is only for Gateways"})
+		m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: model.InternalParameter, Reason: "it is only for Gateways"})
 		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
 		if !main {
-			m.Barred = append(m.Barred, nginx.Barred{Keys: nginx.ConnectionKeys,
-				Why: "class " + DefaultIngressClass + " decides about the connections at the same address"})
-		} else if slices.ContainsFunc(p.TakenOver(), shares) {
-			m.Barred = append(m.Barred, nginx.Barred{Keys: "use-proxy-protocol",
-				Why: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES"})
+			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: nginx.ConnectionKeys,
+				Reason: "class " + DefaultIngressClass + " decides about the connections at the same address"})
+		} else if slices.ContainsFunc(p.TakenOverClasses(), shares) {
+			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: "use-proxy-protocol",
+				Reason: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES"})
 		}
 		all = append(all, m)
 	}
-	settings := nginx.ReadParameters(all...)
+	settings := nginx.ParseParameters(all...)
 	if settings.Class = c.Name; !main {
 		settings.Placement = model.AtSharedAddress
 	}
@@ -117,7 +119,7 @@ func (w *world) readParameters(c *ClassObject) *model.Controller {
 }
 
 // classParameters returns the settings of the served classes that have parameters, sorted.
-func (w *world) classParameters() (all []*model.Controller) {
+func (w *world) classParameters() (all []*model.ProxyConfig) {
 	for _, class := range slices.Sorted(maps.Keys(w.parameters)) {
 		if c := w.parameters[class]; c != nil {
 			all = append(all, c)
@@ -132,12 +134,13 @@ func (w *world) joinParameters(i *model.Ingress) {
 	if i.Parameters = c; c == nil {
 		return
 	}
-	if u := i.Policy().Upstream.OrTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {
+	if u := i.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {
 		i.EditPolicy().Upstream = u
 	}
 	i.Findings.Add(c.Findings...)
-	if len(c.Unprotected) > 0 {
-		i.EditProtection().Controller = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s", i.Class,
-			strings.Join(c.Unprotected, ", "))}
+	if len(c.FailClosedSettings) > 0 {
+		i.EditProtection().ConfigMapReasons = []string{fmt.Sprintf("the parameters of IngressClass %s cannot be used: %s",
+			i.Class,
+			strings.Join(c.FailClosedSettings, ", "))}
 	}
 }

@@ -28,8 +28,8 @@ func parsePrefix(s string) (p netip.Prefix, masked, ok bool) {
 	return netip.PrefixFrom(a.Unmap(), bits), !ip.Equal(ipnet.IP), true
 }
 
-// Protocol reads a protocol name; TCP is the default of the API.
-func Protocol(p corev1.Protocol) (model.Protocol, bool) {
+// ParseProtocol reads a protocol name; TCP is the default of the API.
+func ParseProtocol(p corev1.Protocol) (model.Protocol, bool) {
 	switch p {
 	case corev1.ProtocolTCP, "":
 		return model.TCP, true

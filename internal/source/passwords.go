@@ -31,14 +31,15 @@ type users struct {
 	warning   string // about users who cannot log in; it has none either
 }
 
-// NoPasswords stands for a Secret that does not exist, or that minato may not read. Then refused is the API's answer.
-func NoPasswords(name model.ObjectName, refused error) *PasswordObject {
+// MissingPasswordSecret stands for a Secret that does not exist, or that minato may not read. Then refused is the API's
+// answer.
+func MissingPasswordSecret(name model.ObjectName, refused error) *PasswordObject {
 	nobody := users{problem: whyMissing(refused, missingSecret)}
 	return &PasswordObject{Name: name, file: nobody, mapped: nobody}
 }
 
-// Passwords converts a Secret. It is pure, and keeps no password that can be read.
-func Passwords(o *corev1.Secret) *PasswordObject {
+// ConvertPasswordSecret converts a Secret. It is pure, and keeps no password that can be read.
+func ConvertPasswordSecret(o *corev1.Secret) *PasswordObject {
 	out := &PasswordObject{Name: model.NameOf(o)}
 	var lines bytes.Buffer
 	digest := sha256.New()
@@ -47,14 +48,14 @@ func Passwords(o *corev1.Secret) *PasswordObject {
 		fmt.Fprintf(digest, "%q:%q\n", user, o.Data[user])
 	}
 	digest.Sum(out.sum[:0])
-	out.mapped = readUsers(lines.Bytes(), func(l nginx.UnusableLine) string {
+	out.mapped = readUsers(lines.Bytes(), func(l nginx.InvalidLine) string {
 		if _, isKey := o.Data[l.User]; isKey {
 			return fmt.Sprintf("key %q", l.User)
 		}
 		return "the second line of a value"
 	})
 	if file, ok := o.Data["auth"]; ok {
-		out.file = readUsers(file, func(l nginx.UnusableLine) string { return fmt.Sprintf("line %d", l.Number) })
+		out.file = readUsers(file, func(l nginx.InvalidLine) string { return fmt.Sprintf("line %d", l.Number) })
 	} else {
 		out.file.problem = `it has no key "auth"`
 	}
@@ -62,11 +63,11 @@ func Passwords(o *corev1.Secret) *PasswordObject {
 }
 
 // readUsers reads a file of passwords. describe names a line for the owner of the Secret.
-func readUsers(file []byte, describe func(nginx.UnusableLine) string) users {
-	all, unusable := nginx.ReadUsers(string(file))
+func readUsers(file []byte, describe func(nginx.InvalidLine) string) users {
+	all, unusable := nginx.ParseHtpasswd(string(file))
 	out := users{passwords: model.HidePasswords((&remembered{check: all.Match, salt: rand.Text()}).match)}
 	if len(unusable) > 0 {
-		out.warning = fmt.Sprintf("%s lets nobody log in, because %s", describe(unusable[0]), unusable[0].Why)
+		out.warning = fmt.Sprintf("%s lets nobody log in, because %s", describe(unusable[0]), unusable[0].Reason)
 		if more := len(unusable) - 1; more > 0 {
 			out.warning += fmt.Sprintf(" (and %d more)", more)
 		}
@@ -120,22 +121,22 @@ func (w *world) joinPasswords(i *model.Ingress) {
 	access, basic := *i.Policy().Access, *i.Policy().Access.Basic
 	i.EditPolicy().Access, access.Basic = &access, &basic
 	name := model.ObjectName{Namespace: i.Name.Namespace, Name: basic.Secret}
-	s := cmp.Or(w.Passwords.known[name], NoPasswords(name, nil))
+	s := cmp.Or(w.Passwords.known[name], MissingPasswordSecret(name, nil))
 	found := s.file
-	if basic.Map {
+	if basic.KeyPerUser {
 		found = s.mapped
 	}
 	if basic.Passwords = found.passwords; found.problem != "" && basic.Secret != "" { // no name: closed already
-		i.CloseFor(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
+		i.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
 	}
 	if found.warning != "" {
 		i.Findings.Add(model.SecretUnusable.Findingf("Secret %s: %s", basic.Secret, found.warning))
 	}
 }
 
-// PasswordSecret returns the Secret with the users for the basic authentication of an Ingress, if it needs one. The
+// PasswordSecretRefs returns the Secret with the users for the basic authentication of an Ingress, if it needs one. The
 // Ingress may be nil.
-func PasswordSecret(i *model.Ingress) []model.ObjectName {
+func PasswordSecretRefs(i *model.Ingress) []model.ObjectName {
 	if i == nil || i.Policy().Access == nil || i.Policy().Access.Basic == nil {
 		return nil
 	}

@@ -22,9 +22,9 @@ const (
 func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingress {
 	t.Helper()
 	i := newIngress("site", "")
-	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: kind == "auth-map"}}
+	i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Secret: "users", KeyPerUser: kind == "auth-map"}}
 	b := withIngresses(nil, i)
-	if got := b.Current().Ingress(site); !got.Protection().Wanted() {
+	if got := b.Current().Ingress(site); !got.Protection().IsRequested() {
 		t.Error("without its Secret, the Ingress is open")
 	}
 	if data != nil {
@@ -32,7 +32,7 @@ func protectedBy(t *testing.T, kind string, data map[string]string) *model.Ingre
 		for k, v := range data {
 			o.Data[k] = []byte(v)
 		}
-		b.Update(func(t *source.Batch) { t.Passwords.Set(source.Passwords(o)) })
+		b.Update(func(t *source.Batch) { t.Passwords.Set(source.ConvertPasswordSecret(o)) })
 	}
 	return b.Current().Ingress(site)
 }
@@ -62,7 +62,7 @@ func TestPasswords(t *testing.T) {
 	} {
 		i := protectedBy(t, c.kind, c.data)
 		p := i.Policy().Access.Basic.Passwords
-		if p.Match("ada", "secret") != c.open || i.Protection().Wanted() != c.closed {
+		if p.Match("ada", "secret") != c.open || i.Protection().IsRequested() != c.closed {
 			t.Errorf("%s: ada may log in: %t, closed because of %q", name, p.Match("ada", "secret"), i.Protection().Annotations)
 		}
 		if got := strings.Join(i.Findings.Texts(), "; "); !strings.Contains(got, c.warning) ||
@@ -84,11 +84,12 @@ func TestPasswords(t *testing.T) {
 
 func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 	i := newIngress("site", "")
-	i.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "users", Map: true}}
+	i.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Secret: "users", KeyPerUser: true}}
 	b := withIngresses(nil, i)
 	for _, hash := range []string{sha1, "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="} { // of "secret" and of "password"
 		b.Update(func(t *source.Batch) {
-			t.Passwords.Set(source.Passwords(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "users"},
+			t.Passwords.Set(source.ConvertPasswordSecret(&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default",
+				Name: "users"},
 				Data: map[string][]byte{"ada": []byte(hash)}}))
 		})
 		p := b.Current().Ingress(site).Policy().Access.Basic.Passwords
@@ -101,15 +102,15 @@ func TestAChangedPasswordHoldsAtOnce(t *testing.T) {
 // TestIngressesWaitForTheirHeaders: otherwise, the first responses of a new process would lack them.
 func TestIngressesWaitForTheirHeaders(t *testing.T) {
 	i := newIngress("site", "")
-	i.EditPolicy().HeaderMap = model.ObjectName{Namespace: "default", Name: "security"}
+	i.EditPolicy().HeadersConfigMap = model.ObjectName{Namespace: "default", Name: "security"}
 	b := withIngresses(nil, i)
-	if b.Current().IngressesKnown {
+	if b.Current().IngressesSynced {
 		t.Error("the Ingress is served before its headers are known")
 	}
 	b.Update(func(t *source.Batch) {
-		t.Headers.Set(source.NoHeaders(i.Policy().HeaderMap, nil))
+		t.Headers.Set(source.MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
 	})
-	if !b.Current().IngressesKnown {
+	if !b.Current().IngressesSynced {
 		t.Error("the Ingress still waits for its headers, although there are none")
 	}
 }
@@ -117,27 +118,27 @@ func TestIngressesWaitForTheirHeaders(t *testing.T) {
 func TestAClassCanBeTakenOver(t *testing.T) {
 	for _, c := range []struct {
 		adopted        string
-		classes        []*source.ClassObject
+		classes        []*source.IngressClassObject
 		served, inside bool
 	}{
 		{"", nil, false, false},
 		{"nginx", nil, true, true}, // the class went with its controller
-		{"nginx", []*source.ClassObject{{Name: "nginx"}}, true, true},
-		{"nginx", []*source.ClassObject{{Name: "nginx", Served: true}}, true, false}, // it is minato's own
+		{"nginx", []*source.IngressClassObject{{Name: "nginx"}}, true, true},
+		{"nginx", []*source.IngressClassObject{{Name: "nginx", Served: true}}, true, false}, // it is minato's own
 		{"other,nginx", nil, true, true},
-		{"other", []*source.ClassObject{{Name: "nginx"}}, false, false},
+		{"other", []*source.IngressClassObject{{Name: "nginx"}}, false, false},
 	} {
 		b := complete()
 		i := newIngress("site", "")
 		i.Class = "nginx"
 		b.Update(func(t *source.Batch) {
-			t.Policy.TakeOverClass = c.adopted
+			t.Restrictions.TakeOverClass = c.adopted
 			t.IngressClasses.Replace(c.classes)
 			t.Secrets.Replace(nil)
 			t.Ingresses.Replace([]*model.Ingress{i})
 		})
-		if got := b.Current().Ingress(site); got.Served != c.served || got.Adopted != c.inside {
-			t.Errorf("%+v: served %t, adopted %t", c, got.Served, got.Adopted)
+		if got := b.Current().Ingress(site); got.Served != c.served || got.TakenOver != c.inside {
+			t.Errorf("%+v: served %t, adopted %t", c, got.Served, got.TakenOver)
 		}
 	}
 }

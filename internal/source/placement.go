@@ -9,24 +9,24 @@ import (
 
 // placement says where a class is served that is taken over. Pods cannot create Services, so all their classes share
 // one address.
-func (p Policy) placement(class string) model.Placement {
-	all := p.TakenOver()
+func (p AdminRestrictions) placement(class string) model.ClassPlacement {
+	all := p.TakenOverClasses()
 	other := func(name string) bool { return name != class }
 	switch {
 	case p.IngressClass == "" && slices.Index(all, class) > 0:
-		return model.AtOwnAddress
-	case p.AdoptAll, p.IngressClass == class && !slices.ContainsFunc(all, other):
-		return model.AtOnlyAddress
+		return model.AtDedicatedAddress
+	case p.TakeOverAll, p.IngressClass == class && !slices.ContainsFunc(all, other):
+		return model.AtExclusiveAddress
 	}
 	return model.AtSharedAddress
 }
 
 // placeController completes the new settings of a class by its placement.
-func (p Policy) placeController(c *model.Controller) {
+func (p AdminRestrictions) placeController(c *model.ProxyConfig) {
 	if c.Placement = p.placement(c.Class); c.Placement != model.AtSharedAddress {
 		return
 	}
-	if p.IngressClass != "" && len(p.TakenOver()) > 1 {
+	if p.IngressClass != "" && len(p.TakenOverClasses()) > 1 {
 		c.Findings.Add(model.AddressShared.Sharedf("%s", "its hosts answer at the same address as those of the other "+
 			"classes of these pods; for an address of its own, "+p.adviseOwnAddress(c.Class)))
 	}
@@ -36,16 +36,16 @@ func (p Policy) placeController(c *model.Controller) {
 }
 
 // missesProxyProtocol reports whether a class asks for the PROXY protocol at an address where it cannot decide that.
-func (p Policy) missesProxyProtocol(c *model.Controller) bool {
-	return c.Edge.ProxyProtocol && c.Placement == model.AtSharedAddress && !p.TrustsProxies
+func (p AdminRestrictions) missesProxyProtocol(c *model.ProxyConfig) bool {
+	return c.TrustedProxies.ProxyProtocol && c.Placement == model.AtSharedAddress && !p.TrustsProxies
 }
 
-func (p Policy) noProxyProtocol(class string) string {
+func (p AdminRestrictions) noProxyProtocol(class string) string {
 	return "key use-proxy-protocol has no effect, because other classes are served at the same address; start minato " +
 		"with --proxy-protocol RANGES, or " + p.adviseOwnAddress(class)
 }
 
-func (p Policy) adviseOwnAddress(class string) string {
+func (p AdminRestrictions) adviseOwnAddress(class string) string {
 	if p.IngressClass == "" {
 		return fmt.Sprintf("give the class its own address with --take-over-class %s,%s", DefaultIngressClass, class)
 	}
@@ -54,18 +54,18 @@ func (p Policy) adviseOwnAddress(class string) string {
 
 // placeIngress gives an Ingress that is taken over the address of its class. It closes one whose lists of addresses
 // would see a load balancer instead of the client.
-func (p Policy) placeIngress(i *model.Ingress) {
+func (p AdminRestrictions) placeIngress(i *model.Ingress) {
 	class := i.Class
-	if i.Controller != nil {
-		class = i.Controller.Class
+	if i.TakenOverConfig != nil {
+		class = i.TakenOverConfig.Class
 	}
-	if p.placement(class) == model.AtOwnAddress {
-		i.OwnAddress = class
+	if p.placement(class) == model.AtDedicatedAddress {
+		i.DedicatedClass = class
 	}
-	if a := i.Policy().Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.Controller != nil &&
-		p.missesProxyProtocol(i.Controller) {
+	if a := i.Policy().Access; a != nil && len(a.Allow)+len(a.Deny) > 0 && i.TakenOverConfig != nil &&
+		p.missesProxyProtocol(i.TakenOverConfig) {
 		closed := i.EditProtection()
-		closed.Controller = append(closed.Controller,
+		closed.ConfigMapReasons = append(closed.ConfigMapReasons,
 			"its lists of addresses would see the load balancer and not the client: "+p.noProxyProtocol(class))
 	}
 }

@@ -21,7 +21,7 @@ func pools(t *testing.T, text string) *metallb.PoolConfig {
 
 func poolsOf(t *testing.T, data map[string]string) *metallb.PoolConfig {
 	t.Helper()
-	c, ok := metallb.PoolsIn(metallb.PoolConfigNamespace)(&corev1.ConfigMap{
+	c, ok := metallb.ConfigMapConverter(metallb.PoolConfigNamespace)(&corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 		Data:       data})
 	if !ok {
@@ -68,7 +68,7 @@ func TestEverythingOfMetalLBsConfigurationIsUnderstood(t *testing.T) {
 	protocols := map[bool]string{false: "layer2", true: "bgp"}
 	for _, p := range c.Pools {
 		for _, r := range p.Ranges {
-			got = append(got, p.Name+" "+protocols[p.OnlyRouted()]+" "+r.String())
+			got = append(got, p.Name+" "+protocols[p.IsBGPOnly()]+" "+r.String())
 		}
 	}
 	want := []string{"lan layer2 192.0.2.100-192.0.2.200", "lan layer2 198.51.100.0-198.51.100.127",
@@ -79,8 +79,8 @@ func TestEverythingOfMetalLBsConfigurationIsUnderstood(t *testing.T) {
 	if lan := c.Pools[0]; lan.AutoAssign || !lan.AvoidBuggyIPs || !c.Pools[1].AutoAssign {
 		t.Errorf("flags: %+v", c.Pools)
 	}
-	if len(c.Unused)+len(c.Faults) > 0 {
-		t.Errorf("unused: %q; faults: %q", c.Unused, c.Faults)
+	if len(c.Unused)+len(c.BGPErrors) > 0 {
+		t.Errorf("unused: %q; faults: %q", c.Unused, c.BGPErrors)
 	}
 }
 
@@ -191,12 +191,12 @@ func FuzzPools(f *testing.F) {
 // noCustomPools makes it known that there is neither a custom resource of MetalLB nor a pod of its Helm chart.
 func noCustomPools(b *source.Batch) {
 	b.AddressPools.Replace(nil)
-	b.Advertisements.Replace(nil)
+	b.L2Advertisements.Replace(nil)
 	for _, k := range source.BGPKinds() {
 		k.Objects(b).Replace(nil)
 	}
 	b.BGPSecrets.Replace(nil)
-	b.ChartRivals.Replace(nil)
+	b.MetalLBChartPods.Replace(nil)
 }
 
 func TestTheLastGoodConfigurationStaysInForce(t *testing.T) {
@@ -229,16 +229,16 @@ func TestTheLastGoodConfigurationStaysInForce(t *testing.T) {
 			b := complete()
 			b.Update(func(batch *source.Batch) {
 				batch.LoadBalancing = source.LoadBalancerDefaults{Pools: []model.Pool{def}}
-				batch.Pools.Replace(nil)
-				batch.Rivals.Replace(nil)
+				batch.PoolConfigs.Replace(nil)
+				batch.MetalLBPods.Replace(nil)
 				noCustomPools(batch)
 			})
 			for _, c := range tt.steps {
 				b.Update(func(batch *source.Batch) {
 					if c != nil {
-						batch.Pools.Set(c)
+						batch.PoolConfigs.Set(c)
 					} else {
-						batch.Pools.Delete(model.ObjectName{Namespace: "metallb-system", Name: "config"})
+						batch.PoolConfigs.Delete(model.ObjectName{Namespace: "metallb-system", Name: "config"})
 					}
 				})
 			}
@@ -251,12 +251,12 @@ func TestTheLastGoodConfigurationStaysInForce(t *testing.T) {
 
 func TestPoolsAreUnknownUntilConfigurationAndRivalsWereRead(t *testing.T) {
 	b := complete()
-	b.Update(func(batch *source.Batch) { batch.Pools.Set(pools(t, example)) })
-	b.Update(func(batch *source.Batch) { batch.Pools.Replace(nil); noCustomPools(batch) })
+	b.Update(func(batch *source.Batch) { batch.PoolConfigs.Set(pools(t, example)) })
+	b.Update(func(batch *source.Batch) { batch.PoolConfigs.Replace(nil); noCustomPools(batch) })
 	if b.Current().LoadBalancing != nil {
 		t.Error("known before it was asked who else serves")
 	}
-	b.Update(func(batch *source.Batch) { batch.Rivals.Replace(nil) })
+	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Replace(nil) })
 	if b.Current().LoadBalancing == nil {
 		t.Error("not known")
 	}
@@ -270,33 +270,33 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 			Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: state}}},
 		}
 	}
-	if _, ok := source.RivalPod(pod(corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}})); ok {
+	if _, ok := source.ConvertMetalLBPod(pod(corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{}})); ok {
 		t.Error("a pod that waits for its image serves")
 	}
-	rival, ok := source.RivalPod(pod(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}))
+	rival, ok := source.ConvertMetalLBPod(pod(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}))
 	if !ok {
 		t.Fatal("a running pod does not serve")
 	}
 	b := complete()
 	b.Update(func(batch *source.Batch) {
-		batch.Pools.Replace(nil)
-		batch.Rivals.Replace([]source.Rival{rival})
+		batch.PoolConfigs.Replace(nil)
+		batch.MetalLBPods.Replace([]source.MetalLBPod{rival})
 		noCustomPools(batch)
 	})
 	if got := b.Current().LoadBalancing.Elsewhere; got != "MetalLB in namespace metallb-system" {
 		t.Errorf("got %q", got)
 	}
 	before := b.Current().Revision
-	b.Update(func(batch *source.Batch) { batch.Rivals.Set(rival) }) // its heartbeat
+	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Set(rival) }) // its heartbeat
 	if b.Current().Revision != before {
 		t.Error("a heartbeat made a revision")
 	}
-	b.Update(func(batch *source.Batch) { batch.Rivals.Delete(rival.Pod) })
+	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Delete(rival.Pod) })
 	if got := b.Current().LoadBalancing.Elsewhere; got != "" {
 		t.Errorf("still %q", got)
 	}
 	rival.Pod.Namespace = "tenant"
-	b.Update(func(batch *source.Batch) { batch.Rivals.Set(rival) })
+	b.Update(func(batch *source.Batch) { batch.MetalLBPods.Set(rival) })
 	if got := b.Current().LoadBalancing.Elsewhere; got != "" {
 		t.Errorf("a tenant's pod counts as %q", got)
 	}
@@ -305,18 +305,18 @@ func TestAnotherLoadBalancerIsSeenWhileAContainerOfItRuns(t *testing.T) {
 func TestOtherConfigMapsAreNothing(t *testing.T) {
 	for _, o := range []metav1.ObjectMeta{{Namespace: "metallb-system", Name: "kube-root-ca.crt"},
 		{Namespace: "default", Name: "config"}} {
-		if _, ok := metallb.PoolsIn(metallb.PoolConfigNamespace)(&corev1.ConfigMap{ObjectMeta: o}); ok {
+		if _, ok := metallb.ConfigMapConverter(metallb.PoolConfigNamespace)(&corev1.ConfigMap{ObjectMeta: o}); ok {
 			t.Errorf("%s/%s is taken for the configuration", o.Namespace, o.Name)
 		}
 	}
 	b := complete()
 	b.Update(func(batch *source.Batch) {
-		batch.Pools.Replace([]*metallb.PoolConfig{pools(t, example)})
-		batch.Rivals.Replace(nil)
+		batch.PoolConfigs.Replace([]*metallb.PoolConfig{pools(t, example)})
+		batch.MetalLBPods.Replace(nil)
 		noCustomPools(batch)
 	})
 	b.Update(func(batch *source.Batch) {
-		batch.Pools.Delete(model.ObjectName{Namespace: "metallb-system", Name: "other"})
+		batch.PoolConfigs.Delete(model.ObjectName{Namespace: "metallb-system", Name: "other"})
 	})
 	if len(b.Current().LoadBalancing.Pools) != 2 {
 		t.Error("the deletion of another ConfigMap took the pools away")

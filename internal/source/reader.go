@@ -24,40 +24,41 @@ type Reader interface {
 	Each(ctx context.Context, k Kind, q Query, yield func(Object)) error
 }
 
-// Unread is the error for objects that may exist, but cannot be seen.
-type Unread struct {
+// UnreadableError is the error for objects that may exist, but cannot be seen.
+type UnreadableError struct {
 	Kind Kind
 	Err  error // usually the API's refusal
 }
 
-func (u *Unread) Error() string { return u.Err.Error() }
-func (u *Unread) Unwrap() error { return u.Err }
+func (u *UnreadableError) Error() string { return u.Err.Error() }
+func (u *UnreadableError) Unwrap() error { return u.Err }
 
-// IsUnread reports whether an error is an *Unread.
-func IsUnread(err error) bool {
-	_, is := errors.AsType[*Unread](err)
+// IsUnreadable reports whether an error is an *Unread.
+func IsUnreadable(err error) bool {
+	_, is := errors.AsType[*UnreadableError](err)
 	return is
 }
 
 // Query selects objects of a kind. Empty fields select all. Labels and Fields are selectors as the API takes them.
 type Query struct{ Namespace, Name, Labels, Fields string }
 
-// Named returns the Query for one object.
-func Named(n model.ObjectName) Query { return Query{Namespace: n.Namespace, Name: n.Name} }
+// QueryByName returns the Query for one object.
+func QueryByName(n model.ObjectName) Query { return Query{Namespace: n.Namespace, Name: n.Name} }
 
-// One reports whether the query names one object in a namespace. Reading it needs the right to get, not that to list.
-func (q Query) One() bool { return q.Namespace != "" && q.Name != "" }
+// IsSingleObject reports whether the query names one object in a namespace. Reading it needs the right to get, not that
+// to list.
+func (q Query) IsSingleObject() bool { return q.Namespace != "" && q.Name != "" }
 
-// Failed adds the request to the error of a Reader.
-func (q Query) Failed(k Kind, err error) error {
-	if q.One() {
+// WrapError adds the request to the error of a Reader.
+func (q Query) WrapError(k Kind, err error) error {
+	if q.IsSingleObject() {
 		return fmt.Errorf("read %s %s/%s: %w", k.Name, q.Namespace, q.Name, err)
 	}
-	return fmt.Errorf("list %s: %w", Scope(k.Resource, q.Namespace), err)
+	return fmt.Errorf("list %s: %w", DescribeScope(k.Resource, q.Namespace), err)
 }
 
-// Scope words the objects that a list asks for.
-func Scope(resource, namespace string) string {
+// DescribeScope words the objects that a list asks for.
+func DescribeScope(resource, namespace string) string {
 	if namespace == "" {
 		return resource + " in the whole cluster"
 	}
@@ -93,12 +94,12 @@ func fieldsOf(o Object) apifields.Set {
 	return set
 }
 
-// Memory is a Reader of the objects that were put into it. It holds them by kind, namespace and name.
-type Memory map[string]map[string]map[string]Object
+// MemoryReader is a Reader of the objects that were put into it. It holds them by kind, namespace and name.
+type MemoryReader map[string]map[string]map[string]Object
 
-// MemoryOf returns a Memory with some objects.
-func MemoryOf(all []runtime.Object) Memory {
-	m := Memory{}
+// NewMemoryReader returns a Memory with some objects.
+func NewMemoryReader(all []runtime.Object) MemoryReader {
+	m := MemoryReader{}
 	for _, o := range all {
 		m.Put(o.(Object))
 	}
@@ -106,7 +107,7 @@ func MemoryOf(all []runtime.Object) Memory {
 }
 
 // Put adds an object, or replaces the one with its name.
-func (m Memory) Put(o Object) {
+func (m MemoryReader) Put(o Object) {
 	kind, namespace := kindName(o), o.GetNamespace()
 	if m[kind] == nil {
 		m[kind] = map[string]map[string]Object{}
@@ -118,10 +119,10 @@ func (m Memory) Put(o Object) {
 }
 
 // Delete removes the object with the kind and the name of o.
-func (m Memory) Delete(o Object) { delete(m[kindName(o)][o.GetNamespace()], o.GetName()) }
+func (m MemoryReader) Delete(o Object) { delete(m[kindName(o)][o.GetNamespace()], o.GetName()) }
 
 // Each yields the objects in the order of their namespaces and names.
-func (m Memory) Each(_ context.Context, k Kind, q Query, yield func(Object)) error {
+func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object)) error {
 	matches, err := q.Matcher()
 	if err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Reading is the result of converting one API object. Read makes one.
-type Reading[T any] struct {
+// Conversion is the result of converting one API object. Read makes one.
+type Conversion[T any] struct {
 	name   model.ObjectName
 	value  T
 	ok     bool     // the object counts
@@ -19,22 +19,22 @@ type Reading[T any] struct {
 	err    error    // see Converted
 }
 
-// Counts implements Converted.
-func (r Reading[T]) Counts() bool { return r.ok }
+// IsUsable implements Converted.
+func (r Conversion[T]) IsUsable() bool { return r.ok }
 
 // Err implements Converted.
-func (r Reading[T]) Err() error { return r.err }
+func (r Conversion[T]) Err() error { return r.err }
 
 // failure is an API object that is too large, or whose conversion panicked.
 type failure struct {
 	object metav1.Object
-	model.SetAside
+	model.QuarantinedObject
 }
 
-// Read converts an API object with one of the pure functions of this package. If that panics, or the object is too
+// Convert converts an API object with one of the pure functions of this package. If that panics, or the object is too
 // large, Take sets it aside.
-func Read[O metav1.Object, T any](o O, convert func(O) (T, bool)) Reading[T] {
-	r := Gone[T](model.NameOf(o))
+func Convert[O metav1.Object, T any](o O, convert func(O) (T, bool)) Conversion[T] {
+	r := Deleted[T](model.NameOf(o))
 	var err error
 	if p := guard.Run(func() {
 		if err = CheckSize(o); err == nil {
@@ -47,24 +47,24 @@ func Read[O metav1.Object, T any](o O, convert func(O) (T, bool)) Reading[T] {
 		err = bug("read it", p)
 	}
 	if err != nil {
-		r.err, r.failed = err, &failure{o, model.SetAside{Object: objectOf(o), Failure: err.Error()}}
+		r.err, r.failed = err, &failure{o, model.QuarantinedObject{Object: objectOf(o), Failure: err.Error()}}
 	}
 	return r
 }
 
 // bug is the error for a panic during an action.
-func bug(action string, p *guard.Panic) error {
+func bug(action string, p *guard.PanicError) error {
 	return fmt.Errorf("minato failed to %s, which is a bug (%w)", action, p)
 }
 
-// Gone is the Reading of an object that was deleted.
-func Gone[T any](name model.ObjectName) Reading[T] { return Reading[T]{name: name} }
+// Deleted is the Reading of an object that was deleted.
+func Deleted[T any](name model.ObjectName) Conversion[T] { return Conversion[T]{name: name} }
 
 // objectOf identifies an object for Events.
 func objectOf(o metav1.Object) model.ConfigObject {
 	kind := kindName(o)
 	object := model.ConfigObject{APIVersion: apiVersion(kind), Kind: kind, Name: model.NameOf(o), UID: string(o.GetUID())}
-	if u, ok := o.(interface{ GetAPIVersion() string }); ok && gateway.Reads(u.GetAPIVersion(), kind) {
+	if u, ok := o.(interface{ GetAPIVersion() string }); ok && gateway.IsSupportedKind(u.GetAPIVersion(), kind) {
 		object.APIVersion = u.GetAPIVersion()
 	}
 	return object
@@ -74,23 +74,23 @@ func objectOf(o metav1.Object) model.ConfigObject {
 func apiVersion(kind string) string {
 	for _, in := range DefaultInputs() {
 		if in.Name == kind {
-			return in.In(in.Versions[0]).GroupVersion().String()
+			return in.GroupVersionResource(in.Versions[0]).GroupVersion().String()
 		}
 	}
 	return "v1"
 }
 
-// Take puts a Reading into s, which is a field of b. An object that could not be read is set aside: its fallback is in
+// Store puts a Reading into s, which is a field of b. An object that could not be read is set aside: its fallback is in
 // force until the next Reading.
-func Take[T any](b *Batch, s *Objects[T], r Reading[T]) {
+func Store[T any](b *Batch, s *Objects[T], r Conversion[T]) {
 	if r.failed == nil {
 		delete(b.unread[s], r.name)
 	} else {
 		last, known := s.known[r.name]
-		aside := r.failed.SetAside
-		r.value, r.ok, aside.Instead = fallbackForUnread(r.failed.object, last, known)
+		aside := r.failed.QuarantinedObject
+		r.value, r.ok, aside.Fallback = fallbackForUnread(r.failed.object, last, known)
 		if b.unread[s] == nil {
-			b.unread[s] = map[model.ObjectName]model.SetAside{}
+			b.unread[s] = map[model.ObjectName]model.QuarantinedObject{}
 		}
 		b.unread[s][r.name] = aside
 	}
@@ -101,13 +101,13 @@ func Take[T any](b *Batch, s *Objects[T], r Reading[T]) {
 	}
 }
 
-// TakeAll is Take for a complete list.
-func TakeAll[T any](b *Batch, s *Objects[T], all []Reading[T]) {
+// StoreAll is Take for a complete list.
+func StoreAll[T any](b *Batch, s *Objects[T], all []Conversion[T]) {
 	delete(b.unread, s)
 	values := make([]T, 0, len(all))
 	for _, r := range all {
 		if r.failed != nil {
-			Take(b, s, r)
+			Store(b, s, r)
 			r.value, r.ok = s.known[r.name]
 		}
 		if r.ok {

@@ -26,8 +26,8 @@ func referencesOf(i *model.Ingress) []reference {
 	}
 	beside := func(name string) model.ObjectName { return model.ObjectName{Namespace: i.Name.Namespace, Name: name} }
 	all := []reference{{toClass, model.ObjectName{Name: i.Class}}}
-	if i.OtherClass != "" {
-		all = append(all, reference{toClass, model.ObjectName{Name: i.OtherClass}})
+	if i.SpecClassName != "" {
+		all = append(all, reference{toClass, model.ObjectName{Name: i.SpecClassName}})
 	}
 	for _, t := range i.TLS {
 		if t.Secret == "" {
@@ -42,8 +42,8 @@ func referencesOf(i *model.Ingress) []reference {
 	if a := i.Policy().Access; a != nil && a.Basic != nil {
 		all = append(all, reference{toPasswords, beside(a.Basic.Secret)})
 	}
-	if i.Policy().HeaderMap != (model.ObjectName{}) {
-		all = append(all, reference{toHeaders, i.Policy().HeaderMap})
+	if i.Policy().HeadersConfigMap != (model.ObjectName{}) {
+		all = append(all, reference{toHeaders, i.Policy().HeadersConfigMap})
 	}
 	if name := authHeaderMap(i); name != (model.ObjectName{}) {
 		all = append(all, reference{toHeaders, name})
@@ -80,7 +80,7 @@ func newAdopted() adopted { return adopted{referrers{}, map[model.IngressName]*m
 
 // set records an Ingress after it is joined; nil if it is gone.
 func (a adopted) set(name model.IngressName, i *model.Ingress) {
-	if i != nil && i.Controller == nil {
+	if i != nil && i.TakenOverConfig == nil {
 		i = nil
 	}
 	a.referrers.replace(a.joined[name], i)

@@ -15,13 +15,13 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 		return &model.Ingress{Name: name(n), TLS: []model.IngressTLS{{Secret: secret}}}
 	}
 	headers, password := &model.Ingress{Name: name("headers")}, &model.Ingress{Name: name("password")}
-	headers.EditPolicy().HeaderMap = name("shared")
-	password.EditPolicy().Access = &model.Access{Basic: &model.BasicAuth{Secret: "shared"}}
+	headers.EditPolicy().HeadersConfigMap = name("shared")
+	password.EditPolicy().Access = &model.AccessControl{Basic: &model.BasicAuth{Secret: "shared"}}
 	w := newWorld()
-	w.Policy.DefaultCertificate = name("fallback")
+	w.Restrictions.DefaultCertificate = name("fallback")
 	w.Ingresses.Replace([]*model.Ingress{
 		withTLS("tls", "shared"), withTLS("moved", "shared"), withTLS("deleted", "shared"), withTLS("unnamed", ""),
-		{Name: name("class"), Class: "shared"}, {Name: name("field"), OtherClass: "shared"},
+		{Name: name("class"), Class: "shared"}, {Name: name("field"), SpecClassName: "shared"},
 		headers, password,
 	})
 	w.staleIngresses()
@@ -40,7 +40,7 @@ func TestAChangedObjectIsFollowedToItsReferrersOnly(t *testing.T) {
 		{func() { w.Secrets.Set(&SecretObject{Name: name("unused")}) }, "[]"},
 		{func() { w.Passwords.Set(&PasswordObject{Name: name("shared")}) }, "[default/password]"},
 		{func() { w.Headers.Set(&HeadersObject{Name: name("shared")}) }, "[default/headers]"},
-		{func() { w.IngressClasses.Set(&ClassObject{Name: "shared"}) }, "[default/class default/field]"},
+		{func() { w.IngressClasses.Set(&IngressClassObject{Name: "shared"}) }, "[default/class default/field]"},
 	} {
 		c.change()
 		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(w.staleIngresses()), model.ObjectName.Compare)); got != c.want {

@@ -16,13 +16,13 @@ import (
 func (w *world) next(last *model.Snapshot) (next *model.Snapshot) {
 	failure := w.failure
 	if !w.stuck {
-		if w.failure = guard.Run(func() { next = last.With(w.commit) }); w.failure == nil {
+		if w.failure = guard.Run(func() { next = last.Edit(w.commit) }); w.failure == nil {
 			return next
 		}
 		failure = w.failure
 	}
 	w.reset()
-	again := guard.Run(func() { next = model.Empty().With(w.commit) })
+	again := guard.Run(func() { next = model.EmptySnapshot().Edit(w.commit) })
 	if w.failure, w.stuck = cmp.Or(again, failure), again != nil; w.stuck {
 		return last
 	}
@@ -51,16 +51,16 @@ func (w *world) joinOrClose(i *model.Ingress) (joined *model.Ingress) {
 		delete(w.unjoined, i.Name)
 		return joined
 	}
-	w.unjoined[i.Name] = model.SetAside{Failure: bug("look up what it refers to", failure).Error(),
-		Object:  model.ConfigObject{APIVersion: apiVersion("Ingress"), Kind: "Ingress", Name: i.Name, UID: i.UID},
-		Instead: pathsClosed}
-	closed := ingress.ClosedPaths(i)
+	w.unjoined[i.Name] = model.QuarantinedObject{Failure: bug("look up what it refers to", failure).Error(),
+		Object:   model.ConfigObject{APIVersion: apiVersion("Ingress"), Kind: "Ingress", Name: i.Name, UID: i.UID},
+		Fallback: pathsClosed}
+	closed := ingress.FailClosedPaths(i)
 	closed.TLS = nil
 	return w.joinIngress(closed)
 }
 
 // setAside lists the objects that could not be read or joined.
-func (w *world) setAside() (all []model.SetAside) {
+func (w *world) setAside() (all []model.QuarantinedObject) {
 	for _, unread := range w.unread {
 		all = slices.AppendSeq(all, maps.Values(unread))
 	}
@@ -72,7 +72,7 @@ func (w *world) setAside() (all []model.SetAside) {
 		}
 	}
 	for o, failure := range w.gateways.Failures {
-		all = append(all, model.SetAside{Object: gatewayObject(o), Instead: withoutEffect,
+		all = append(all, model.QuarantinedObject{Object: gatewayObject(o), Fallback: withoutEffect,
 			Failure: bug("look up what it refers to", failure).Error()})
 	}
 	if w.failure != nil {
@@ -80,7 +80,7 @@ func (w *world) setAside() (all []model.SetAside) {
 		if w.stuck {
 			instead = "no change of any object is applied"
 		}
-		all = append(all, model.SetAside{Failure: bug("join the objects", w.failure).Error(), Instead: instead})
+		all = append(all, model.QuarantinedObject{Failure: bug("join the objects", w.failure).Error(), Fallback: instead})
 	}
 	return all
 }

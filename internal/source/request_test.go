@@ -31,7 +31,7 @@ func TestWhatAServiceAsksOfLoadBalancers(t *testing.T) {
 		{"the same twice", "192.0.2.1", notes{"metallb.io/loadBalancerIPs": "192.0.2.1"},
 			model.AddressRequest{Addrs: []netip.Addr{four}}},
 		{"a pool and a key", "", notes{"metallb.universe.tf/address-pool": "lan",
-			"metallb.universe.tf/allow-shared-ip": "key"}, model.AddressRequest{Pool: "lan", Sharing: "key"}},
+			"metallb.universe.tf/allow-shared-ip": "key"}, model.AddressRequest{Pool: "lan", SharingKey: "key"}},
 		{"no address", "here", nil, model.AddressRequest{Problem: `loadBalancerIP "here" is not an address`}},
 		{"no address in the list", "", notes{"metallb.io/loadBalancerIPs": "192.0.2.1,here"},
 			model.AddressRequest{Problem: `annotation loadBalancerIPs "here" is not an address`}},
@@ -47,7 +47,7 @@ func TestWhatAServiceAsksOfLoadBalancers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			o := newService("web", "10.96.0.20", "")
 			o.Spec.Type, o.Spec.LoadBalancerIP, o.Annotations = corev1.ServiceTypeLoadBalancer, tt.field, tt.annotations
-			got := source.Service(o)
+			got := source.ConvertService(o)
 			if d := cmp.Diff(tt.want, got.LoadBalancer, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}
@@ -62,7 +62,7 @@ func TestAClassIsPartOfTheRequest(t *testing.T) {
 	class := "example.com/cloud"
 	o := newService("web", "10.96.0.20", "")
 	o.Spec.Type, o.Spec.LoadBalancerClass = corev1.ServiceTypeLoadBalancer, &class
-	if got := source.Service(o).LoadBalancer.Class; got != class {
+	if got := source.ConvertService(o).LoadBalancer.Class; got != class {
 		t.Errorf("got %q", got)
 	}
 }
@@ -70,7 +70,7 @@ func TestAClassIsPartOfTheRequest(t *testing.T) {
 func TestOnlyALoadBalancerAsks(t *testing.T) {
 	o := newService("web", "10.96.0.20", "")
 	o.Spec.Type, o.Spec.LoadBalancerIP = corev1.ServiceTypeNodePort, "192.0.2.1"
-	if got := source.Service(o).LoadBalancer; len(got.Addrs) > 0 {
+	if got := source.ConvertService(o).LoadBalancer; len(got.Addrs) > 0 {
 		t.Errorf("asks for %v", got.Addrs)
 	}
 }
@@ -90,7 +90,7 @@ func TestAnnotationsThatLookLikeSettingsButHaveNoEffectAreNamed(t *testing.T) {
 		o.Spec.Type, o.Annotations = corev1.ServiceTypeLoadBalancer, map[string]string{key: "x"}
 		warnings := func(class string) []string {
 			b := complete()
-			b.Update(func(b *source.Batch) { b.LoadBalancing.Class = class; b.Services.Set(source.Service(o)) })
+			b.Update(func(b *source.Batch) { b.LoadBalancing.Class = class; b.Services.Set(source.ConvertService(o)) })
 			return b.Current().Service(model.NameOf(o)).Findings.Texts()
 		}
 		if got := warnings(""); strings.Contains(strings.Join(got, "\n"), key) != named {

@@ -15,7 +15,7 @@ import (
 // pointers, so a host or a pool counts as soon as it is planned anew, even with the same result.
 func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 	service := func(name, clusterIP string) *source.ServiceObject {
-		return source.Service(newService(name, clusterIP, ""))
+		return source.ConvertService(newService(name, clusterIP, ""))
 	}
 	newSecret := func(name string) *source.SecretObject {
 		o, _ := newTLSSecret(t, name, name)
@@ -23,7 +23,7 @@ func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 	}
 	b := withIngresses(nil)
 	b.Update(func(batch *source.Batch) {
-		batch.Policy.DefaultCertificate = web("fallback")
+		batch.Restrictions.DefaultCertificate = web("fallback")
 		for k := range 20 {
 			name := fmt.Sprintf("s%d", k)
 			i := newIngress(name, name)
@@ -54,7 +54,7 @@ func TestAChangeCostsOnlyTheRoutesThatUseIt(t *testing.T) {
 		planned := shown.Next(b.Current())
 		held := func(n model.ServiceName) bool { work = append(work, "held? "+n.Name); return false }
 		next := planned.Hold(held, shown.Withdraw(planned))
-		next.Changes(shown, func(n table.PoolName, _ *route.Pool) { work = append(work, "pool "+n.Service.Name) })
+		next.PoolChanges(shown, func(n table.PoolName, _ *route.Pool) { work = append(work, "pool "+n.Service.Name) })
 		for _, h := range next.Hosts() {
 			if !slices.Contains(shown.Hosts(), h) {
 				work = append(work, "host "+h.Name)

@@ -128,7 +128,7 @@ func fillRoutes(t *testing.T, b *source.Builder, manifest string, routes int) {
 	if err := all.Parse("routes", text); err != nil {
 		t.Fatal(err)
 	}
-	all.Fill(b)
+	all.Populate(b)
 }
 
 func planRoutes(t *testing.T, manifest string, routes int) (*source.Builder, *route.Plan) {
@@ -142,7 +142,7 @@ func planRoutes(t *testing.T, manifest string, routes int) (*source.Builder, *ro
 			}
 		})
 	}
-	return b, route.New(b.Current().On(&model.Node{Name: "node1"}))
+	return b, route.New(b.Current().ForNode(&model.Node{Name: "node1"}))
 }
 
 func liveHeap() int64 {
@@ -172,7 +172,7 @@ func TestARestoredStatusIsAChangeAlthoughStatusesAreShared(t *testing.T) {
 	fillRoutes(t, b, strings.ReplaceAll(plainRoute, "True", "False"), 1)
 	fillRoutes(t, b, plainRoute, 1)
 	changes := 0
-	b.Current().GatewayAPI.Reported.Diff(first.GatewayAPI.Reported, func(_ model.ObjectRef, _, _ *model.Reported) {
+	b.Current().GatewayAPI.Reported.Diff(first.GatewayAPI.Reported, func(_ model.ObjectRef, _, _ *model.ReportedStatus) {
 		changes++
 	})
 	if changes != 1 {

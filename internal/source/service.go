@@ -36,9 +36,9 @@ func (o *ServiceObject) equal(p *ServiceObject) bool {
 	return reflect.DeepEqual(&own, p)
 }
 
-// Service converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning. The
-// rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/serviceport.go, proxy/util).
-func Service(o *corev1.Service) *ServiceObject {
+// ConvertService converts an API object. It is pure and never fails: it skips what cannot be used, and adds a Warning.
+// The rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/serviceport.go, proxy/util).
+func ConvertService(o *corev1.Service) *ServiceObject {
 	var w model.Warnings
 	spec := &o.Spec
 	out := &ServiceObject{}
@@ -48,7 +48,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == model.KindGateway {
 		s.GatewayUID, s.GatewayAnnotations = string(owner.UID), o.Annotations
 	}
-	s.KongPlugins = strings.TrimSpace(o.Annotations[model.KongPlugins]) != ""
+	s.HasKongPlugins = strings.TrimSpace(o.Annotations[model.KongPluginsAnnotation]) != ""
 	s.Type = serviceType(spec.Type)
 	s.Headless = spec.ClusterIP == corev1.ClusterIPNone
 	s.Selector = labels.Set(spec.Selector).String()
@@ -63,7 +63,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	policies(s, spec)
 	s.SessionAffinity = affinity(spec)
 	s.SourceRanges = sourceRanges(spec.LoadBalancerSourceRanges, &w)
-	own, ignored := annotation.Read("Service", o.Annotations)
+	own, ignored := annotation.Parse("Service", o.Annotations)
 	s.LoadBalancer = addressRequest(o, own, &w)
 	if o.Labels[model.ManagedByLabel] == model.GatewayManager { // the leader also compares those of a ClusterIP
 		s.LoadBalancer.Labels = o.Labels
@@ -75,7 +75,7 @@ func Service(o *corev1.Service) *ServiceObject {
 	}
 	w.Add(ignored...)
 	s.DrainTimeout = drainTimeout(s, own, &w)
-	s.DirectReturn = directReturn(s, own, &w)
+	s.DSR = directReturn(s, own, &w)
 	s.Findings = w.All()
 	return out
 }
@@ -96,7 +96,7 @@ func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 	var out []model.Port
 	for i := range all {
 		p := &all[i]
-		protocol, ok := Protocol(p.Protocol)
+		protocol, ok := ParseProtocol(p.Protocol)
 		if !ok {
 			w.Addf("port %q has an unknown protocol %q", p.Name, p.Protocol)
 			continue

@@ -23,7 +23,7 @@ func TestTheDrainTimeoutWorksOrIsReported(t *testing.T) {
 	} {
 		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: c.clusterIP}}
 		o.Annotations = map[string]string{model.DrainAnnotation: c.value}
-		s := Service(o)
+		s := ConvertService(o)
 		found := strings.Join(s.Findings.Texts(), "\n")
 		if fmt.Sprint(s.DrainTimeout) != c.timeout || !strings.Contains(found, c.finding) || c.finding == "" && found != "" {
 			t.Errorf("%+v: got %v and %q", c, s.DrainTimeout, found)
@@ -34,7 +34,7 @@ func TestTheDrainTimeoutWorksOrIsReported(t *testing.T) {
 func TestDirectServerReturnWorksOrIsReported(t *testing.T) {
 	for finding, change := range map[string]func(*corev1.Service){
 		"":                            func(*corev1.Service) {},
-		`"yes" is not a boolean`:      func(o *corev1.Service) { o.Annotations[model.DirectAnnotation] = "yes" },
+		`"yes" is not a boolean`:      func(o *corev1.Service) { o.Annotations[model.DSRAnnotation] = "yes" },
 		"of type LoadBalancer":        func(o *corev1.Service) { o.Spec.Type = corev1.ServiceTypeNodePort },
 		"is Cluster; set it to Local": func(o *corev1.Service) { o.Spec.ExternalTrafficPolicy = "Cluster" },
 		"session affinity":            func(o *corev1.Service) { o.Spec.SessionAffinity = corev1.ServiceAffinityClientIP },
@@ -55,12 +55,12 @@ func TestDirectServerReturnWorksOrIsReported(t *testing.T) {
 	} {
 		o := &corev1.Service{Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Type: corev1.ServiceTypeLoadBalancer,
 			ExternalTrafficPolicy: "Local", Ports: []corev1.ServicePort{{Port: 53, Protocol: "UDP"}, {Port: 53}}}}
-		o.Annotations = map[string]string{model.DirectAnnotation: "True\r\n"}
+		o.Annotations = map[string]string{model.DSRAnnotation: "True\r\n"}
 		change(o)
-		s := Service(o)
+		s := ConvertService(o)
 		found := strings.Join(s.Findings.Texts(), "\n")
-		if works := finding == ""; s.DirectReturn != works || works != (found == "") || !strings.Contains(found, finding) {
-			t.Errorf("%q: got %t and %q", finding, s.DirectReturn, found)
+		if works := finding == ""; s.DSR != works || works != (found == "") || !strings.Contains(found, finding) {
+			t.Errorf("%q: got %t and %q", finding, s.DSR, found)
 		}
 	}
 }

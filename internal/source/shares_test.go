@@ -20,8 +20,8 @@ func sharing(t *testing.T, service, annotation string) *source.SliceObject {
 const toWeb = `{"":[{"namespace":"default","service":"web","port":80,"weight":1}]}`
 
 func front(t *testing.T, annotation string) *source.Builder {
-	b := complete(source.Service(newService("front", "10.96.0.1", "")),
-		source.Service(newService("web", "10.96.0.2", "")))
+	b := complete(source.ConvertService(newService("front", "10.96.0.1", "")),
+		source.ConvertService(newService("web", "10.96.0.2", "")))
 	b.Update(func(batch *source.Batch) { batch.Slices.Set(sharing(t, "front", annotation)) })
 	return b
 }
@@ -64,9 +64,9 @@ func TestSharesLeaveOutSilentNodes(t *testing.T) {
 		endpoints.Endpoints[i].NodeName = &node
 	}
 	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, endpoints)) })
-	v := source.NewView(b, "node1")
-	for state, want := range map[model.PeerState][]string{model.PeerSilent: {"10.244.1.5"},
-		model.PeerFit: {"10.244.1.5", "10.244.2.5"}} {
+	v := source.NewNodeView(b, "node1")
+	for state, want := range map[model.PeerState][]string{model.PeerDead: {"10.244.1.5"},
+		model.PeerHealthy: {"10.244.1.5", "10.244.2.5"}} {
 		v.SetPeers([]model.Peer{{NodeName: "node1"}, {NodeName: "node2", State: state}})
 		if got := chosen(v.Current().Service(web("front"))); !slices.Equal(got, want) {
 			t.Errorf("node2 has state %d: got %v, want %v", state, got, want)

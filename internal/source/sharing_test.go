@@ -30,7 +30,7 @@ func drawIngress(r *rand.Rand) *model.Ingress {
 		[2]string{"canary", "true"}, [2]string{"default-backend", "errors"}, [2]string{"proxy-read-timeout", "5"})
 	path := networkingv1.HTTPIngressPath{Path: oneOf(r, "/", "/admin"), Backend: networkingv1.IngressBackend{
 		Service: &networkingv1.IngressServiceBackend{Name: oneOf(r, "web", "api")}}}
-	return ingress.Read(&networkingv1.Ingress{
+	return ingress.Convert(&networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name,
 			Annotations: keys{nginx + annotation[0]: annotation[1]}},
 		Spec: networkingv1.IngressSpec{IngressClassName: new(oneOf(r, "minato", "nginx")),
@@ -44,8 +44,8 @@ func drawIngress(r *rand.Rand) *model.Ingress {
 func TestTwoPlansShareOnlyTheSameIngresses(t *testing.T) {
 	b, r := complete(), rand.New(rand.NewPCG(1, 2))
 	b.Update(func(b *source.Batch) {
-		b.Policy.TakeOverClass, b.Policy.TakeOverConfigMap = "minato,nginx", "none"
-		b.IngressClasses.Replace([]*source.ClassObject{{Name: "minato", Served: true}})
+		b.Restrictions.TakeOverClass, b.Restrictions.TakeOverConfigMap = "minato,nginx", "none"
+		b.IngressClasses.Replace([]*source.IngressClassObject{{Name: "minato", Served: true}})
 		b.Secrets.Replace(nil)
 		b.Ingresses.Replace(nil)
 	})
@@ -67,14 +67,14 @@ func TestTwoPlansShareOnlyTheSameIngresses(t *testing.T) {
 		case "publish":
 			proxy = planned
 		}
-		writer = writer.Next(b.Current()).Sharing(proxy)
+		writer = writer.Next(b.Current()).ShareIngresses(proxy)
 		if got, want := text(writer), text(route.New(b.Current())); got != want {
 			t.Fatalf("got\n%s\nwant\n%s", got, want)
 		}
 		for _, class := range []string{"", "nginx"} {
-			own := writer.At(class).Hosts()
+			own := writer.ClassView(class).Hosts()
 			hosts[class] += len(own)
-			if phase == "publish" && !slices.Equal(own, proxy.At(class).Hosts()) {
+			if phase == "publish" && !slices.Equal(own, proxy.ClassView(class).Hosts()) {
 				t.Fatalf("the plans do not share the hosts of class %q", class)
 			}
 		}
@@ -102,7 +102,7 @@ func TestRoutesThatShareTheirParentsKeepTheirHostnames(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	objects.Fill(b)
+	objects.Populate(b)
 	routes := slices.Collect(b.Current().GatewayAPI.Routes.Values())
 	if len(routes) != 2 || &routes[0].Parents[0] != &routes[1].Parents[0] {
 		t.Fatalf("the routes do not share their parents: %v", routes)

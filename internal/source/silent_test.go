@@ -9,31 +9,33 @@ import (
 )
 
 func TestAViewMarksServicesOnSilentNodes(t *testing.T) {
-	b := complete(source.Service(newService("web", "10.96.0.1", "")))
+	b := complete(source.ConvertService(newService("web", "10.96.0.1", "")))
 	endpoints := newSlice("web-1", "web", "10.244.1.5", "10.244.2.5")
 	for i, node := range []string{"node1", "node2"} {
 		endpoints.Endpoints[i].NodeName = &node
 	}
 	b.Update(func(batch *source.Batch) { batch.Slices.Set(slice(t, endpoints)) })
-	v := source.NewView(b, "node1")
+	v := source.NewNodeView(b, "node1")
 	service := func() *model.Service { return v.Current().Service(web("web")) }
 	hear := func(node1, node2 model.PeerState) {
 		v.SetPeers([]model.Peer{{NodeName: "node1", State: node1}, {NodeName: "node2", State: node2}})
 	}
 	healthy := service()
-	if hear(model.PeerFit, model.PeerFit); service() != healthy {
+	if hear(model.PeerHealthy, model.PeerHealthy); service() != healthy {
 		t.Error("the Service changes though all nodes are heard")
 	}
-	hear(model.PeerFit, model.PeerSilent)
+	hear(model.PeerHealthy, model.PeerDead)
 	marked := service()
-	if !slices.Equal(marked.Silent, []string{"node2"}) {
-		t.Errorf("silent are %v", marked.Silent)
+	if !slices.Equal(marked.DeadNodes, []string{"node2"}) {
+		t.Errorf("silent are %v", marked.DeadNodes)
 	}
-	b.Update(func(batch *source.Batch) { batch.Services.Set(source.Service(newService("other", "10.96.0.2", ""))) })
-	if hear(model.PeerNew, model.PeerSilent); service() != marked {
+	b.Update(func(batch *source.Batch) {
+		batch.Services.Set(source.ConvertService(newService("other", "10.96.0.2", "")))
+	})
+	if hear(model.PeerNew, model.PeerDead); service() != marked {
 		t.Error("the Service changes though the same node is silent")
 	}
-	if hear(model.PeerCutOff, model.PeerSilent); service() != healthy {
+	if hear(model.PeerPartitioned, model.PeerDead); service() != healthy {
 		t.Error("a node that is cut off takes others for dead")
 	}
 }

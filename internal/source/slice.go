@@ -35,13 +35,13 @@ func (o *SliceObject) equal(p *SliceObject) bool {
 func sameBackend(a, b model.Backend) bool {
 	return a.Addr == b.Addr && a.Protocol == b.Protocol && a.PortName == b.PortName &&
 		a.Ready == b.Ready && a.Serving == b.Serving && a.Terminating == b.Terminating &&
-		a.Hostname == b.Hostname && a.Target == b.Target && a.NodeName == b.NodeName && a.Zone == b.Zone &&
+		a.Hostname == b.Hostname && a.Pod == b.Pod && a.NodeName == b.NodeName && a.Zone == b.Zone &&
 		slices.Equal(a.ForZones(), b.ForZones()) && slices.Equal(a.ForNodes(), b.ForNodes())
 }
 
-// Slice converts an API object. It is pure; ok is false for a slice that belongs to no Service. The rules are
-// kube-proxy's (k8s.io/kubernetes/pkg/proxy/endpointslicecache.go).
-func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
+// ConvertEndpointSlice converts an API object. It is pure; ok is false for a slice that belongs to no Service. The
+// rules are kube-proxy's (k8s.io/kubernetes/pkg/proxy/endpointslicecache.go).
+func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 	svc := o.Labels[discoveryv1.LabelServiceName]
 	if svc == "" {
 		return nil, false
@@ -57,7 +57,7 @@ func Slice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bool) {
 	}
 	var w model.Warnings
 	if t, err := time.Parse(time.RFC3339Nano, o.Annotations[corev1.EndpointsLastChangeTriggerTime]); err == nil {
-		sl.Triggered = t
+		sl.TriggeredAt = t
 	}
 	sl.Shares = o.Annotations[SharesAnnotation]
 	ports := slicePorts(o.Ports)
@@ -109,7 +109,7 @@ func slicePorts(all []discoveryv1.EndpointPort) []slicePort {
 		if p.Name == nil || p.Port == nil {
 			continue
 		}
-		protocol, known := Protocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP))
+		protocol, known := ParseProtocol(ptr.Deref(p.Protocol, corev1.ProtocolTCP))
 		if number, ok := model.PortNumber(*p.Port); ok && known {
 			out = append(out, slicePort{*p.Name, number, protocol})
 		}
@@ -142,7 +142,7 @@ func endpoint(o *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint, ipv6 bool, 
 		Zone:        ptr.Deref(e.Zone, ""),
 	}
 	if t := e.TargetRef; t != nil && t.Kind == "Pod" {
-		b.Target = t.Namespace + "/" + t.Name
+		b.Pod = t.Namespace + "/" + t.Name
 	}
 	if h := e.Hints; h != nil {
 		b.Hints = new(model.Hints)

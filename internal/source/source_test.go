@@ -55,7 +55,7 @@ func runScript(t *testing.T, script string) {
 		if err := objects.Parse(f.Name, f.Data); err != nil {
 			t.Fatal(err)
 		}
-		objects.Fill(b)
+		objects.Populate(b)
 		var got bytes.Buffer
 		if err := b.Current().WriteText(&got); err != nil {
 			t.Fatal(err)

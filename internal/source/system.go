@@ -14,7 +14,7 @@ type machines struct {
 	families map[bool]int       // the sum of these numbers, by Is6
 	policy   []netip.Addr
 	api      []netip.Addr         // see Batch.APIAddrs
-	unknown  bool                 // see Batch.OneNode
+	unknown  bool                 // see Batch.LocalNodeOnly
 	pools    *model.LoadBalancing // nil while they are not known
 
 	external map[netip.Addr][]*record // the Services with a load balancer address or an externalIP
@@ -53,9 +53,9 @@ func (w *world) countNode(n *model.Node, step int) {
 		w.touchBalancers(a)
 	}
 
-	proxied := model.Node{Addrs: n.Addrs, NodePorts: w.Policy.NodePorts, Proxy: w.Policy.Proxy}
+	proxied := model.Node{Addrs: n.Addrs, NodePorts: w.Restrictions.NodePortRanges, Proxy: w.Restrictions.ProxySettings}
 	for _, a := range n.Addrs {
-		if !proxied.AnswersNodePorts(a) {
+		if !proxied.ServesNodePortsAt(a) {
 			continue
 		}
 		count(w.machines.nodePorts, a, step)
@@ -109,7 +109,7 @@ func (w *world) countFrontends(r *record, step int) {
 
 // systemPort returns the part of the cluster that uses the port of a claim on every machine; empty if none does.
 func (w *world) systemPort(k claim) string {
-	for _, ports := range [][]model.SystemPort{w.Policy.Ports, model.SystemPorts()} {
+	for _, ports := range [][]model.SystemPort{w.Restrictions.SystemPorts, model.SystemPorts()} {
 		for _, p := range ports {
 			if p.Port == k.addr.Port() && p.Protocol == k.protocol {
 				return p.Owner
@@ -156,7 +156,7 @@ func (w *world) systemClaims() map[claim]string {
 // ask for system ports.
 func (w *world) reserveSystem() {
 	if m := &w.machines; w.machinesChanged() {
-		m.unknown, m.policy, m.api = w.OneNode, w.Policy.Machines, w.APIAddrs
+		m.unknown, m.policy, m.api = w.LocalNodeOnly, w.Restrictions.MachineAddrs, w.APIAddrs
 		for at := range m.external {
 			w.touchBalancers(at)
 		}
@@ -168,7 +168,8 @@ func (w *world) reserveSystem() {
 // machinesChanged reports whether the Batch has other settings about machines than those in force.
 func (w *world) machinesChanged() bool {
 	m := &w.machines
-	return m.unknown != w.OneNode || !slices.Equal(m.policy, w.Policy.Machines) || !slices.Equal(m.api, w.APIAddrs)
+	return m.unknown != w.LocalNodeOnly || !slices.Equal(m.policy, w.Restrictions.MachineAddrs) ||
+		!slices.Equal(m.api, w.APIAddrs)
 }
 
 // have reports whether an address may be a machine's own. The unspecified address stands for all of its family.
@@ -185,7 +186,8 @@ func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend
 	marked := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
 			at := f.Addr.Addr()
-			f.Machine, f.Foreign = m.have(at) || slices.Contains(m.api, at), fromElsewhere(s) && m.pools.Pool(at) == nil
+			f.SharedWithHost, f.Foreign = m.have(at) ||
+				slices.Contains(m.api, at), fromElsewhere(s) && m.pools.PoolByAddr(at) == nil
 		}
 		return f
 	}
@@ -202,18 +204,18 @@ func (m *machines) mark(s *model.Service, all []model.Frontend) []model.Frontend
 // fromElsewhere reports whether neither minato nor MetalLB has given a Service its addresses. Those of kube-vip, for
 // example, are also those of the API.
 func fromElsewhere(s *model.Service) bool {
-	return s.LoadBalancer.Author != model.ByMinato && s.LoadBalancer.Author != model.ByMetalLB
+	return s.LoadBalancer.StatusAuthor != model.AuthorMinato && s.LoadBalancer.StatusAuthor != model.AuthorMetalLB
 }
 
 // followPools marks the frontends anew whose addresses have come into a pool, or have left it.
-func (w *world) followPools(e *model.Edit, next *model.LoadBalancing) {
+func (w *world) followPools(e *model.Editor, next *model.LoadBalancing) {
 	m, sameRanges := &w.machines, func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
 	last := m.pools
 	if m.pools = next; last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
 		return
 	}
 	for at := range m.external {
-		if (last.Pool(at) == nil) != (next.Pool(at) == nil) {
+		if (last.PoolByAddr(at) == nil) != (next.PoolByAddr(at) == nil) {
 			w.touchBalancers(at)
 		}
 	}

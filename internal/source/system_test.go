@@ -14,12 +14,12 @@ import (
 func TestOtherPortsAreDroppedOnlyAtAddressesThatAreMinatosAlone(t *testing.T) {
 	const address = "203.0.113.7"
 	node := func(external string) *model.Node {
-		return source.Node(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"},
+		return source.ConvertNode(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"},
 			Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{
 				{Type: corev1.NodeInternalIP, Address: "10.0.0.1"}, {Type: corev1.NodeExternalIP, Address: external}}}})
 	}
 	service := func(manager string) *source.ServiceObject {
-		return source.Service(&corev1.Service{
+		return source.ConvertService(&corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", ManagedFields: []metav1.ManagedFieldsEntry{
 				{Manager: manager, FieldsV1: metav1.NewFieldsV1(`{"f:status":{"f:loadBalancer":{"f:ingress":{}}}}`)}}},
 			Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.9",
@@ -36,23 +36,23 @@ func TestOtherPortsAreDroppedOnlyAtAddressesThatAreMinatosAlone(t *testing.T) {
 	}{
 		{"minato has given it", func(b *source.Batch) {
 			b.Nodes.Set(node("203.0.113.1"))
-			b.Services.Set(service(source.AddressManager))
+			b.Services.Set(service(source.AddressFieldManager))
 		}, true},
 		{"it becomes the ExternalIP of a Node", func(b *source.Batch) { b.Nodes.Set(node(address)) }, false},
 		{"the Node gets another one", func(b *source.Batch) { b.Nodes.Set(node("203.0.113.2")) }, true},
 		{"kube-vip has given it", func(b *source.Batch) { b.Services.Set(service("kube-vip")) }, false},
 		{"it comes into a pool", func(b *source.Batch) {
 			b.LoadBalancing.Pools = []model.Pool{{Name: "lan", Ranges: []model.AddrRange{pool}}}
-			b.Pools.Replace(nil)
-			b.Rivals.Replace(nil)
+			b.PoolConfigs.Replace(nil)
+			b.MetalLBPods.Replace(nil)
 			noCustomPools(b)
 		}, true},
 		{"it leaves the pool", func(b *source.Batch) { b.LoadBalancing.Pools = nil }, false},
 	} {
 		b.Update(step.change)
 		s := b.Current()
-		plan := nftables.PlanService(s.Service(model.ServiceName{Namespace: "shop", Name: "web"}), s.NodeNamed("n1"), false)
-		if dropped := len(plan.LoadBalancers) > 0; dropped != step.dropped {
+		plan := nftables.PlanService(s.Service(model.ServiceName{Namespace: "shop", Name: "web"}), s.NodeByName("n1"), false)
+		if dropped := len(plan.LoadBalancerIPs) > 0; dropped != step.dropped {
 			t.Errorf("%s: other ports are dropped: %t", step.name, dropped)
 		}
 	}

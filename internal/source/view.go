@@ -7,10 +7,10 @@ import (
 	"minato/internal/model"
 )
 
-// View gives the agent of one node the snapshots of a Builder. They have the peers that this agent hears, mark the
+// NodeView gives the agent of one node the snapshots of a Builder. They have the peers that this agent hears, mark the
 // Services with endpoints on silent nodes, and do not change while the node cannot reach the API. It is safe for
 // concurrent use.
-type View struct {
+type NodeView struct {
 	from        *Builder
 	node        string
 	subscribers subscribers
@@ -23,13 +23,13 @@ type View struct {
 	stale   bool            // current has to be made again
 }
 
-// NewView makes a View of a Builder for a node. Subscribers are notified while Run runs.
-func NewView(from *Builder, node string) *View {
-	return &View{from: from, node: node, base: model.Empty(), current: model.Empty()}
+// NewNodeView makes a View of a Builder for a node. Subscribers are notified while Run runs.
+func NewNodeView(from *Builder, node string) *NodeView {
+	return &NodeView{from: from, node: node, base: model.EmptySnapshot(), current: model.EmptySnapshot()}
 }
 
 // Run notifies subscribers of newer snapshots until ctx ends.
-func (v *View) Run(ctx context.Context) error {
+func (v *NodeView) Run(ctx context.Context) error {
 	changed, cancel := v.from.Subscribe()
 	defer cancel()
 	for {
@@ -47,26 +47,26 @@ func (v *View) Run(ctx context.Context) error {
 }
 
 // Current is the newest snapshot that the agent may know.
-func (v *View) Current() *model.Snapshot {
+func (v *NodeView) Current() *model.Snapshot {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.newest()
 }
 
 // newest is Current. The mutex is held.
-func (v *View) newest() *model.Snapshot {
+func (v *NodeView) newest() *model.Snapshot {
 	if base := v.from.Current(); !v.frozen && base != v.base {
 		v.base, v.stale = base, true
 	}
 	if v.stale {
-		v.current = v.base.WithPeers(v.peers).WithSilent(model.SilentNodes(v.node, v.peers), v.current)
+		v.current = v.base.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.node, v.peers), v.current)
 		v.stale = false
 	}
 	return v.current
 }
 
 // SetPeers replaces the peers that the agent hears, also while the View is frozen. The caller gives p away.
-func (v *View) SetPeers(p []model.Peer) {
+func (v *NodeView) SetPeers(p []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.newest()
@@ -74,8 +74,8 @@ func (v *View) SetPeers(p []model.Peer) {
 	v.subscribers.notify()
 }
 
-// Freeze keeps the agent at the present snapshot, or lets it have newer ones again.
-func (v *View) Freeze(frozen bool) {
+// SetFrozen keeps the agent at the present snapshot, or lets it have newer ones again.
+func (v *NodeView) SetFrozen(frozen bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.frozen == frozen {
@@ -88,12 +88,12 @@ func (v *View) Freeze(frozen bool) {
 	}
 }
 
-// Frozen reports whether newer snapshots are stopped.
-func (v *View) Frozen() bool {
+// IsFrozen reports whether newer snapshots are stopped.
+func (v *NodeView) IsFrozen() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.frozen
 }
 
 // Subscribe is as Builder.Subscribe.
-func (v *View) Subscribe() (changed <-chan struct{}, cancel func()) { return v.subscribers.add(v) }
+func (v *NodeView) Subscribe() (changed <-chan struct{}, cancel func()) { return v.subscribers.add(v) }

@@ -8,7 +8,7 @@ import (
 )
 
 // viewed is a complete Builder with a View of it, and a subscription.
-func viewed(t *testing.T) (*Builder, *View, <-chan struct{}) {
+func viewed(t *testing.T) (*Builder, *NodeView, <-chan struct{}) {
 	t.Helper()
 	b := NewBuilder()
 	b.Update(func(e *Batch) {
@@ -17,7 +17,7 @@ func viewed(t *testing.T) (*Builder, *View, <-chan struct{}) {
 		e.Nodes.Replace(nil)
 		e.Namespaces.Replace(nil)
 	})
-	v := NewView(b, "node1")
+	v := NewNodeView(b, "node1")
 	go v.Run(t.Context())
 	changed, cancel := v.Subscribe()
 	t.Cleanup(cancel)
@@ -40,7 +40,7 @@ func TestAViewFollowsItsBuilder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, v, changed := viewed(t)
 		b.Update(func(e *Batch) { e.Nodes.Set(&model.Node{Name: "node1"}) })
-		if !told(changed) || v.Current().NodeNamed("node1") == nil || v.Current().Revision != b.Current().Revision {
+		if !told(changed) || v.Current().NodeByName("node1") == nil || v.Current().Revision != b.Current().Revision {
 			t.Error("the new node is not seen")
 		}
 	})
@@ -49,14 +49,14 @@ func TestAViewFollowsItsBuilder(t *testing.T) {
 func TestAFrozenViewStaysUntilItThaws(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, v, changed := viewed(t)
-		v.Freeze(true)
+		v.SetFrozen(true)
 		before := v.Current()
 		b.Update(func(e *Batch) { e.Nodes.Set(&model.Node{Name: "node1"}) })
-		if told(changed) || v.Current() != before || !v.Frozen() {
+		if told(changed) || v.Current() != before || !v.IsFrozen() {
 			t.Error("something passes through")
 		}
-		v.Freeze(false)
-		if !told(changed) || v.Current().NodeNamed("node1") == nil {
+		v.SetFrozen(false)
+		if !told(changed) || v.Current().NodeByName("node1") == nil {
 			t.Error("the new node is not seen")
 		}
 	})
@@ -65,8 +65,8 @@ func TestAFrozenViewStaysUntilItThaws(t *testing.T) {
 func TestPeersAreSeenEvenWhileFrozen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, v, changed := viewed(t)
-		v.Freeze(true)
-		v.SetPeers([]model.Peer{{NodeName: "node2", State: model.PeerSilent}})
+		v.SetFrozen(true)
+		v.SetPeers([]model.Peer{{NodeName: "node2", State: model.PeerDead}})
 		if !told(changed) || len(v.Current().Peers) != 1 {
 			t.Error("the peer is not seen")
 		}

@@ -14,7 +14,7 @@ import (
 type world struct {
 	Batch
 	services    map[model.ServiceName]*record
-	peak        model.Peak // of services
+	peak        model.PeakSize // of services
 	claims      claims
 	sharers     sharers
 	machines    machines
@@ -27,12 +27,12 @@ type world struct {
 	gateways       *gateway.Graph
 	referrers      referrers
 	adopted        adopted
-	parameters     map[string]*model.Controller // of each served IngressClass; nil if it has none
-	ingressesKnown bool                         // with everything that they refer to
+	parameters     map[string]*model.ProxyConfig // of each served IngressClass; nil if it has none
+	ingressesKnown bool                          // with everything that they refer to
 
-	unjoined map[model.IngressName]model.SetAside // Ingresses for which joinIngress panicked
-	failure  *guard.Panic                         // of the last commit
-	stuck    bool                                 // joining all objects anew has failed too
+	unjoined map[model.IngressName]model.QuarantinedObject // Ingresses for which joinIngress panicked
+	failure  *guard.PanicError                             // of the last commit
+	stuck    bool                                          // joining all objects anew has failed too
 }
 
 // record has the Service of one name and its slices, which may come before it and outlive it.
@@ -43,10 +43,20 @@ type record struct {
 }
 
 func newWorld() world {
-	return world{Batch: newBatch(), services: map[model.ServiceName]*record{}, claims: newClaims(), names: interner{},
-		unjoined: map[model.IngressName]model.SetAside{}, agents: agents{live: map[string]int{}}, machines: newMachines(),
+	return world{
+		Batch:     newBatch(),
+		services:  map[model.ServiceName]*record{},
+		claims:    newClaims(),
+		names:     interner{},
+		unjoined:  map[model.IngressName]model.QuarantinedObject{},
+		agents:    agents{live: map[string]int{}},
+		machines:  newMachines(),
 		metalLB:   metallb.NewConfiguration(),
-		referrers: referrers{}, adopted: newAdopted(), gateways: gateway.NewGraph(), sharers: newSharers()}
+		referrers: referrers{},
+		adopted:   newAdopted(),
+		gateways:  gateway.NewGraph(),
+		sharers:   newSharers(),
+	}
 }
 
 // complete reports whether every kind of object was read that the first snapshot needs.
@@ -55,7 +65,7 @@ func (w *world) complete() bool {
 }
 
 // commit writes into e what has changed since the last call.
-func (w *world) commit(e *model.Edit) {
+func (w *world) commit(e *model.Editor) {
 	e.SetComplete()
 	w.touchGateways()
 	nodes := w.Nodes.dirty()
@@ -75,13 +85,13 @@ func (w *world) commit(e *model.Edit) {
 	w.commitIngresses(e)
 	w.commitGateways(e.GatewayAPI())
 	w.commitLoadBalancing(e, len(namespaces) > 0, nodes)
-	if w.DNSConfigs.listed && w.DNSCustom.listed {
-		e.SetDNS(dnsConfig(w.DNSConfigs.all()[mainDNSConfig], w.DNSCustom.all()[customDNSConfig]))
+	if w.DNSConfigs.listed && w.CustomDNSConfigs.listed {
+		e.SetDNS(dnsConfig(w.DNSConfigs.all()[mainDNSConfig], w.CustomDNSConfigs.all()[customDNSConfig]))
 	}
 }
 
 // commitNodes reports whether the addresses of any node have changed.
-func (w *world) commitNodes(e *model.Edit) (moved bool) {
+func (w *world) commitNodes(e *model.Editor) (moved bool) {
 	for name, old := range w.Nodes.changes() {
 		n := w.Nodes.known[name]
 		if n == nil || old == nil || !slices.Equal(n.Addrs, old.Addrs) || !slices.Equal(n.External, old.External) {
@@ -102,7 +112,7 @@ func (w *world) commitNodes(e *model.Edit) (moved bool) {
 // that a change of another label makes no new revision.
 func (w *world) node(n *model.Node) *model.Node {
 	node := *n
-	node.NodePorts = w.Policy.NodePorts
+	node.NodePorts = w.Restrictions.NodePortRanges
 	node.Labels = map[string]string{}
 	for key, value := range n.Labels {
 		if w.nodeLabels[key] {
@@ -122,7 +132,7 @@ func (w *world) joinServices(changed map[*record]struct{}) {
 		}
 		r.object = nil
 		if o := w.Services.known[name]; o != nil {
-			r.object = w.LoadBalancing.warnOfUnread(w.Policy.restrict(o))
+			r.object = w.LoadBalancing.warnOfUnread(w.Restrictions.restrict(o))
 			w.claims.add(r)
 			w.countFrontends(r, +1)
 		}
@@ -164,7 +174,7 @@ func (w *world) record(n model.ServiceName) *record {
 }
 
 // commitServices writes the changed Services, those with shares of them, and those that have won or lost an address.
-func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
+func (w *world) commitServices(e *model.Editor, changed map[*record]struct{}) {
 	w.sharers.renew(changed)
 	for r := range w.claims.touched {
 		changed[r] = struct{}{}
@@ -184,9 +194,9 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 			delete(w.services, r.name)
 		}
 	}
-	if w.peak.Passed(len(w.services)) {
-		model.Shrink(&w.services)
-		model.Shrink(&w.claims.holder)
+	if w.peak.ShouldShrink(len(w.services)) {
+		model.ShrinkMap(&w.services)
+		model.ShrinkMap(&w.claims.holder)
 	}
 }
 
@@ -194,10 +204,10 @@ func (w *world) commitServices(e *model.Edit, changed map[*record]struct{}) {
 // replaces the object, so that it is in memory once.
 func (w *world) joinService(r *record) *model.Service {
 	joined := r.withSlices(w.machines.mark(&r.object.Service, w.claims.held(r)))
-	joined.Shadowed = w.shadowed(joined.Frontends)
+	joined.ShadowingFrontends = w.shadowed(joined.Frontends)
 	w.addShares(r, &joined.Service)
 	asWritten := r.object == w.Services.known[r.name] && slices.Equal(joined.Frontends, r.object.Frontends) &&
-		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil && joined.Shadowed == nil
+		len(joined.Findings) == len(r.object.Findings) && joined.Shares == nil && joined.ShadowingFrontends == nil
 	if asWritten {
 		r.object, w.Services.known[r.name] = joined, joined
 	}

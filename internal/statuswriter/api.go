@@ -20,8 +20,8 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Source has the newest snapshot; source.Builder is one.
-type Source interface {
+// SnapshotSource has the newest snapshot; source.Builder is one.
+type SnapshotSource interface {
 	Current() *model.Snapshot
 	Subscribe() (changed <-chan struct{}, cancel func())
 }
@@ -29,16 +29,16 @@ type Source interface {
 // API is what all writers work with. All but FormerNetworks must be set.
 type API struct {
 	Client kubernetes.Interface
-	Source Source
+	Source SnapshotSource
 	Board  *status.Board
 	Log    *slog.Logger
-	Events record.EventRecorder // see RecordTo
-	// FormerNetworks are those that the nodes have left; see ipam.Outside.
+	Events record.EventRecorder // see StartEventRecorder
+	// FormerNetworks are those that the nodes have left; see ipam.ExplainOutsideSubnet.
 	FormerNetworks []netip.Prefix
 }
 
-// RecordTo makes an EventRecorder that sends Events to the API, until stop is called.
-func RecordTo(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
+// StartEventRecorder makes an EventRecorder that sends Events to the API, until stop is called.
+func StartEventRecorder(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
 	// To count repetitions, upstream keeps 4,096 Events for ever, and each one keeps pages of the heap. A problem that
 	// lasts is not repeated here.
 	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{LRUCacheSize: 32}))
@@ -46,10 +46,10 @@ func RecordTo(client kubernetes.Interface) (recorder record.EventRecorder, stop 
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
 }
 
-// Follow calls round with every new complete snapshot, and whenever woken receives. It also calls round after the time
-// that the last round returned, with due; 0 means not to. It ends with ctx, and then returns nil. After a panic,
-// the objects that cause it are set aside, and the next round is due.
-func (a API) Follow(ctx context.Context, woken <-chan struct{},
+// WatchSnapshots calls round with every new complete snapshot, and whenever woken receives. It also calls round after
+// the time that the last round returned, with due; 0 means not to. It ends with ctx, and then returns nil. After a
+// panic, the objects that cause it are set aside, and the next round is due.
+func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 	round func(s *model.Snapshot, due bool) (again time.Duration)) error {
 	changed, cancel := a.Source.Subscribe()
 	defer cancel()
@@ -75,7 +75,7 @@ func (a API) Follow(ctx context.Context, woken <-chan struct{},
 		} else {
 			a.Log.Error("a bug in minato interrupted the writing of statuses and Events; trying again", "error", failure)
 			if source, ok := a.Source.(apply.Isolator); ok {
-				source.Isolate(good, trial.New(trial.Config{}))
+				source.Isolate(good, trial.NewPlanner(trial.Config{}))
 			}
 			again, due = retryAfter, true
 		}
@@ -86,7 +86,7 @@ func (a API) Follow(ctx context.Context, woken <-chan struct{},
 }
 
 // newRecorder makes the recorder for the problems that one writer finds. onDue may be nil.
-func (a API) newRecorder(onDue func(model.ConfigObject, events.Problem)) *events.Recorder {
+func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events.Recorder {
 	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnDue: onDue})
 }
 

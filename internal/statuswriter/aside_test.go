@@ -29,7 +29,7 @@ func TestAnObjectThatIsSetAsideGetsAnEventFromEveryKindOfProcess(t *testing.T) {
 func TestAWriterTriesAgainAfterAPanic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, events := source.NewBuilder(), new(recorder)
-		new(file.Objects).Fill(b)
+		new(file.Objects).Populate(b)
 		api := statuswriter.API{Client: fake.NewClientset(), Source: b, Board: new(status.Board), Events: events,
 			Log: slog.New(slog.DiscardHandler)}
 		panics := 1
@@ -40,7 +40,8 @@ func TestAWriterTriesAgainAfterAPanic(t *testing.T) {
 			return nil
 		}
 		go statuswriter.DNSConfigWriter{API: api, Check: check}.Run(t.Context())
-		c, _ := source.DNSConfig(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "coredns"},
+		c, _ := source.ConvertDNSConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system",
+			Name: "coredns"},
 			Data: map[string]string{"Corefile": ". {\n}\n"}})
 		b.Update(func(b *source.Batch) { b.DNSConfigs.Set(c) })
 		time.Sleep(time.Minute)

@@ -35,7 +35,7 @@ func (a API) createCRD(ctx context.Context, document string) error {
 	if err := yaml.Unmarshal([]byte(document), &o); err != nil {
 		return fmt.Errorf("read the manifest: %w", err)
 	}
-	api := kube.Custom(a.Client).Resource(
+	api := kube.DynamicClient(a.Client).Resource(
 		schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
 	_, err := api.Get(ctx, o.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {

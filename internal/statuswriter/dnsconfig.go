@@ -14,8 +14,8 @@ import (
 // that has the line. One process of the cluster runs one.
 type DNSConfigWriter struct {
 	API
-	Check func(*model.DNSConfig) []model.DNSProblem
-	Pod   bool // it runs in a DNS pod, and so records nothing while agents are the cluster's DNS servers
+	Check    func(*model.DNSConfig) []model.DNSProblem
+	InDNSPod bool // it runs in a DNS pod, and so records nothing while agents are the cluster's DNS servers
 }
 
 // Run works until ctx ends, and then returns nil.
@@ -23,8 +23,8 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 	var checked *model.DNSConfig
 	recorder := w.newRecorder(nil)
 	defer recorder.Start(ctx)()
-	return w.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if s.DNS == checked || w.Pod && AgentsServe(s.Service(model.DNSService)) {
+	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		if s.DNS == checked || w.InDNSPod && IsServedByAgents(s.Service(model.DNSService)) {
 			return 0
 		}
 		recorder.Replace("DNS", 0, nil) // each edit gets its Events, also if it has left a problem as it was
@@ -34,14 +34,17 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 	})
 }
 
-func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ByObject {
-	all := events.ByObject{}
+func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ProblemsByObject {
+	all := events.ProblemsByObject{}
 	for _, p := range w.Check(c) {
 		reason, text := "NotSupported", p.String()
 		if p.Invalid {
 			reason, text = "InvalidCorefile", p.Text+". The earlier DNS settings stay in force"
 		}
-		name := model.ObjectName{Namespace: source.DNSConfigNamespace, Name: cmp.Or(c.Maps[p.File], source.DNSConfigName)}
+		name := model.ObjectName{
+			Namespace: source.DNSConfigNamespace,
+			Name:      cmp.Or(c.ConfigMaps[p.File], source.DNSConfigName),
+		}
 		all.Add(model.ConfigObject{APIVersion: "v1", Kind: "ConfigMap", Name: name}, reason, text)
 	}
 	return all

@@ -26,7 +26,7 @@ func TestAnEventIsOnTheConfigMapThatHasTheLine(t *testing.T) {
 	}
 	on := map[string]string{}
 	for o, all := range w.problems(
-		&model.DNSConfig{Maps: map[string]string{"a.server": "coredns-custom", "NodeHosts": "coredns"}}) {
+		&model.DNSConfig{ConfigMaps: map[string]string{"a.server": "coredns-custom", "NodeHosts": "coredns"}}) {
 		for _, p := range all {
 			on[p.Text] += o.String()
 		}
@@ -57,14 +57,14 @@ func TestWhatIsWrongWithACorefileIsToldOnItsConfigMap(t *testing.T) {
 	go func() { ended <- w.Run(ctx) }()
 	become := func(text string) {
 		object.Data = map[string]string{"Corefile": text}
-		c, _ := source.DNSConfig(object)
+		c, _ := source.ConvertDNSConfigMap(object)
 		b.Update(func(b *source.Batch) {
 			b.Services.Replace(nil)
 			b.Slices.Replace(nil)
 			b.Nodes.Replace(nil)
 			b.Namespaces.Replace(nil)
 			b.DNSConfigs.Replace([]*source.DNSConfigMap{c})
-			b.DNSCustom.Replace(nil)
+			b.CustomDNSConfigs.Replace(nil)
 		})
 	}
 	want := func(text string) {

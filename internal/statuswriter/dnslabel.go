@@ -12,11 +12,11 @@ import (
 	"minato/internal/model"
 )
 
-// ClaimQueries gives a DNS pod the label by which the cluster's DNS Service selects pods, unless a pod of another
+// EnsureDNSPodLabel gives a DNS pod the label by which the cluster's DNS Service selects pods, unless a pod of another
 // program has it. A switch puts the label into the template of the pods, where applying the chart can remove it again.
 //
 // After an error the pod must not become ready: a rollout would replace the pods that answer by pods that do not.
-func (a API) ClaimQueries(ctx context.Context, pod string) error {
+func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	api := a.Client.CoreV1().Pods(model.DNSService.Namespace)
 	list, err := api.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
 	if err != nil {
@@ -31,7 +31,7 @@ func (a API) ClaimQueries(ctx context.Context, pod string) error {
 	}) {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSValue)
+	patch := fmt.Appendf(nil, `{"metadata":{"labels":{%q:%q}}}`, model.DNSLabel, model.DNSLabelValue)
 	_, err = api.Patch(ctx, pod, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
 	case err == nil:

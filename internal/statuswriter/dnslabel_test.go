@@ -42,7 +42,7 @@ func TestADNSPodTakesTheQueriesThatNoOtherProgramTakes(t *testing.T) {
 		client.PrependReactor("patch", "pods", func(clienttesting.Action) (bool, runtime.Object, error) {
 			return c.refused, nil, errors.New("refused")
 		})
-		err := API{Client: client, Log: slog.New(slog.DiscardHandler)}.ClaimQueries(t.Context(), "new")
+		err := API{Client: client, Log: slog.New(slog.DiscardHandler)}.EnsureDNSPodLabel(t.Context(), "new")
 		pod, _ := pods.Get(t.Context(), "new", metav1.GetOptions{})
 		if labelled := pod.Labels["k8s-app"] == "kube-dns"; labelled != c.labelled || (err != nil) != c.unready {
 			t.Errorf("%s: labelled: %t; error: %v", name, labelled, err)

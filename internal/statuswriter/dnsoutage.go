@@ -19,33 +19,36 @@ func selects(svc *model.Service, label string) bool {
 	return svc != nil && slices.Contains(strings.Split(svc.Selector, ","), label)
 }
 
-// AgentsServe reports whether a Service leads to agents, which then do a job that pods could do too. svc may be nil.
-func AgentsServe(svc *model.Service) bool { return selects(svc, agentLabel) && svc.HasReadyBackend() }
+// IsServedByAgents reports whether a Service leads to agents, which then do a job that pods could do too. svc may be
+// nil.
+func IsServedByAgents(svc *model.Service) bool {
+	return selects(svc, agentLabel) && svc.HasReadyBackend()
+}
 
 // DNSOutageWriter records an Event on each Service that should lead to DNS servers and does not. It is for agents with
 // the component dns: they lack the label and the port of CoreDNS, which other tools take for granted. One process of
 // the cluster runs one.
 type DNSOutageWriter struct {
 	API
-	Port   uint16        // of the agents' DNS servers
-	Settle time.Duration // how long a problem must last before it is reported; 2 s if left out
+	Port        uint16        // of the agents' DNS servers
+	ReportDelay time.Duration // how long a problem must last before it is reported; 2 s if left out
 }
 
 // Run works until ctx ends, and then returns nil.
 func (w DNSOutageWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
-	outages := w.newRecorder(func(o model.ConfigObject, p events.Problem) { w.Log.Warn(p.Text, "service", o.Name) })
+	outages := w.newRecorder(func(o model.ConfigObject, p events.Warning) { w.Log.Warn(p.Text, "service", o.Name) })
 	defer outages.Start(ctx)()
-	return w.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		for _, c := range model.Diff(last, s).Services {
 			if c.Name.Namespace != model.DNSService.Namespace {
 				continue
 			}
 			if text := w.outage(c.New); text == "" {
-				outages.Forget(events.Service(c.Name))
+				outages.Forget(events.ServiceObject(c.Name))
 			} else {
-				outages.Set("DNS", events.Service(c.Name), cmp.Or(w.Settle, settleTime),
-					events.Problem{Reason: "NoDNSServer", Text: text})
+				outages.Set("DNS", events.ServiceObject(c.Name), cmp.Or(w.ReportDelay, settleTime),
+					events.Warning{Reason: "NoDNSServer", Text: text})
 			}
 		}
 		last = s

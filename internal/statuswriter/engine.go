@@ -12,8 +12,9 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// AnnounceEngine tells the clients that only have the API what becomes of NetworkPolicies. nil removes the annotation.
-func (a API) AnnounceEngine(ctx context.Context, e *netpol.Engine) error {
+// PublishPolicyEngine tells the clients that only have the API what becomes of NetworkPolicies. nil removes the
+// annotation.
+func (a API) PublishPolicyEngine(ctx context.Context, e *netpol.EngineState) error {
 	var value *string
 	if e != nil {
 		text, _ := json.Marshal(e) // it has only texts

@@ -19,7 +19,7 @@ import (
 const servedElsewhere = "StandingAside"
 
 // yield records on every Service that another load balancer gives it addresses.
-func (w *Writer) yield(s *model.Snapshot) {
+func (w *AddressWriter) yield(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
 		return
@@ -29,15 +29,18 @@ func (w *Writer) yield(s *model.Snapshot) {
 	}
 	for _, c := range model.Diff(w.yielded, s).Services {
 		if l.Serves(c.New) {
-			w.problems.Set(Component, events.Service(c.Name), 0, events.Problem{Reason: servedElsewhere, Text: l.Elsewhere +
-				" runs in this cluster; while it does, minato neither gives this Service an address nor announces one"})
+			w.problems.Set(AddressComponent, events.ServiceObject(c.Name), 0, events.Warning{
+				Reason: servedElsewhere,
+				Text: l.Elsewhere +
+					" runs in this cluster; while it does, minato neither gives this Service an address nor announces one",
+			})
 		} else {
-			w.problems.Forget(events.Service(c.Name))
+			w.problems.Forget(events.ServiceObject(c.Name))
 		}
 	}
 	w.yielded = s
-	w.cfg.Board.Note("", Component, "standing aside: "+l.Elsewhere+" serves load balancers")
-	w.cfg.Board.Report("", Component, s.Revision, nil)
+	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.Elsewhere+" serves load balancers")
+	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 }
 
 // configRest is how long a configuration must stay unchanged to get Events. The objects of one file arrive one by one,
@@ -52,7 +55,7 @@ type seenConfig struct {
 
 // tellConfig records Events about each object of the configuration, once, until they change. If it is too early for
 // that, it returns the time to wait.
-func (w *Writer) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (again time.Duration) {
+func (w *AddressWriter) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (again time.Duration) {
 	if l != w.newest.LoadBalancing {
 		w.newest = seenConfig{l, time.Now()}
 	}
@@ -60,7 +63,7 @@ func (w *Writer) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (a
 		return wait
 	}
 	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) } // "": the defaults
-	all := events.ByObject{}
+	all := events.ProblemsByObject{}
 	for _, n := range notes {
 		if n.Reason == model.InvalidConfig {
 			n.Text += consequence(l)
@@ -75,7 +78,7 @@ func (w *Writer) tellConfig(l *model.LoadBalancing, notes []model.ConfigNote) (a
 			continue
 		}
 		if w.cfg.logConfig(o, reason, text); o.Kind != "" {
-			w.cfg.Events.Event(events.Reference(o), corev1.EventTypeNormal, reason, text)
+			w.cfg.Events.Event(events.ObjectReference(o), corev1.EventTypeNormal, reason, text)
 		}
 	}
 	return 0
@@ -97,7 +100,7 @@ func consequence(l *model.LoadBalancing) string {
 }
 
 // failure returns the error in the configuration, and those of failed writes.
-func (w *Writer) failure(s *model.Snapshot, p *ipam.Plan) error {
+func (w *AddressWriter) failure(s *model.Snapshot, p *ipam.Plan) error {
 	var all []string
 	if l := s.LoadBalancing; l.Problem != "" {
 		all = append(all, fmt.Sprintf("%s: %s%s", l.Origin, l.Problem, consequence(l)))
@@ -125,4 +128,4 @@ func unmet(p *ipam.Plan) string {
 }
 
 // summary joins the first few of many texts.
-func summary(all []string) string { return strings.Join(plural.Few(all, 3), "; ") }
+func summary(all []string) string { return strings.Join(plural.Truncate(all, 3), "; ") }

@@ -14,7 +14,7 @@ import (
 func TestObjectsThatArriveTogetherGetNoWarningsAboutEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		events := record.NewFakeRecorder(10)
-		w := New(Config{API: API{Events: events, Log: slog.New(slog.DiscardHandler)}})
+		w := NewAddressWriter(AddressConfig{API: API{Events: events, Log: slog.New(slog.DiscardHandler)}})
 		defer w.problems.Start(t.Context())()
 		pool := model.ConfigObject{Kind: "IPAddressPool"}
 		alone := &model.LoadBalancing{Objects: []model.ConfigObject{pool}}

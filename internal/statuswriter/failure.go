@@ -7,8 +7,9 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// RecordFailure records an Event about the route of a failed request. It does not block. The proxy limits the rate.
-func (a API) RecordFailure(f model.Failure) {
+// RecordRequestFailure records an Event about the route of a failed request. It does not block. The proxy limits the
+// rate.
+func (a API) RecordRequestFailure(f model.BackendFailure) {
 	s := a.Source.Current()
 	about := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}
 	if r := s.GatewayAPI.Route(f.Route); r != nil {
@@ -19,6 +20,7 @@ func (a API) RecordFailure(f model.Failure) {
 		return
 	}
 	backend, _ := f.Backend.MarshalText() // it never fails
-	a.Events.AnnotatedEventf(events.Reference(about), map[string]string{model.FailureAnnotation: string(backend)},
-		corev1.EventTypeWarning, model.FailureReason, "%s", f.Text)
+	a.Events.AnnotatedEventf(events.ObjectReference(about),
+		map[string]string{model.BackendFailureAnnotation: string(backend)},
+		corev1.EventTypeWarning, model.BackendFailureReason, "%s", f.Text)
 }

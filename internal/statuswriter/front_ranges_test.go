@@ -12,8 +12,8 @@ func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
 	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
-	services := w.client.CoreV1().Services(Front.Namespace)
-	svc, err := services.Get(t.Context(), Front.Name, metav1.GetOptions{})
+	services := w.client.CoreV1().Services(ProxyService.Namespace)
+	svc, err := services.Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.eventually("the ranges", func() bool {
-		s := w.builder.Current().Service(Front)
+		s := w.builder.Current().Service(ProxyService)
 		return s != nil && len(s.SourceRanges) > 0
 	})
 	err = w.client.NetworkingV1().Ingresses("default").Delete(t.Context(), "site", metav1.DeleteOptions{})
@@ -35,7 +35,7 @@ func TestSourceRangesOutliveTheLastIngress(t *testing.T) {
 	w.proxies.set("node2", false)
 	w.changed.Notify()
 	w.eventually("the next round", func() bool { return w.endpoints() != "node1=172.30.0.11 node2=172.30.0.12" })
-	if _, err := services.Get(t.Context(), Front.Name, metav1.GetOptions{}); err != nil {
+	if _, err := services.Get(t.Context(), ProxyService.Name, metav1.GetOptions{}); err != nil {
 		t.Error(err)
 	}
 }

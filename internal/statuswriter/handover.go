@@ -16,7 +16,7 @@ func holdBack(decisions []ipam.Decision, leaving map[netip.Addr]bool) {
 	}
 	for i := range decisions {
 		d := &decisions[i]
-		waits := func(a netip.Addr) bool { return leaving[a] && !slices.Contains(d.Had, a) }
+		waits := func(a netip.Addr) bool { return leaving[a] && !slices.Contains(d.PreviousAddrs, a) }
 		if slices.ContainsFunc(d.Addrs, waits) {
 			d.Addrs = slices.DeleteFunc(slices.Clone(d.Addrs), waits)
 		}

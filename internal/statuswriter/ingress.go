@@ -29,23 +29,24 @@ const IngressComponent = "ingress status"
 // IngressConfig is what an IngressWriter works with. Settle may be left out.
 type IngressConfig struct {
 	API // with Listening, its Client may create IngressClasses, Services and EndpointSlices
-	// Listening returns the ports of a node's proxy; known is false while the proxy has only just started.
+	// ProxyPorts returns the ports of a node's proxy; known is false while the proxy has only just started.
 	//
 	// nil: the proxies run on a cluster, whose manifests have the IngressClass and the Service in front,
 	// whose selector makes Kubernetes keep the endpoints. Then the writer only writes the status of Ingresses.
-	Listening func(node string) (ports routes.Ports, known bool)
-	// ServesTarget is Listening for a target port of a class with its own address. nil: their Services are not written.
-	ServesTarget func(node string, port uint16) (listening, known bool)
-	HostPorts    *HostPorts      // nil: no pod has a port of a proxy
-	Changed      <-chan struct{} // receives when a result of Listening or HostPorts has changed
-	Pods         *IngressPods    // nil: the proxies run in the namespaces of the nodes
-	Settle       time.Duration   // how long a problem must last before it is reported; 2 s if left out
-	// Proxy returns the plan of a proxy in this process, with which the writer shares memory. It may be nil.
-	Proxy func() *routes.Plan
+	ProxyPorts func(node string) (ports routes.Ports, known bool)
+	// ListensOnTargetPort is Listening for a target port of a class with its own address. nil: their Services are not
+	// written.
+	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
+	HostPorts           *HostPortIndex  // nil: no pod has a port of a proxy
+	Changed             <-chan struct{} // receives when a result of Listening or HostPorts has changed
+	Pods                *IngressPods    // nil: the proxies run in the namespaces of the nodes
+	ReportDelay         time.Duration   // how long a problem must last before it is reported; 2 s if left out
+	// ProxyPlan returns the plan of a proxy in this process, with which the writer shares memory. It may be nil.
+	ProxyPlan func() *routes.Plan
 }
 
 // IngressWriter writes the addresses of the HTTP proxies into the status of every Ingress of minato, records Events
-// about its problems, and with IngressConfig.Listening also keeps the Service that gives the proxies an address of
+// about its problems, and with IngressConfig.ProxyPorts also keeps the Service that gives the proxies an address of
 // their own. One process of the cluster runs one.
 type IngressWriter struct {
 	cfg      IngressConfig
@@ -78,19 +79,19 @@ type proxy struct {
 
 // NewIngressWriter makes an IngressWriter. It does nothing before Run.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
-	cfg.Settle = cmp.Or(cfg.Settle, settleTime)
-	return &IngressWriter{cfg: cfg, plan: routes.New(model.Empty()), problems: cfg.newRecorder(nil),
+	cfg.ReportDelay = cmp.Or(cfg.ReportDelay, settleTime)
+	return &IngressWriter{cfg: cfg, plan: routes.New(model.EmptySnapshot()), problems: cfg.newRecorder(nil),
 		lostAt: map[string]time.Time{},
-		fronts: ingressFronts{servesTarget: cfg.ServesTarget, targets: map[string]routes.Ports{},
-			writer: front.Writer{Client: cfg.Client, Manager: frontManager,
-				Limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
+		fronts: ingressFronts{servesTarget: cfg.ListensOnTargetPort, targets: map[string]routes.Ports{},
+			writer: front.Writer{Client: cfg.Client, FieldManager: frontManager,
+				RateLimiter: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
 }
 
 // Run writes until ctx ends, and then returns nil.
 func (w *IngressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
-	return w.cfg.Follow(ctx, w.cfg.Changed, func(s *model.Snapshot, due bool) time.Duration {
-		if !s.IngressesKnown {
+	return w.cfg.WatchSnapshots(ctx, w.cfg.Changed, func(s *model.Snapshot, due bool) time.Duration {
+		if !s.IngressesSynced {
 			return 0
 		}
 		if problem := s.DefaultCertificateProblem; problem != w.logged {
@@ -114,22 +115,22 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 // round writes what differs, and returns after which time to look again; 0 means when something changes, or at the time
 // that an earlier round has returned. due says that this time has come.
 func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) (after time.Duration, err error) {
-	w.problems.Pause(true) // many statuses take longer than Settle
-	defer w.problems.Pause(false)
+	w.problems.SetPaused(true) // many statuses take longer than Settle
+	defer w.problems.SetPaused(false)
 	w.follow(s)
 	w.logClasses(s)
 	if w.cfg.Pods != nil {
 		return w.roundForPods(ctx, s, due)
 	}
-	nodes := w.leaveOutTaken(listening(s, s.Service(Front), w.cfg.Listening))
+	nodes := w.leaveOutTaken(listening(s, s.Service(ProxyService), w.cfg.ProxyPorts))
 	var errs []error
-	if w.cfg.Listening != nil {
+	if w.cfg.ProxyPorts != nil {
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
 		}
 		errs = append(errs, w.fronts.reconcileShared(ctx, s, w.plan, nodes))
 	}
-	if w.cfg.ServesTarget != nil {
+	if w.cfg.ListensOnTargetPort != nil {
 		errs = append(errs, w.fronts.reconcileClasses(ctx, s, w.plan))
 	}
 	at := map[string]location{}
@@ -139,7 +140,7 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 		l, left := w.locateClass(s, class)
 		at[class], wait = l, earlier(wait, left)
 	}
-	state := ingressState{w.plan.Version(), fmt.Sprint(at)}
+	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(at)}
 	if state == w.written && wait == 0 && !due {
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
@@ -154,9 +155,9 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 // follow plans the Ingresses of a snapshot, but not its routes.
 func (w *IngressWriter) follow(s *model.Snapshot) {
 	only := *s
-	only.GatewayAPI.Routes = model.Empty().GatewayAPI.Routes
-	if w.plan = w.plan.Next(&only); w.cfg.Proxy != nil {
-		w.plan = w.plan.Sharing(w.cfg.Proxy())
+	only.GatewayAPI.Routes = model.EmptySnapshot().GatewayAPI.Routes
+	if w.plan = w.plan.Next(&only); w.cfg.ProxyPlan != nil {
+		w.plan = w.plan.ShareIngresses(w.cfg.ProxyPlan())
 	}
 }
 
@@ -165,15 +166,15 @@ func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxy) (at locat
 	at.status.addrs, wait = w.addresses(s, nodes)
 	switch at.keep = wait > 0; {
 	case !at.status.empty() || at.keep:
-	case w.cfg.Listening == nil:
+	case w.cfg.ProxyPorts == nil:
 		at.nowhere = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
-			"minato-agent, and see whether its pods are ready", Front)
+			"minato-agent, and see whether its pods are ready", ProxyService)
 	case len(nodes) > 0:
 		at.nowhere = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
-				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", Front)
+				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", ProxyService)
 	}
-	if f := s.Service(Front); f != nil {
+	if f := s.Service(ProxyService); f != nil {
 		if text, stranded := w.cfg.outside(s.LoadBalancing, f.LoadBalancerAddrs); stranded {
 			at.nowhere = "its address " + text
 		}
@@ -196,11 +197,11 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, at
 			}
 		case !want.empty():
 			given[i.Name] = want
-		case at[i.OwnAddress].keep:
+		case at[i.DedicatedClass].keep:
 			given[i.Name] = has
 			continue
 		default:
-			want = at[i.OwnAddress].status
+			want = at[i.DedicatedClass].status
 			given[i.Name] = want
 		}
 		if !has.equal(want) {
@@ -223,7 +224,7 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 		_, err = classes.Create(ctx, &networkingv1.IngressClass{
 			ObjectMeta: metav1.ObjectMeta{Name: source.DefaultIngressClass,
 				Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"}},
-			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller},
+			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName},
 		}, metav1.CreateOptions{})
 	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
@@ -243,16 +244,16 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 	if w.wanted.IsZero() {
 		w.wanted = time.Now()
 	}
-	if f := s.Service(Front); f != nil && len(nodes) > 0 {
+	if f := s.Service(ProxyService); f != nil && len(nodes) > 0 {
 		if addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f); len(addrs) > 0 {
 			return addrs, 0
 		}
 	}
-	if left := w.cfg.Settle - time.Since(w.wanted); left > 0 {
+	if left := w.cfg.ReportDelay - time.Since(w.wanted); left > 0 {
 		return nil, left
 	}
 	for _, n := range nodes {
-		if n.ports == routes.UsualPorts && !n.taken || w.cfg.Listening == nil {
+		if n.ports == routes.DefaultPorts && !n.taken || w.cfg.ProxyPorts == nil {
 			addrs = append(addrs, n.Addrs...)
 		}
 	}
@@ -279,15 +280,15 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 
 // report records an Event for every problem that lasts. at has the problem of all Ingresses at each address, if any.
 func (w *IngressWriter) report(s *model.Snapshot, at map[string]location) {
-	all := events.ByObject{}
+	all := events.ProblemsByObject{}
 	for i := range s.Ingresses() {
 		o := model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Name: i.Name, UID: i.UID}
 		if found := w.plan.Findings(i.Name); len(found) > 0 {
-			all[o] = events.Of(found)
+			all[o] = events.FromFindings(found)
 		}
-		if common := at[i.OwnAddress].nowhere; common != "" && i.Served && published(i).empty() {
+		if common := at[i.DedicatedClass].nowhere; common != "" && i.Served && published(i).empty() {
 			all.Add(o, events.NotAsWritten, common)
 		}
 	}
-	w.problems.Replace("Ingresses", w.cfg.Settle, all)
+	w.problems.Replace("Ingresses", w.cfg.ReportDelay, all)
 }

@@ -22,7 +22,7 @@ type location struct {
 func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at location, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
-	if at.nowhere = w.plan.Unreachable(class); at.nowhere != "" {
+	if at.nowhere = w.plan.UnreachableReason(class); at.nowhere != "" {
 		at.keep = svc != nil // it may lead to Ingress pods, which write the status
 	} else if svc.HasReadyBackend() {
 		at.status = (&IngressPods{Service: name}).status(s)
@@ -35,7 +35,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 	if w.lostAt[class].IsZero() {
 		w.lostAt[class] = time.Now()
 	}
-	if wait = w.cfg.Settle - time.Since(w.lostAt[class]); wait > 0 {
+	if wait = w.cfg.ReportDelay - time.Since(w.lostAt[class]); wait > 0 {
 		return location{keep: true}, wait
 	}
 	if at.nowhere == "" {
@@ -48,17 +48,17 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 // withoutStranded leaves out the load balancer addresses of a Service that are in a network which the nodes have left.
 func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, of *model.Service) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
-		_, _, stranded := ipam.Outside(s.LoadBalancing, w.cfg.FormerNetworks, a)
+		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, w.cfg.FormerNetworks, a)
 		return stranded && slices.Contains(of.LoadBalancerAddrs, a)
 	})
 }
 
 // published returns the status that --publish-status-address of its class gives to an Ingress; empty without the flag.
 func published(i *model.Ingress) (status ingressStatus) {
-	if i.Controller == nil {
+	if i.TakenOverConfig == nil {
 		return status
 	}
-	for _, text := range i.Controller.Flags.PublishAddresses {
+	for _, text := range i.TakenOverConfig.Flags.PublishAddresses {
 		if a, err := netip.ParseAddr(text); err == nil {
 			status.addrs = append(status.addrs, a)
 		} else {
@@ -72,7 +72,7 @@ func published(i *model.Ingress) (status ingressStatus) {
 // Event.
 func (w *IngressWriter) logClasses(s *model.Snapshot) {
 	now := map[classProblem]bool{}
-	for _, c := range s.Controllers {
+	for _, c := range s.TakenOverConfigs {
 		for _, text := range w.plan.ClassProblems(c).Texts() {
 			p := classProblem{c.Class, text}
 			if now[p] = true; !w.classProblems[p] {

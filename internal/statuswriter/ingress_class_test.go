@@ -34,7 +34,7 @@ func TestAgentsServeAFurtherClassOnlyBehindAServiceWithItsOwnTargets(t *testing.
 				ownSlice.Labels["kubernetes.io/service-name"] = own.Name
 				own.Spec.Ports[0].TargetPort, own.Spec.Ports[1].TargetPort = intstr.FromInt(c.http), intstr.FromInt(c.https)
 				policy := model.IngressPolicy{TakeOverClass: "nginx,inner", TakeOverConfigMap: "none"}
-				w := startWriter(t, source.Policy{IngressPolicy: policy}, func(api API) func(context.Context) error {
+				w := startWriter(t, source.AdminRestrictions{IngressPolicy: policy}, func(api API) func(context.Context) error {
 					return NewIngressWriter(IngressConfig{API: api}).Run
 				}, shared, sharedSlice, own, ownSlice, newAPIIngress("site", "nginx"), newAPIIngress("wiki", "inner"))
 				w.expectStatus(map[string]string{"site": "172.30.0.200", "wiki": c.status})
@@ -54,10 +54,11 @@ func TestProblemsOfAClassAreLoggedOnceAndPodsServeAllTheirClasses(t *testing.T) 
 			TakeOverDefaults: "inner:no-such-key=1\ninner:large-client-header-buffers=4 16k\nnginx:large-client-header-buffers=4 8k",
 			TakeOverFlags:    "inner:--publish-status-address=lb.example.com"}
 		var log bytes.Buffer
-		w := startWriter(t, source.Policy{IngressClass: "nginx", IngressPolicy: policy}, func(api API) func(context.Context) error {
-			api.Log = slog.New(slog.NewTextHandler(&log, nil))
-			return NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: Front}}).Run
-		}, svc, slice, newAPIIngress("site", "nginx"), newAPIIngress("wiki", "inner"))
+		w := startWriter(t, source.AdminRestrictions{IngressClass: "nginx", IngressPolicy: policy},
+			func(api API) func(context.Context) error {
+				api.Log = slog.New(slog.NewTextHandler(&log, nil))
+				return NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: ProxyService}}).Run
+			}, svc, slice, newAPIIngress("site", "nginx"), newAPIIngress("wiki", "inner"))
 		w.patchIngress("wiki", `{"metadata": {"annotations": {"a": "b"}}}`)
 		time.Sleep(time.Minute)
 		synctest.Wait()

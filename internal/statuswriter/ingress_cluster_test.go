@@ -16,16 +16,16 @@ import (
 )
 
 var minatoClass = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-	Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller}}
+	Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName}}
 
 // frontOfManifests is the Service in front of the proxies as Kubernetes keeps it: node2's agent is not ready.
 func frontOfManifests() (*corev1.Service, *discoveryv1.EndpointSlice) {
-	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: Front.Namespace, Name: Front.Name},
+	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: ProxyService.Namespace, Name: ProxyService.Name},
 		Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.9"}}
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
-		ObjectMeta: metav1.ObjectMeta{Namespace: Front.Namespace, Name: Front.Name + "-x7k2p",
-			Labels: map[string]string{discoveryv1.LabelServiceName: Front.Name}}}
-	for i, port := range []int32{int32(FrontPorts.HTTP), int32(FrontPorts.HTTPS)} {
+		ObjectMeta: metav1.ObjectMeta{Namespace: ProxyService.Namespace, Name: ProxyService.Name + "-x7k2p",
+			Labels: map[string]string{discoveryv1.LabelServiceName: ProxyService.Name}}}
+	for i, port := range []int32{int32(ProxyServiceTargetPorts.HTTP), int32(ProxyServiceTargetPorts.HTTPS)} {
 		name := frontPorts[i].name
 		svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: name, Port: frontPorts[i].port})
 		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &name, Port: &port})
@@ -44,7 +44,7 @@ func TestOnAClusterOnlyTheStatusIsWritten(t *testing.T) {
 	w.create(newAPIIngress("site", "minato"))
 	w.eventually("the address of the ready node", func() bool { return w.addresses("site") == "172.30.0.11" })
 	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "172.30.0.200"}}
-	if _, err := w.client.CoreV1().Services(Front.Namespace).UpdateStatus(t.Context(), svc,
+	if _, err := w.client.CoreV1().Services(ProxyService.Namespace).UpdateStatus(t.Context(), svc,
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestTheClassIsMadeOnlyWhereThereIsNone(t *testing.T) {
 	w := newIngressWorld(t)
 	w.eventually("the class", func() bool {
 		c, err := w.client.NetworkingV1().IngressClasses().Get(t.Context(), "minato", metav1.GetOptions{})
-		return err == nil && c.Spec.Controller == sourceingress.Controller &&
+		return err == nil && c.Spec.Controller == sourceingress.ControllerName &&
 			c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
 	})
 	other := newIngressWorld(t, &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"}})

@@ -16,13 +16,13 @@ import (
 	"minato/internal/statuswriter/front"
 )
 
-// Front is the Service of type LoadBalancer in front of the proxies. It exists while there is an Ingress to serve, so
-// that it takes no address before.
-var Front = model.IngressService
+// ProxyService is the Service of type LoadBalancer in front of the proxies. It exists while there is an Ingress to
+// serve, so that it takes no address before.
+var ProxyService = model.IngressService
 
-// FrontPorts are the target ports of the Service if manifests have it. They differ from its own ports, so that it leads
-// to the proxies also where another program has port 80 or 443 of a node.
-var FrontPorts = routes.Ports{HTTP: 10080, HTTPS: 10443}
+// ProxyServiceTargetPorts are the target ports of the Service if manifests have it. They differ from its own ports, so
+// that it leads to the proxies also where another program has port 80 or 443 of a node.
+var ProxyServiceTargetPorts = routes.Ports{HTTP: 10080, HTTPS: 10443}
 
 // frontManager owns what is written here. Its label marks objects that may be deleted again.
 const frontManager = "minato-ingress"
@@ -76,14 +76,14 @@ func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 	}
 	for _, p := range ports {
 		slice.Ports = append(slice.Ports,
-			discoveryv1.EndpointPort{Name: &p.name, Port: new(int32(p.target)), Protocol: new(front.Protocol(p.protocol))})
+			discoveryv1.EndpointPort{Name: &p.name, Port: new(int32(p.target)), Protocol: new(front.APIProtocol(p.protocol))})
 	}
 }
 
 // sliceNames returns the names of a front's EndpointSlices for IPv4 and IPv6. Those of classes have a dot, so no class
 // has the name of another's.
 func sliceNames(n model.ServiceName) []string {
-	if n == Front {
+	if n == ProxyService {
 		return []string{n.Name, n.Name + "-ipv6"}
 	}
 	return []string{n.Name + ".ipv4", n.Name + ".ipv6"}
@@ -99,19 +99,19 @@ type ingressFronts struct {
 // reconcileShared makes the Service of the shared address as it should be, or deletes it.
 func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
 	nodes []proxy) error {
-	have := s.Service(Front)
+	have := s.Service(ProxyService)
 	switch {
 	case plan.Empty() && have == nil:
 		return nil
 	case plan.Empty() && !customized(have):
-		return fs.delete(ctx, Front)
+		return fs.delete(ctx, ProxyService)
 	}
-	f := ingressFront{name: Front, ports: httpPorts(routes.UsualPorts), nodes: nodes}
+	f := ingressFront{name: ProxyService, ports: httpPorts(routes.DefaultPorts), nodes: nodes}
 	if plan.Port(routes.IngressPort(true)).HTTP3 {
 		f.ports = append(f.ports, http3Port)
 	}
-	for _, c := range s.Controllers {
-		if c.Placement != model.AtOwnAddress {
+	for _, c := range s.TakenOverConfigs {
+		if c.Placement != model.AtDedicatedAddress {
 			f.ports = append(f.ports, streamPorts(s, c)...)
 		}
 	}
@@ -121,7 +121,7 @@ func (fs *ingressFronts) reconcileShared(ctx context.Context, s *model.Snapshot,
 // customized reports whether a new Service would let more clients in than this one, get another address than the
 // user has chosen, or lose direct server return.
 func customized(svc *model.Service) bool {
-	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DirectReturn
+	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DSR
 }
 
 // reconcileClasses keeps the Services of the classes with their own addresses. They exist also without an Ingress, so
@@ -136,12 +136,12 @@ func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot
 		}
 		at := fs.chooseTargets(s, plan, class)
 		if at == (routes.Ports{}) {
-			continue // Plan.Unreachable says so
+			continue // Plan.UnreachableReason says so
 		}
-		f.ports = append(httpPorts(at), streamPorts(s, s.Controller(class))...)
+		f.ports = append(httpPorts(at), streamPorts(s, s.TakenOverConfig(class))...)
 		f.nodes = listening(s, have, func(node string) (routes.Ports, bool) {
 			http, known := fs.servesTarget(node, at.HTTP)
-			if https, _ := fs.servesTarget(node, at.HTTPS); !http || !https || at != plan.Targets(class) {
+			if https, _ := fs.servesTarget(node, at.HTTPS); !http || !https || at != plan.TargetPorts(class) {
 				return routes.Ports{}, known
 			}
 			return at, known
@@ -149,7 +149,7 @@ func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot
 		errs = append(errs, fs.write(ctx, f, have))
 	}
 	for svc := range s.ClassServices() {
-		if svc.LoadBalancer.Labels[managedBy] == frontManager && s.ClassBehind(svc.Name) == "" && !customized(svc) {
+		if svc.LoadBalancer.Labels[managedBy] == frontManager && s.ClassOfService(svc.Name) == "" && !customized(svc) {
 			errs = append(errs, fs.delete(ctx, svc.Name))
 		}
 	}
@@ -159,7 +159,7 @@ func (fs *ingressFronts) reconcileClasses(ctx context.Context, s *model.Snapshot
 // chooseTargets returns the target ports that the Service of a class has, or else those that it should get. They are
 // zero if none are free.
 func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
-	if at := plan.Targets(class); at != (routes.Ports{}) {
+	if at := plan.TargetPorts(class); at != (routes.Ports{}) {
 		fs.targets[class] = at
 		return at
 	}
@@ -177,8 +177,8 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 		}
 	}
 	at := fs.targets[class]
-	for next := uint16(model.FirstClassTarget); used[at.HTTP] || used[at.HTTPS]; next += 2 {
-		if next >= model.LastClassTarget {
+	for next := uint16(model.FirstClassTargetPort); used[at.HTTP] || used[at.HTTPS]; next += 2 {
+		if next >= model.LastClassTargetPort {
 			return routes.Ports{}
 		}
 		at = routes.Ports{HTTP: next, HTTPS: next + 1}
@@ -190,12 +190,12 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 // write writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
 // so that the settings of users stay.
 func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.Service) error {
-	current, had := have != nil && f.portsCurrent(have), fs.writer.Slices(have)
+	current, had := have != nil && f.portsCurrent(have), fs.writer.ManagedSlices(have)
 	var want []*discoveryv1.EndpointSlice
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		slice := fs.writer.NewSlice(f.name, sliceNames(f.name)[i], family)
 		if f.fill(slice); len(slice.Endpoints) > 0 || had[slice.Name] != nil {
-			want, current = append(want, slice), current && front.Current(had[slice.Name], slice)
+			want, current = append(want, slice), current && front.IsSliceUpToDate(had[slice.Name], slice)
 		}
 	}
 	if current {
@@ -209,14 +209,14 @@ func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.
 	if owned && (err == nil || have != nil) { // if a new port is refused, the others still need their endpoints
 		err = errors.Join(err, fs.writer.WriteSlices(ctx, have, want))
 	}
-	if err != nil && !front.Raced(err) {
+	if err != nil && !front.IsWriteConflict(err) {
 		return fmt.Errorf("write Service %s: %w", f.name, err)
 	}
 	return nil
 }
 
 func (fs *ingressFronts) delete(ctx context.Context, name model.ServiceName) error {
-	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !front.Raced(err) {
+	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !front.IsWriteConflict(err) {
 		return err
 	}
 	return nil
@@ -227,7 +227,7 @@ func listening(s *model.Snapshot, svc *model.Service, portsOn func(node string) 
 	if portsOn == nil {
 		portsOn = func(string) (routes.Ports, bool) { return routes.Ports{}, false }
 	}
-	for _, p := range front.Proxies(s, frontPortsOf(svc), portsOn) {
+	for _, p := range front.ProxyNodes(s, frontPortsOf(svc), portsOn) {
 		nodes = append(nodes, proxy{Node: p.Node, ports: p.Ports})
 	}
 	return nodes

@@ -15,13 +15,13 @@ import (
 // A hostPort comes before the proxy for all connections that arrive at a node's address. These include the connections
 // to the Service in front that another node has sent there. So a node with such a pod is left out.
 
-// HostPorts finds the pods that have TCP ports of nodes. Its methods are safe for concurrent use.
-type HostPorts struct{ pods cache.Indexer }
+// HostPortIndex finds the pods that have TCP ports of nodes. Its methods are safe for concurrent use.
+type HostPortIndex struct{ pods cache.Indexer }
 
 const hostPortIndex = "pods with hostPorts by node"
 
 // WatchHostPorts adds an index to an informer of pods. It calls changed when a pod with a hostPort has changed.
-func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPorts, error) {
+func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIndex, error) {
 	err := pods.AddIndexers(cache.Indexers{hostPortIndex: func(o any) ([]string, error) {
 		if pod, ok := o.(*corev1.Pod); ok && len(hostPorts(pod)) > 0 {
 			return []string{pod.Spec.NodeName}, nil
@@ -40,7 +40,7 @@ func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPorts,
 	if err != nil {
 		return nil, fmt.Errorf("watch the hostPorts of pods: %w", err)
 	}
-	return &HostPorts{pods.GetIndexer()}, nil
+	return &HostPortIndex{pods.GetIndexer()}, nil
 }
 
 // hostPorts returns the TCP ports that a pod's node forwards to it.
@@ -70,7 +70,7 @@ type takenPort struct {
 }
 
 // of returns the ports of a proxy that pods have. h may be nil.
-func (h *HostPorts) of(n proxy) (all []takenPort) {
+func (h *HostPortIndex) of(n proxy) (all []takenPort) {
 	if h == nil {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (w *IngressWriter) leaveOutTaken(nodes []proxy) []proxy {
 		nodes = slices.DeleteFunc(nodes, func(n proxy) bool { return n.taken })
 		result = "the node serves no Ingresses while the pod exists"
 	}
-	all := events.ByObject{}
+	all := events.ProblemsByObject{}
 	for _, p := range taken {
 		all.Add(p.pod, "HostPortConflict", fmt.Sprintf(
 			"pod %s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",

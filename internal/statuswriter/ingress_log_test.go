@@ -20,7 +20,7 @@ import (
 func TestAMissingDefaultCertificateIsLoggedOncePerChange(t *testing.T) {
 	b, board, log := source.NewBuilder(), new(status.Board), new(bytes.Buffer)
 	name := model.ObjectName{Namespace: "infra", Name: "wildcard"}
-	b.Update(func(b *source.Batch) { b.Policy.DefaultCertificate = name })
+	b.Update(func(b *source.Batch) { b.Restrictions.DefaultCertificate = name })
 	if _, err := file.Load(b); err != nil {
 		t.Fatal(err)
 	}

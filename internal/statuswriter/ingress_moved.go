@@ -19,27 +19,27 @@ import (
 	"minato/internal/statuswriter/front"
 )
 
-// MovedComponent is the name under which a MovedWriter reports; it belongs to no node.
-const MovedComponent = "moved addresses"
+// MigratedServiceComponent is the name under which a MigratedServiceWriter reports; it belongs to no node.
+const MigratedServiceComponent = "moved addresses"
 
-// MovedWriter leads the Services of ingress-nginx to the Ingress pods, after `minato migrate cluster` has moved them.
-// A selector cannot reach into another namespace. So that command gives each Service EndpointSlices whose manager is
-// the name of Front, and the writer copies the endpoints of Front into them. It creates and deletes nothing.
-type MovedWriter struct {
+// MigratedServiceWriter leads the Services of ingress-nginx to the Ingress pods, after `minato migrate cluster` has
+// moved them. A selector cannot reach into another namespace. So that command gives each Service EndpointSlices whose
+// manager is the name of Front, and the writer copies the endpoints of Front into them. It creates and deletes nothing.
+type MigratedServiceWriter struct {
 	API
-	Front model.ServiceName // the Service of the pods themselves
+	ProxyService model.ServiceName // the Service of the pods themselves
 }
 
 // Run writes until ctx ends, and then returns nil.
-func (w MovedWriter) Run(ctx context.Context) error {
+func (w MigratedServiceWriter) Run(ctx context.Context) error {
 	var last *model.Snapshot
 	moved := map[model.ServiceName]bool{}
-	return w.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if len(s.Controllers) == 0 {
+	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		if len(s.TakenOverConfigs) == 0 {
 			return 0
 		}
 		for _, c := range model.Diff(last, s).Services {
-			if delete(moved, c.Name); hasSliceOf(c.New, w.Front.Name) {
+			if delete(moved, c.Name); hasSliceOf(c.New, w.ProxyService.Name) {
 				moved[c.Name] = true
 			}
 		}
@@ -47,16 +47,16 @@ func (w MovedWriter) Run(ctx context.Context) error {
 		var errs []error
 		for name := range moved {
 			// Anybody can make such a slice in a namespace of their own.
-			if slices.ContainsFunc(s.Controllers,
-				func(c *model.Controller) bool { return c.Front().Namespace == name.Namespace }) {
-				errs = append(errs, w.follow(ctx, s.Service(name), s.Service(w.Front)))
+			if slices.ContainsFunc(s.TakenOverConfigs,
+				func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }) {
+				errs = append(errs, w.follow(ctx, s.Service(name), s.Service(w.ProxyService)))
 			}
 		}
 		err := errors.Join(errs...)
 		if ctx.Err() != nil {
 			return 0
 		}
-		if w.Board.Report("", MovedComponent, s.Revision, err); err != nil {
+		if w.Board.Report("", MigratedServiceComponent, s.Revision, err); err != nil {
 			w.Log.Warn("cannot lead a Service of ingress-nginx to these pods; trying again", "error", err)
 			return retryAfter
 		}
@@ -71,9 +71,9 @@ func hasSliceOf(svc *model.Service, manager string) bool {
 }
 
 // follow writes the slices of a moved Service that differ from own, the front. If own is nil, they stay as they are.
-func (w MovedWriter) follow(ctx context.Context, moved, own *model.Service) (err error) {
+func (w MigratedServiceWriter) follow(ctx context.Context, moved, own *model.Service) (err error) {
 	for _, slice := range moved.Slices {
-		if own == nil || slice.ManagedBy != w.Front.Name {
+		if own == nil || slice.ManagedBy != w.ProxyService.Name {
 			continue
 		}
 		want := front.Endpoints(slice.IPv6, own.Slices...)
@@ -84,7 +84,7 @@ func (w MovedWriter) follow(ctx context.Context, moved, own *model.Service) (err
 		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
 		endpoints, _ := json.Marshal(want) // objects of the API can always be encoded
 		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,
-			label, w.Front.Name, endpoints)
+			label, w.ProxyService.Name, endpoints)
 		_, failure := w.Client.DiscoveryV1().EndpointSlices(moved.Name.Namespace).Patch(ctx, slice.Name,
 			types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: frontManager})
 		if failure != nil && !apierrors.IsNotFound(failure) {

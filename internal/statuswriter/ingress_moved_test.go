@@ -43,14 +43,14 @@ var oldFront = model.ServiceName{Namespace: "edge", Name: "controller"}
 
 // startTakeOver runs the writers of pods that take over from an ingress-nginx with the ConfigMap edge/controller.
 func startTakeOver(t *testing.T, flags string, objects ...runtime.Object) *ingressWorld {
-	policy := source.Policy{IngressClass: "nginx", IngressPolicy: model.IngressPolicy{TakeOverClass: "nginx",
+	policy := source.AdminRestrictions{IngressClass: "nginx", IngressPolicy: model.IngressPolicy{TakeOverClass: "nginx",
 		TakeOverConfigMap: oldFront.String(), TakeOverFlags: flags}}
 	served := newAPIIngress("old", "nginx")
 	served.Status.LoadBalancer.Ingress = []networkingv1.IngressLoadBalancerIngress{{IP: oldAddress}}
 	return startWriter(t, policy, func(api API) func(context.Context) error {
 		return func(ctx context.Context) error {
-			api.RunAll(ctx, NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: podsFront}}).Run,
-				MovedWriter{API: api, Front: podsFront}.Run)
+			api.RunWriters(ctx, NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: podsFront}}).Run,
+				MigratedServiceWriter{API: api, ProxyService: podsFront}.Run)
 			return nil
 		}
 	}, append(objects, served, newAPIIngress("new", "nginx"), balancer(podsFront, ownAddress),

@@ -13,8 +13,8 @@ import (
 
 // IngressPods says that the proxies are ordinary pods, which serve only some classes.
 type IngressPods struct {
-	Service   model.ServiceName // in front of them
-	HostPorts bool              // they also have ports 80 and 443 of their nodes
+	Service      model.ServiceName // in front of them
+	UseHostPorts bool              // they also have ports 80 and 443 of their nodes
 }
 
 // ingressStatus is status.loadBalancer of an Ingress.
@@ -46,7 +46,7 @@ func (p *IngressPods) status(s *model.Snapshot) (status ingressStatus) {
 	}
 	switch {
 	case !status.empty():
-	case p.HostPorts:
+	case p.UseHostPorts:
 		status.addrs = nodeAddrs(s, svc)
 	case svc.Type != model.TypeLoadBalancer:
 		status.addrs = svc.ClusterIPs
@@ -64,7 +64,7 @@ func nodeAddrs(s *model.Snapshot, svc *model.Service) (addrs []netip.Addr) {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if n := s.NodeNamed(name); n != nil {
+		if n := s.NodeByName(name); n != nil {
 			addrs = append(addrs, n.Addrs...)
 		}
 	}
@@ -99,10 +99,10 @@ type ownedStatus struct {
 func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 	due bool) (again time.Duration, err error) {
 	front := w.cfg.Pods.Service
-	yield := AgentsServe(s.Service(Front))
+	yield := IsServedByAgents(s.Service(ProxyService))
 	if yield && !w.pods.yielding {
 		w.cfg.Log.Info("agents still serve Ingresses, and write their status; to finish the move, delete this Service "+
-			"or let it select the Ingress pods", "service", Front)
+			"or let it select the Ingress pods", "service", ProxyService)
 	}
 	want, nowhere := w.cfg.Pods.status(s), ""
 	if !want.empty() {
@@ -111,13 +111,13 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		w.pods.lostAt = time.Now()
 	}
 	// The status stays for a moment without an address, so that a rollout with host ports does not empty it.
-	wait := max(w.cfg.Settle-time.Since(w.pods.lostAt), 0)
+	wait := max(w.cfg.ReportDelay-time.Since(w.pods.lostAt), 0)
 	kept, recheck := w.pods.predecessors.statuses(s, front)
 	if want.empty() && wait == 0 && len(kept) == 0 {
 		nowhere = fmt.Sprintf("it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			front, front.Namespace, front.Name)
 	}
-	state := ingressState{w.plan.Version(), fmt.Sprint(want, kept, recheck > 0, yield, nowhere)}
+	state := ingressState{w.plan.IngressVersion(), fmt.Sprint(want, kept, recheck > 0, yield, nowhere)}
 	if state == w.written && !due {
 		return 0, nil // only endpoints have changed
 	}
@@ -162,8 +162,8 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 // writtenByAgents reports whether agents that serve Ingresses write the status of this one. They serve all of minato's
 // own classes. Only the status tells whether they have taken over another class.
 func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
-	front := s.Service(Front)
-	return !i.Adopted ||
+	front := s.Service(ProxyService)
+	return !i.TakenOver ||
 		len(i.Addrs) > 0 && (slices.Equal(i.Addrs, front.LoadBalancerAddrs) || slices.Equal(i.Addrs, nodeAddrs(s, front)))
 }
 

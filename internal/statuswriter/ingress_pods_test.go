@@ -27,15 +27,15 @@ import (
 var podsFront = model.ServiceName{Namespace: "minato-system", Name: "minato-ingress"}
 
 // startWriter runs a writer at an API with two nodes, until the test ends.
-func startWriter(t *testing.T, policy source.Policy, writer func(API) func(context.Context) error,
+func startWriter(t *testing.T, policy source.AdminRestrictions, writer func(API) func(context.Context) error,
 	objects ...runtime.Object) *ingressWorld {
 	recorder := record.NewFakeRecorder(100)
 	w := &ingressWorld{t: t, builder: source.NewBuilder(), events: recorder.Events,
 		client: fake.NewClientset(append(objects, apiNode("node1", "172.30.0.11"), apiNode("node2", "172.30.0.12"))...)}
-	w.builder.Update(func(b *source.Batch) { b.Policy = policy })
+	w.builder.Update(func(b *source.Batch) { b.Restrictions = policy })
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	running.Go(func() { _ = kube.Run(t.Context(), w.client, w.builder, kube.Kinds{Ingresses: true}) })
+	running.Go(func() { _ = kube.Run(t.Context(), w.client, w.builder, kube.WatchOptions{Ingresses: true}) })
 	running.Go(func() {
 		_ = writer(API{Client: w.client, Source: w.builder, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
 			Events: recorder})(t.Context())
@@ -52,10 +52,10 @@ func startPods(t *testing.T, class string, hostPorts bool, edit func(*corev1.Ser
 	edit(svc)
 	inner := minatoClass.DeepCopy()
 	inner.Name = "inner"
-	policy := source.Policy{IngressClass: class,
+	policy := source.AdminRestrictions{IngressClass: class,
 		IngressPolicy: model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none"}}
 	return startWriter(t, policy, func(api API) func(context.Context) error {
-		return NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: podsFront, HostPorts: hostPorts}}).Run
+		return NewIngressWriter(IngressConfig{API: api, Pods: &IngressPods{Service: podsFront, UseHostPorts: hostPorts}}).Run
 	}, append(objects, svc, slice, minatoClass, inner, newAPIIngress("site", "minato"), newAPIIngress("old", "nginx"),
 		newAPIIngress("private", "inner"), newAPIIngress("lost", "unknown"))...)
 }
@@ -153,7 +153,7 @@ func TestPodsLeaveTheStatusToAgentsThatStillServe(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		w.expectStatus(map[string]string{"site": "172.30.0.250", "old": "172.30.0.250"})
-		if err := w.client.CoreV1().Services(Front.Namespace).Delete(t.Context(), Front.Name,
+		if err := w.client.CoreV1().Services(ProxyService.Namespace).Delete(t.Context(), ProxyService.Name,
 			metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -201,7 +201,7 @@ func TestAnEventSaysWhenAServiceLeadsToNoDNSServer(t *testing.T) {
 			if c.port == 0 {
 				slice.Ports, slice.Endpoints = nil, nil
 			}
-			w := startWriter(t, source.Policy{}, func(api API) func(context.Context) error {
+			w := startWriter(t, source.AdminRestrictions{}, func(api API) func(context.Context) error {
 				return DNSOutageWriter{API: api, Port: 10053}.Run
 			}, svc, slice)
 			if got := w.eventsWith(c.want); got != min(len(c.want), 1) {

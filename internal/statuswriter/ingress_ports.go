@@ -34,12 +34,12 @@ func httpPorts(targets routes.Ports) (all []frontPort) {
 var http3Port = frontPort{"minato-http3", model.UDP, 443, 443}
 
 // streamPorts returns the ports for tcp-services and udp-services of a class, which may be nil.
-func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {
+func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (all []frontPort) {
 	if c == nil {
 		return nil
 	}
 	for _, stream := range c.Streams {
-		if target := model.StreamTarget(s.Controllers, c.Class, stream, false); target != 0 {
+		if target := model.StreamTargetPort(s.TakenOverConfigs, c.Class, stream, false); target != 0 {
 			all = append(all, frontPort{stream.Name(), stream.Protocol, stream.Port, target})
 		}
 	}
@@ -51,7 +51,7 @@ func streamPorts(s *model.Snapshot, c *model.Controller) (all []frontPort) {
 func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort {
 	all := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
-		stream := model.FirstStreamTarget <= target && target <= model.LastStreamTarget
+		stream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
 		return (stream || f.class == "" && p.Name == http3Port.name) &&
 			!slices.ContainsFunc(f.ports, func(want frontPort) bool { return want.name == p.Name })
 	})
@@ -59,7 +59,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 		if f.class == "" && i < len(frontPorts) && len(have) > 0 {
 			continue
 		}
-		protocol := front.Protocol(want.protocol)
+		protocol := front.APIProtocol(want.protocol)
 		at := slices.IndexFunc(all, func(p corev1.ServicePort) bool {
 			return p.Name == want.name || p.Port == int32(want.port) && p.Protocol == protocol
 		})
@@ -76,7 +76,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 func (f ingressFront) portsCurrent(svc *model.Service) bool {
 	var have []corev1.ServicePort
 	for _, p := range svc.Ports {
-		have = append(have, corev1.ServicePort{Name: p.Name, Protocol: front.Protocol(p.Protocol), Port: int32(p.Port),
+		have = append(have, corev1.ServicePort{Name: p.Name, Protocol: front.APIProtocol(p.Protocol), Port: int32(p.Port),
 			TargetPort: intstr.Parse(p.TargetPort)})
 	}
 	return slices.Equal(have, f.shapePorts(have))

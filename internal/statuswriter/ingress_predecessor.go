@@ -23,8 +23,8 @@ type inherited map[string]ingressStatus
 
 // of returns the status that an Ingress inherits, if it does.
 func (all inherited) of(i *model.Ingress) (status ingressStatus, ok bool) {
-	if i.Controller != nil {
-		status, ok = all[i.Controller.Class]
+	if i.TakenOverConfig != nil {
+		status, ok = all[i.TakenOverConfig.Class]
 	}
 	return status, ok
 }
@@ -34,12 +34,12 @@ func (p *predecessors) statuses(s *model.Snapshot, own model.ServiceName) (byCla
 	if byClass = (inherited{}); p.lostAt == nil {
 		p.lostAt = map[string]time.Time{}
 	}
-	for _, c := range s.Controllers {
-		front := s.Service(c.Front())
+	for _, c := range s.TakenOverConfigs {
+		front := s.Service(c.PublishService())
 		// In the host's network, ingress-nginx may have no other Service than that of its webhook.
 		webhook := s.Service(model.ServiceName{Namespace: c.ConfigMap.Namespace, Name: c.ConfigMap.Name + "-admission"})
 		switch lost, seen := p.lostAt[c.Class]; {
-		case c.Front() == own:
+		case c.PublishService() == own:
 		case selectsPods(front) || selectsPods(webhook):
 			p.lostAt[c.Class], byClass[c.Class] = time.Time{}, ingressStatus{}
 		case hasSliceOf(front, own.Name):

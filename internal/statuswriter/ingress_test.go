@@ -59,7 +59,7 @@ func (p *proxies) listening(node string) (ports routes.Ports, known bool) {
 	if p.starting || !p.on[node] {
 		return routes.Ports{}, !p.starting
 	}
-	return cmp.Or(p.ports, routes.UsualPorts), true
+	return cmp.Or(p.ports, routes.DefaultPorts), true
 }
 
 // ingressWorld is an IngressWriter at an API with two nodes, whose proxies listen.
@@ -90,13 +90,14 @@ func startIngressWriter(t *testing.T, p *proxies, listening func(string) (routes
 	builder := source.NewBuilder()
 	w.builder, w.board = builder, new(status.Board)
 	writer := NewIngressWriter(IngressConfig{
-		API:       API{Client: w.client, Source: builder, Board: w.board, Log: slog.New(slog.DiscardHandler), Events: recorder},
-		Listening: listening, Changed: w.changed, Settle: 100 * time.Millisecond,
+		API: API{Client: w.client, Source: builder, Board: w.board, Log: slog.New(slog.DiscardHandler),
+			Events: recorder},
+		ProxyPorts: listening, Changed: w.changed, ReportDelay: 100 * time.Millisecond,
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{
-		func(ctx context.Context) error { return kube.Run(ctx, w.client, builder, kube.Everything) }, writer.Run,
+		func(ctx context.Context) error { return kube.Run(ctx, w.client, builder, kube.WatchAll) }, writer.Run,
 	} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
@@ -107,7 +108,7 @@ func startIngressWriter(t *testing.T, p *proxies, listening func(string) (routes
 	t.Cleanup(func() { cancel(); running.Wait() })
 	w.eventually("the sources to be read", func() bool {
 		s := builder.Current()
-		return s.Complete && s.IngressesKnown
+		return s.Complete && s.IngressesSynced
 	})
 	return w
 }
@@ -164,11 +165,12 @@ func (w *ingressWorld) addresses(name string) string {
 }
 
 // endpoints are the nodes behind the Service in front by IPv4, or "none".
-func (w *ingressWorld) endpoints() string { return w.slice(Front.Name) }
+func (w *ingressWorld) endpoints() string { return w.slice(ProxyService.Name) }
 
 // slice is what a slice of the Service in front holds, or "none".
 func (w *ingressWorld) slice(name string) string {
-	slice, err := w.client.DiscoveryV1().EndpointSlices(Front.Namespace).Get(w.t.Context(), name, metav1.GetOptions{})
+	slice, err := w.client.DiscoveryV1().EndpointSlices(ProxyService.Namespace).Get(w.t.Context(),
+		name, metav1.GetOptions{})
 	if err != nil {
 		return "none"
 	}
@@ -187,7 +189,7 @@ func TestTheFrontIsThereWhileThereIsAnIngress(t *testing.T) {
 	}
 	w.create(newAPIIngress("site", "minato"))
 	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
-	svc, err := w.client.CoreV1().Services(Front.Namespace).Get(t.Context(), Front.Name, metav1.GetOptions{})
+	svc, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil || svc.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal ||
 		svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		t.Fatalf("%+v %v", svc, err)
@@ -207,7 +209,7 @@ func TestTheFrontIsThereWhileThereIsAnIngress(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.eventually("Service and endpoints to go", func() bool {
-		_, err := w.client.CoreV1().Services(Front.Namespace).Get(t.Context(), Front.Name, metav1.GetOptions{})
+		_, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 		return err != nil && w.endpoints() == "none"
 	})
 }
@@ -219,7 +221,7 @@ func TestTheFrontKeepsItsEndpointsUntilTheProxiesHaveStarted(t *testing.T) {
 	const both = "node1=172.30.0.11 node2=172.30.0.12"
 	w.eventually("the endpoints", func() bool { return w.endpoints() == both })
 	w.eventually("a snapshot with them", func() bool {
-		front := w.builder.Current().Service(Front)
+		front := w.builder.Current().Service(ProxyService)
 		return front != nil && len(slices.Collect(front.AllBackends())) == 4
 	})
 	w.proxies.start(true)
@@ -241,7 +243,8 @@ func TestAProxyAtOtherPortsIsReachedByTheLoadBalancerAlone(t *testing.T) {
 	w.changed.Notify()
 	w.create(newAPIIngress("site", "minato"))
 	w.eventually("the endpoints", func() bool { return w.endpoints() == "node1=172.30.0.11 node2=172.30.0.12" })
-	slice, err := w.client.DiscoveryV1().EndpointSlices(Front.Namespace).Get(t.Context(), Front.Name, metav1.GetOptions{})
+	slice, err := w.client.DiscoveryV1().EndpointSlices(ProxyService.Namespace).Get(t.Context(),
+		ProxyService.Name, metav1.GetOptions{})
 	if err != nil || *slice.Ports[0].Port != 10080 || *slice.Ports[1].Port != 10443 {
 		t.Errorf("ports %v (%v)", slice.Ports, err)
 	}
@@ -264,9 +267,10 @@ func TestTheFrontHasEndpointsOfBothFamilies(t *testing.T) {
 		func() bool { return w.endpoints() == "both=172.30.0.13 node1=172.30.0.11 node2=172.30.0.12" })
 	w.eventually("endpoints of IPv6",
 		func() bool { return w.slice("minato-ingress-ipv6") == "both=fd00:172:30::13 six=fd00:172:30::14" })
-	for name, want := range map[string]discoveryv1.AddressType{Front.Name: discoveryv1.AddressTypeIPv4,
+	for name, want := range map[string]discoveryv1.AddressType{ProxyService.Name: discoveryv1.AddressTypeIPv4,
 		"minato-ingress-ipv6": discoveryv1.AddressTypeIPv6} {
-		slice, err := w.client.DiscoveryV1().EndpointSlices(Front.Namespace).Get(t.Context(), name, metav1.GetOptions{})
+		slice, err := w.client.DiscoveryV1().EndpointSlices(ProxyService.Namespace).Get(t.Context(),
+			name, metav1.GetOptions{})
 		if err != nil || slice.AddressType != want {
 			t.Errorf("%s has addresses of type %s, want %s: %v", name, slice.AddressType, want, err)
 		}
@@ -286,7 +290,7 @@ func TestTheFrontHasEndpointsOfBothFamilies(t *testing.T) {
 }
 
 func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
-	theirs := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: Front.Namespace, Name: Front.Name},
+	theirs := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: ProxyService.Namespace, Name: ProxyService.Name},
 		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.7"}}
 	w := newIngressWorld(t, theirs)
 	w.create(newAPIIngress("site", "minato"))
@@ -305,7 +309,7 @@ func TestAServiceOfTheNameThatIsNotOursIsLeftAlone(t *testing.T) {
 				return e.Component == IngressComponent && e.Applied >= s.Revision
 			})
 	})
-	if _, err := w.client.CoreV1().Services(Front.Namespace).Get(t.Context(), Front.Name,
+	if _, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name,
 		metav1.GetOptions{}); err != nil {
 		t.Error(err)
 	}
@@ -315,12 +319,12 @@ func TestStatusIsTheLoadBalancersAddressOrElseTheNodes(t *testing.T) {
 	w := newIngressWorld(t)
 	w.create(newAPIIngress("site", "minato"))
 	w.eventually("addresses of nodes", func() bool { return w.addresses("site") == "172.30.0.11 172.30.0.12" })
-	svc, err := w.client.CoreV1().Services(Front.Namespace).Get(t.Context(), Front.Name, metav1.GetOptions{})
+	svc, err := w.client.CoreV1().Services(ProxyService.Namespace).Get(t.Context(), ProxyService.Name, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "172.30.0.200"}}
-	if _, err := w.client.CoreV1().Services(Front.Namespace).UpdateStatus(t.Context(), svc,
+	if _, err := w.client.CoreV1().Services(ProxyService.Namespace).UpdateStatus(t.Context(), svc,
 		metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}

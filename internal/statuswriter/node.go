@@ -5,8 +5,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// WarnNode logs a problem of a node, and records it as an Event about the Node. It does not block.
-func (a API) WarnNode(node, reason, text string) {
+// RecordNodeWarning logs a problem of a node, and records it as an Event about the Node. It does not block.
+func (a API) RecordNodeWarning(node, reason, text string) {
 	a.Log.Warn(text)
 	// The kubelet gives its Events the name as UID too, and kubectl describe looks for that.
 	a.Events.Event(&corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)},

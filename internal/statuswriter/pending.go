@@ -83,7 +83,7 @@ func (p *pendingWrites) leaving() map[netip.Addr]bool {
 }
 
 func addLeaving(to map[netip.Addr]bool, d *ipam.Decision) {
-	for _, a := range d.Had {
+	for _, a := range d.PreviousAddrs {
 		if !slices.Contains(d.Addrs, a) {
 			to[a] = true
 		}

@@ -24,14 +24,14 @@ type poolStatus struct {
 
 // writePools writes the status of the IPAddressPools that have changed. After a failure, it returns after which time to
 // try again.
-func (w *Writer) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam.Plan) (again time.Duration) {
+func (w *AddressWriter) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam.Plan) (again time.Duration) {
 	written := map[model.ConfigObject]poolStatus{}
 	for o, status := range poolStatuses(l, p) {
 		last, known := w.pools[o]
 		if !known || last != status {
 			if err := w.writePool(ctx, o, status); err != nil {
 				w.cfg.Log.Warn("the status of an address pool was not written", "pool", o.Name.Name, "error", err)
-				again = w.cfg.RetryMax
+				again = w.cfg.MaxRetryDelay
 				continue
 			}
 		}
@@ -41,8 +41,8 @@ func (w *Writer) writePools(ctx context.Context, l *model.LoadBalancing, p *ipam
 	return again
 }
 
-func (w *Writer) writePool(ctx context.Context, o model.ConfigObject, status poolStatus) error {
-	client := kube.Custom(w.cfg.Client)
+func (w *AddressWriter) writePool(ctx context.Context, o model.ConfigObject, status poolStatus) error {
+	client := kube.DynamicClient(w.cfg.Client)
 	if client == nil {
 		return nil
 	}
@@ -65,8 +65,8 @@ func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]p
 			continue
 		}
 		s := poolStatus{AvailableIPv4: pool.Size(false), AvailableIPv6: pool.Size(true)}
-		s.AssignedIPv4 = int64(p.Assigned[ipam.PoolFamily{Object: pool.Object}])
-		s.AssignedIPv6 = int64(p.Assigned[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
+		s.AssignedIPv4 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object}])
+		s.AssignedIPv6 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
 		s.AvailableIPv4, s.AvailableIPv6 = s.AvailableIPv4-s.AssignedIPv4, s.AvailableIPv6-s.AssignedIPv6
 		all[pool.Object] = s
 	}

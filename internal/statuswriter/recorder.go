@@ -34,8 +34,8 @@ const (
 
 // NewEventRecorder makes an EventRecorder. settle is how long a problem must last; 0 means 2 s.
 func NewEventRecorder(api API, settle time.Duration) *EventRecorder {
-	return &EventRecorder{api: api, settle: cmp.Or(settle, settleTime), last: model.Empty(),
-		problems: api.newRecorder(func(_ model.ConfigObject, p events.Problem) {
+	return &EventRecorder{api: api, settle: cmp.Or(settle, settleTime), last: model.EmptySnapshot(),
+		problems: api.newRecorder(func(_ model.ConfigObject, p events.Warning) {
 			if p.Reason == setAside {
 				api.Log.Error("an object is set aside", "error", p.Text)
 			}
@@ -44,13 +44,13 @@ func NewEventRecorder(api API, settle time.Duration) *EventRecorder {
 
 // Warn records an Event about a Service at once, but only one as long as the Service exists. It does not block.
 func (r *EventRecorder) Warn(node string, service model.ServiceName, reason, text string) {
-	r.problems.Add(node, events.Service(service), events.Problem{Reason: reason, Text: text})
+	r.problems.Add(node, events.ServiceObject(service), events.Warning{Reason: reason, Text: text})
 }
 
 // Run records until ctx ends, and then returns nil.
 func (r *EventRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
-	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		r.read(s)
 		return 0
 	})
@@ -67,18 +67,18 @@ func (r *EventRecorder) RunForNode(ctx context.Context) error {
 func (r *EventRecorder) read(s *model.Snapshot) {
 	for _, c := range model.Diff(r.last, s).Services {
 		if c.New == nil {
-			r.problems.Forget(events.Service(c.Name))
+			r.problems.Forget(events.ServiceObject(c.Name))
 		} else if !r.forNode {
-			r.problems.Set(events.NotAsWritten, events.Service(c.Name), r.settle, events.Of(c.New.Findings)...)
+			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.settle, events.FromFindings(c.New.Findings)...)
 		}
 	}
-	if !slices.Equal(r.last.SetAside, s.SetAside) {
-		r.readSetAside(s.SetAside)
+	if !slices.Equal(r.last.Quarantined, s.Quarantined) {
+		r.readSetAside(s.Quarantined)
 	}
 	if !r.forNode && !slices.Equal(r.last.Conflicts(), s.Conflicts()) {
-		all := events.ByObject{}
+		all := events.ProblemsByObject{}
 		for _, c := range s.Conflicts() {
-			all.Add(events.Service(c.Loser), addressTaken,
+			all.Add(events.ServiceObject(c.Loser), addressTaken,
 				c.String()+", so this Service receives no traffic there; choose another address or port")
 		}
 		r.problems.Replace(addressTaken, r.settle, all)
@@ -88,8 +88,8 @@ func (r *EventRecorder) read(s *model.Snapshot) {
 
 // readSetAside reports the objects that are set aside. Every process does this, because a plan may panic on one node
 // only.
-func (r *EventRecorder) readSetAside(objects []model.SetAside) {
-	all := events.ByObject{}
+func (r *EventRecorder) readSetAside(objects []model.QuarantinedObject) {
+	all := events.ProblemsByObject{}
 	for _, a := range objects {
 		all.Add(a.Object, setAside, a.String())
 	}

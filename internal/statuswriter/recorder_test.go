@@ -47,7 +47,7 @@ func startNotices(t *testing.T, prepare func(*noticed), objects ...runtime.Objec
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{
-		func(ctx context.Context) error { return kube.Run(ctx, w, builder, kube.Everything) }, record,
+		func(ctx context.Context) error { return kube.Run(ctx, w, builder, kube.WatchAll) }, record,
 	} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {

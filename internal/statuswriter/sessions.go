@@ -10,8 +10,8 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// RecordSession records an Event on the object that configures a BGP peer. It does not block.
-func (r *EventRecorder) RecordSession(peer model.ConfigObject, s status.Session) {
+// RecordBGPSession records an Event on the object that configures a BGP peer. It does not block.
+func (r *EventRecorder) RecordBGPSession(peer model.ConfigObject, s status.BGPSession) {
 	kind, reason, state := corev1.EventTypeWarning, "BGPSessionDown", "is down: "+s.Reason
 	switch {
 	case s.Up && s.Reason == "":
@@ -19,6 +19,6 @@ func (r *EventRecorder) RecordSession(peer model.ConfigObject, s status.Session)
 	case s.Up:
 		reason, state = "BGPSessionImpaired", "is up, but "+s.Reason
 	}
-	r.api.Events.Event(events.Reference(peer), kind, reason,
+	r.api.Events.Event(events.ObjectReference(peer), kind, reason,
 		fmt.Sprintf("The session of node %s with %s %s", s.Node, s.Address, state))
 }

@@ -27,18 +27,18 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Component is the name under which a Writer reports; it belongs to no node.
-const Component = "addresses"
+// AddressComponent is the name under which a Writer reports; it belongs to no node.
+const AddressComponent = "addresses"
 
-// Config is what a Writer works with. All but API may be left out.
-type Config struct {
+// AddressConfig is what a Writer works with. All but API may be left out.
+type AddressConfig struct {
 	API
-	// Claimed asks the network, before addresses are given, which of them another machine has. These will be in the
+	// ProbeAddrs asks the network, before addresses are given, which of them another machine has. These will be in the
 	// LoadBalancing.Taken of a later snapshot. nil: there is no other machine.
-	Claimed func(context.Context, []netip.Addr) ([]netip.Addr, error)
+	ProbeAddrs func(context.Context, []netip.Addr) ([]netip.Addr, error)
 
-	RetryMin, RetryMax time.Duration // back-off of one Service: 200 ms doubling to 1 min
-	SeenWithin         time.Duration // time until a write must be in a snapshot: 10 s
+	MinRetryDelay, MaxRetryDelay time.Duration // back-off of one Service: 200 ms doubling to 1 min
+	ObserveTimeout               time.Duration // time until a write must be in a snapshot: 10 s
 }
 
 // writesPerSecond keeps thousands of new Services from overloading the API.
@@ -47,21 +47,21 @@ const (
 	writesBurst     = 100
 )
 
-// Writer keeps the status of all Services at what package ipam decides. New makes one; Run runs it.
-type Writer struct {
-	cfg       Config
+// AddressWriter keeps the status of all Services at what package ipam decides. New makes one; Run runs it.
+type AddressWriter struct {
+	cfg       AddressConfig
 	limit     flowcontrol.RateLimiter
 	last      *model.Snapshot // that concerned has seen
 	yielded   *model.Snapshot // the last one that yield has seen; nil while minato gives the addresses
 	problems  *events.Recorder
-	addresses ipam.Follower
+	addresses ipam.IncrementalAllocator
 	// unfinished has the Services whose last decisions were not carried out, or led to a warning.
-	unfinished ipam.Names
+	unfinished ipam.ServiceSet
 	// written has the writes of this process that are in no snapshot yet.
 	written map[model.ServiceName]written
 	pending pendingWrites
 	backoff map[model.ServiceName]backoff
-	edited  map[model.ServiceName]bool        // see ipam.Follower; until the status has followed the edit
+	edited  map[model.ServiceName]bool        // see ipam.IncrementalAllocator; until the status has followed the edit
 	pools   map[model.ConfigObject]poolStatus // as last written
 	newest  seenConfig
 	settled bool // everything that the last round decided is written
@@ -78,17 +78,17 @@ type backoff struct {
 	until time.Time
 }
 
-// New makes a Writer. It does nothing before Run.
-func New(cfg Config) *Writer {
-	cfg.RetryMin = cmp.Or(cfg.RetryMin, 200*time.Millisecond)
-	cfg.RetryMax = cmp.Or(cfg.RetryMax, time.Minute)
-	cfg.SeenWithin = cmp.Or(cfg.SeenWithin, 10*time.Second)
-	return &Writer{
+// NewAddressWriter makes a Writer. It does nothing before Run.
+func NewAddressWriter(cfg AddressConfig) *AddressWriter {
+	cfg.MinRetryDelay = cmp.Or(cfg.MinRetryDelay, 200*time.Millisecond)
+	cfg.MaxRetryDelay = cmp.Or(cfg.MaxRetryDelay, time.Minute)
+	cfg.ObserveTimeout = cmp.Or(cfg.ObserveTimeout, 10*time.Second)
+	return &AddressWriter{
 		cfg: cfg, limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
 		written: map[model.ServiceName]written{}, backoff: map[model.ServiceName]backoff{},
 		edited:  map[model.ServiceName]bool{},
 		pending: pendingWrites{all: map[model.ServiceName]*pendingWrite{}, ended: wake.New()},
-		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Problem) {
+		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Warning) {
 			if o.Kind != "Service" {
 				cfg.logConfig(o, p.Reason, p.Text)
 			}
@@ -97,10 +97,10 @@ func New(cfg Config) *Writer {
 }
 
 // Run writes until ctx ends, and then returns nil.
-func (w *Writer) Run(ctx context.Context) error {
+func (w *AddressWriter) Run(ctx context.Context) error {
 	defer w.problems.Start(ctx)()
 	defer w.pending.running.Wait() // the next leader must not begin before they have ended
-	return w.cfg.Follow(ctx, w.pending.ended, func(s *model.Snapshot, due bool) time.Duration {
+	return w.cfg.WatchSnapshots(ctx, w.pending.ended, func(s *model.Snapshot, due bool) time.Duration {
 		finished := w.pending.finished()
 		for _, write := range finished {
 			w.conclude(write)
@@ -109,28 +109,30 @@ func (w *Writer) Run(ctx context.Context) error {
 			return w.round(ctx, s)
 		}
 		if w.settled { // the decisions also hold for this revision
-			w.cfg.Board.Report("", Component, s.Revision, nil)
+			w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 		}
 		return 0
 	})
 }
 
 // concerned reports whether anything that matters to addresses has changed since the last snapshot.
-func (w *Writer) concerned(s *model.Snapshot) bool {
+func (w *AddressWriter) concerned(s *model.Snapshot) bool {
 	changes := model.Diff(w.last, s)
 	first := w.last == nil
 	w.last = s
 	for _, c := range changes.Services {
-		if ipam.Edited(c.Old, c.New) {
+		if ipam.SharingChanged(c.Old, c.New) {
 			w.edited[c.Name] = true
 		}
 	}
-	return first || ipam.NodesMatter(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancing ||
-		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool { return !ipam.Same(c.Old, c.New) })
+	return first || ipam.NodeChangesAffectPlan(s.LoadBalancing, changes.NodeChanges) || changes.LoadBalancing ||
+		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool {
+			return !ipam.SameAllocationInputs(c.Old, c.New)
+		})
 }
 
 // round writes what differs, and returns after which time to look again; 0 means when something changes.
-func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Duration) {
+func (w *AddressWriter) round(ctx context.Context, s *model.Snapshot) (again time.Duration) {
 	w.forget(s)
 	plan := w.addresses.Next(s, w.given(), w.edited, w.unfinished)
 	if plan == nil {
@@ -143,7 +145,7 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 	holdBack(plan.Decisions, w.pending.leaving())
 	now := time.Now()
 	var due []*ipam.Decision
-	w.unfinished = ipam.Names{}
+	w.unfinished = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
 		w.unfinished[d.Service] = true
@@ -161,7 +163,8 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 		w.settled = false
 		w.cfg.Log.Warn("no address is given, because the network could not be asked whether it is free; trying again", "in",
 			askAgain, "error", err)
-		w.cfg.Board.Report("", Component, s.Revision, fmt.Errorf("ask the network whether addresses are free: %w", err))
+		w.cfg.Board.Report("", AddressComponent, s.Revision,
+			fmt.Errorf("ask the network whether addresses are free: %w", err))
 		return askAgain
 	case err != nil, claimed:
 		w.settled = false
@@ -175,22 +178,22 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 		}
 		if b, failed := w.backoff[d.Service]; failed && w.pending.all[d.Service] == nil {
 			again = earlier(again, b.delay)
-		} else if finished && problems[events.Service(d.Service)] == nil {
+		} else if finished && problems[events.ServiceObject(d.Service)] == nil {
 			delete(w.unfinished, d.Service)
 		}
 	}
 	if len(w.written) > 0 {
-		again = earlier(again, w.cfg.SeenWithin) // a write that is not in a snapshot by then was undone
+		again = earlier(again, w.cfg.ObserveTimeout) // a write that is not in a snapshot by then was undone
 	}
-	w.problems.Replace(Component, 0, problems)
+	w.problems.Replace(AddressComponent, 0, problems)
 	w.observe(s.LoadBalancing, plan.Decisions)
 	again = earlier(again, w.tellConfig(s.LoadBalancing, plan.Warnings))
 	again = earlier(again, w.writePools(ctx, s.LoadBalancing, plan))
 	err := w.failure(s, plan)
 	w.settled = err == nil && len(w.pending.all) == 0
-	w.cfg.Board.Note("", Component, unmet(plan))
+	w.cfg.Board.SetNote("", AddressComponent, unmet(plan))
 	if w.settled || err != nil {
-		w.cfg.Board.Report("", Component, s.Revision, err)
+		w.cfg.Board.Report("", AddressComponent, s.Revision, err)
 	}
 	return again
 }
@@ -199,14 +202,14 @@ func (w *Writer) round(ctx context.Context, s *model.Snapshot) (again time.Durat
 const askAgain = 2 * time.Second
 
 // claimed reports whether another machine has one of the addresses that are about to be given.
-func (w *Writer) claimed(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
-	if w.cfg.Claimed == nil {
+func (w *AddressWriter) claimed(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
+	if w.cfg.ProbeAddrs == nil {
 		return false, nil
 	}
 	var asked []netip.Addr
 	for _, d := range decisions {
 		for _, a := range d.Addrs {
-			if !slices.Contains(d.Had, a) {
+			if !slices.Contains(d.PreviousAddrs, a) {
 				asked = append(asked, a)
 			}
 		}
@@ -214,12 +217,12 @@ func (w *Writer) claimed(ctx context.Context, decisions []*ipam.Decision) (bool,
 	if len(asked) == 0 {
 		return false, nil
 	}
-	claimed, err := w.cfg.Claimed(ctx, asked)
+	claimed, err := w.cfg.ProbeAddrs(ctx, asked)
 	return len(claimed) > 0, err
 }
 
 // carryOut writes a decision if it differs from the status. It reports false if the write is still under way.
-func (w *Writer) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
+func (w *AddressWriter) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (finished bool) {
 	if !d.Changed() {
 		delete(w.backoff, d.Service)
 		return true
@@ -242,7 +245,7 @@ func (w *Writer) carryOut(ctx context.Context, s *model.Snapshot, d *ipam.Decisi
 }
 
 // conclude records how a write has ended.
-func (w *Writer) conclude(write *pendingWrite) {
+func (w *AddressWriter) conclude(write *pendingWrite) {
 	n := write.Service
 	if write.done {
 		w.written[n] = written{write.Addrs, time.Now()}
@@ -252,7 +255,7 @@ func (w *Writer) conclude(write *pendingWrite) {
 		return
 	}
 	b := w.backoff[n]
-	b.err, b.delay = write.err, min(max(2*b.delay, w.cfg.RetryMin), w.cfg.RetryMax)
+	b.err, b.delay = write.err, min(max(2*b.delay, w.cfg.MinRetryDelay), w.cfg.MaxRetryDelay)
 	b.until = time.Now().Add(b.delay)
 	w.backoff[n] = b
 	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", n, "in", b.delay,
@@ -260,10 +263,10 @@ func (w *Writer) conclude(write *pendingWrite) {
 }
 
 // forget drops the records of Services that are gone, and of writes that the snapshot has.
-func (w *Writer) forget(s *model.Snapshot) {
+func (w *AddressWriter) forget(s *model.Snapshot) {
 	for n, last := range w.written {
 		if svc := s.Service(n); svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs) ||
-			time.Since(last.at) >= w.cfg.SeenWithin {
+			time.Since(last.at) >= w.cfg.ObserveTimeout {
 			delete(w.written, n)
 		}
 	}
@@ -272,8 +275,8 @@ func (w *Writer) forget(s *model.Snapshot) {
 	maps.DeleteFunc(w.backoff, func(n model.ServiceName, _ backoff) bool { return gone(n) })
 }
 
-func (w *Writer) given() ipam.Given {
-	g := ipam.Given{}
+func (w *AddressWriter) given() ipam.RecentAssignments {
+	g := ipam.RecentAssignments{}
 	for n, last := range w.written {
 		g[n] = last.addrs
 	}

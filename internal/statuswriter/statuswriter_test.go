@@ -124,7 +124,7 @@ func start(t *testing.T, prepare func(*cluster), objects ...runtime.Object) *clu
 	})
 	c.builder.Update(func(b *source.Batch) {
 		b.LoadBalancing = source.LoadBalancerDefaults{
-			Networks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+			NodeNetworks: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
 			Pools: []model.Pool{{Name: "default", AutoAssign: true, Ranges: []model.AddrRange{
 				{First: netip.MustParseAddr("192.0.2.200"), Last: netip.MustParseAddr("192.0.2.202")},
 			}}},
@@ -134,15 +134,15 @@ func start(t *testing.T, prepare func(*cluster), objects ...runtime.Object) *clu
 	if c.webhook != nil {
 		client = admitted{client, c.webhook}
 	}
-	w := statuswriter.New(statuswriter.Config{
+	w := statuswriter.NewAddressWriter(statuswriter.AddressConfig{
 		API: statuswriter.API{Client: client, Source: c.builder, Board: c.board, Events: c.events,
 			Log: slog.New(slog.NewTextHandler(t.Output(), nil))},
-		RetryMin: time.Millisecond, Claimed: c.claimed,
+		MinRetryDelay: time.Millisecond, ProbeAddrs: c.claimed,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{
-		func(ctx context.Context) error { return kube.Run(ctx, c.Clientset, c.builder, kube.Everything) }, w.Run,
+		func(ctx context.Context) error { return kube.Run(ctx, c.Clientset, c.builder, kube.WatchAll) }, w.Run,
 	} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
@@ -281,7 +281,7 @@ func TestWhyThereIsNoAddressIsToldOnceForEachReason(t *testing.T) {
 		return len(e) == 1 && strings.HasPrefix(e[0].Note, `default/web: "203.0.113.1" is not allowed in config`)
 	})
 	eventually(t, "the newest revision, since nothing is left to do", func() bool {
-		return status.Reached(c.builder.Current().Revision)(c.board.Entries())
+		return status.ReachedRevision(c.builder.Current().Revision)(c.board.Entries())
 	})
 	web := c.service(t, "web")
 	web.Labels = map[string]string{"app": "web"}
@@ -313,7 +313,9 @@ func TestAnAddressThatAnotherMachineHasIsNotGiven(t *testing.T) {
 			if !slices.Contains(asked, printer) {
 				return nil, nil
 			}
-			c.builder.Update(func(b *source.Batch) { b.LoadBalancing.Taken = map[netip.Addr]string{printer: "a printer"} })
+			c.builder.Update(func(b *source.Batch) {
+				b.LoadBalancing.ReservedAddrs = map[netip.Addr]string{printer: "a printer"}
+			})
 			return []netip.Addr{printer}, nil
 		}
 	}, balancer("web"), balancer("fixed", asks("192.0.2.200")))
@@ -418,7 +420,7 @@ func TestAsideWhileMetalLBRuns(t *testing.T) {
 	eventually(t, "the reason on the board", func() bool {
 		e := c.board.Entries()
 		return len(e) == 1 && e[0].Note == "standing aside: MetalLB in namespace metallb-system serves load balancers" &&
-			status.Reached(c.builder.Current().Revision)(e)
+			status.ReachedRevision(c.builder.Current().Revision)(e)
 	})
 	controller = controller.DeepCopy()
 	controller.Status.ContainerStatuses[0].State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
@@ -431,7 +433,7 @@ func TestAsideWhileMetalLBRuns(t *testing.T) {
 
 func TestAMistakeInAPeerIsAWarningOnTheBoard(t *testing.T) {
 	c := start(t, nil, config("peers: [{my-asn: 1, peer-address: 192.0.2.1}]\n"+onePool))
-	want := []status.Finding{{Part: "BGP", Text: "ConfigMap metallb-system/config: line 1: peer-asn is missing"}}
+	want := []status.Observation{{Part: "BGP", Text: "ConfigMap metallb-system/config: line 1: peer-asn is missing"}}
 	eventually(t, "the warning", func() bool { return slices.Equal(c.board.Findings(), want) })
 }
 
@@ -463,6 +465,6 @@ func TestWhatDoesNotConcernAddressesIsReachedAtOnce(t *testing.T) {
 	eventually(t, "the revision with the other Service", func() bool {
 		s := c.builder.Current()
 		return s.Service(model.ServiceName{Namespace: "default", Name: "plain"}) != nil &&
-			status.Reached(s.Revision)(c.board.Entries())
+			status.ReachedRevision(s.Revision)(c.board.Entries())
 	})
 }

@@ -14,8 +14,8 @@ import (
 // noTraffic is the reason of the Event about a Service whose address is announced by a node without its pods.
 const noTraffic = "NoTraffic"
 
-// UnreachedRecorder records an Event for each Service that announce.Announcement.Unreached has a finding about.
-type UnreachedRecorder struct {
+// UnreachableRecorder records an Event for each Service that announce.Announcement.Unreached has a finding about.
+type UnreachableRecorder struct {
 	api      API
 	settle   time.Duration
 	problems *events.Recorder
@@ -25,29 +25,29 @@ type UnreachedRecorder struct {
 	plan   *announce.Plan // empty while no Service is at risk, so that it takes no memory then
 }
 
-// NewUnreachedRecorder makes an UnreachedRecorder. The snapshots of api must say which nodes are heard. settle is how
-// long a problem must last; 0 means 2 s.
-func NewUnreachedRecorder(api API, settle time.Duration) *UnreachedRecorder {
-	return &UnreachedRecorder{
+// NewUnreachableRecorder makes an UnreachableRecorder. The snapshots of api must say which nodes are heard. settle is
+// how long a problem must last; 0 means 2 s.
+func NewUnreachableRecorder(api API, settle time.Duration) *UnreachableRecorder {
+	return &UnreachableRecorder{
 		api:      api,
 		settle:   cmp.Or(settle, settleTime),
 		problems: api.newRecorder(nil),
-		last:     model.Empty(),
+		last:     model.EmptySnapshot(),
 		atRisk:   map[model.ServiceName]bool{},
 		plan:     &announce.Plan{},
 	}
 }
 
 // Run records until ctx ends, and then returns nil.
-func (r *UnreachedRecorder) Run(ctx context.Context) error {
+func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
-	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		r.read(s)
 		return 0
 	})
 }
 
-func (r *UnreachedRecorder) read(s *model.Snapshot) {
+func (r *UnreachableRecorder) read(s *model.Snapshot) {
 	review := map[model.ServiceName]bool{}
 	for _, c := range model.Diff(r.last, s).Services {
 		if isAtRisk(c.New) {
@@ -55,7 +55,7 @@ func (r *UnreachedRecorder) read(s *model.Snapshot) {
 			review[c.Name] = true
 		} else if r.atRisk[c.Name] {
 			delete(r.atRisk, c.Name)
-			r.problems.Forget(events.Service(c.Name))
+			r.problems.Forget(events.ServiceObject(c.Name))
 		}
 	}
 
@@ -74,7 +74,7 @@ func (r *UnreachedRecorder) read(s *model.Snapshot) {
 
 	for name, atRisk := range review {
 		if atRisk {
-			r.problems.Set(noTraffic, events.Service(name), r.settle, unreached(plan, s.Service(name))...)
+			r.problems.Set(noTraffic, events.ServiceObject(name), r.settle, unreached(plan, s.Service(name))...)
 		}
 	}
 	r.last, r.plan = s, plan // last, so that the next call repeats the work after a panic
@@ -82,17 +82,17 @@ func (r *UnreachedRecorder) read(s *model.Snapshot) {
 
 // isAtRisk reports whether a node without the pods of a Service may announce its address. s may be nil.
 func isAtRisk(s *model.Service) bool {
-	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.Sharing != "" || s.DirectReturn)
+	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.SharingKey != "" || s.DSR)
 }
 
-func unreached(plan *announce.Plan, s *model.Service) (all []events.Problem) {
+func unreached(plan *announce.Plan, s *model.Service) (all []events.Warning) {
 	for _, addr := range s.LoadBalancerAddrs {
-		a := plan.Of(addr)
+		a := plan.Lookup(addr)
 		if a == nil {
 			continue
 		}
-		if f := a.Unreached(s); f.Text != "" {
-			all = append(all, events.Problem{Reason: noTraffic, Text: f.String()})
+		if f := a.UnreachableFinding(s); f.Text != "" {
+			all = append(all, events.Warning{Reason: noTraffic, Text: f.String()})
 		}
 	}
 	return all

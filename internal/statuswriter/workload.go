@@ -9,8 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// RunAll runs the writers of a leader until all have ended, and logs their errors.
-func (a API) RunAll(ctx context.Context, writers ...func(context.Context) error) {
+// RunWriters runs the writers of a leader until all have ended, and logs their errors.
+func (a API) RunWriters(ctx context.Context, writers ...func(context.Context) error) {
 	var running sync.WaitGroup
 	for _, run := range writers {
 		running.Go(func() {
@@ -26,8 +26,8 @@ func (a API) RunAll(ctx context.Context, writers ...func(context.Context) error)
 // leaves those that agents read too to the agents.
 func (r *EventRecorder) RunForWorkload(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
-	return r.api.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		r.readSetAside(slices.DeleteFunc(slices.Clone(s.SetAside), func(a model.SetAside) bool {
+	return r.api.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		r.readSetAside(slices.DeleteFunc(slices.Clone(s.Quarantined), func(a model.QuarantinedObject) bool {
 			return slices.Contains([]string{"Service", "EndpointSlice", "Node", "Namespace"}, a.Object.Kind)
 		}))
 		return 0

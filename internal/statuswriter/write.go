@@ -18,12 +18,12 @@ import (
 )
 
 // FieldManager owns the addresses that a Writer gave.
-const FieldManager = source.AddressManager
+const FieldManager = source.AddressFieldManager
 
 // write writes a decision into the status of a Service, and reports whether the status has its addresses now. The
 // decision was made for the version in s; when the API has a newer one, the next snapshot brings a new decision. It
 // may run beside a round, so it changes no field of the Writer.
-func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
+func (w *AddressWriter) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision) (done bool, err error) {
 	api, err := w.cfg.Client.CoreV1().Services(d.Service.Namespace).Get(ctx, d.Service.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return false, nil
@@ -31,13 +31,13 @@ func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision)
 	if err != nil {
 		return false, fmt.Errorf("read Service %s: %w", d.Service, err)
 	}
-	newest := &source.Service(api).Service
+	newest := &source.ConvertService(api).Service
 	switch {
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
 		return true, nil // the snapshot is older than our last write
-	case !newest.Created.Equal(s.Service(d.Service).Created), !slices.Equal(newest.LoadBalancerAddrs, d.Had):
+	case !newest.Created.Equal(s.Service(d.Service).Created), !slices.Equal(newest.LoadBalancerAddrs, d.PreviousAddrs):
 		return false, nil
-	case s.LoadBalancing.Foreign(newest):
+	case s.LoadBalancing.HasForeignStatus(newest):
 		return false, nil
 	}
 	err = w.setStatus(ctx, api, d.Addrs)
@@ -52,7 +52,7 @@ func (w *Writer) write(ctx context.Context, s *model.Snapshot, d *ipam.Decision)
 }
 
 // setStatus replaces the addresses of a Service, unless the API has a newer version of it.
-func (w *Writer) setStatus(ctx context.Context, api *corev1.Service, addrs []netip.Addr) (err error) {
+func (w *AddressWriter) setStatus(ctx context.Context, api *corev1.Service, addrs []netip.Addr) (err error) {
 	services := w.cfg.Client.CoreV1().Services(api.Namespace)
 	if len(addrs) == 0 { // server-side apply would leave the addresses that MetalLB has written
 		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"resourceVersion":%q},"status":{"loadBalancer":{"ingress":null}}}`,
@@ -68,15 +68,17 @@ func (w *Writer) setStatus(ctx context.Context, api *corev1.Service, addrs []net
 	return err
 }
 
-func (w *Writer) tellGiven(api *corev1.Service, d *ipam.Decision) {
-	if d.Dropped != "" {
-		w.cfg.Events.Eventf(api, corev1.EventTypeNormal, "ClearAssignment", "Removed %q: %s", d.Had, d.Dropped)
+func (w *AddressWriter) tellGiven(api *corev1.Service, d *ipam.Decision) {
+	if d.ReleaseReason != "" {
+		w.cfg.Events.Eventf(api, corev1.EventTypeNormal, "ClearAssignment", "Removed %q: %s",
+			d.PreviousAddrs, d.ReleaseReason)
 	}
 	if len(d.Addrs) > 0 {
 		w.cfg.Events.Eventf(api, corev1.EventTypeNormal, "IPAllocated", "Assigned IP %q", d.Addrs)
 	}
-	w.cfg.Log.Info("wrote the addresses of a Service", "service", d.Service, "addresses", d.Addrs, "before", d.Had,
-		"reason", d.Dropped)
+	w.cfg.Log.Info("wrote the addresses of a Service", "service", d.Service, "addresses",
+		d.Addrs, "before", d.PreviousAddrs,
+		"reason", d.ReleaseReason)
 }
 
 // ingress lists the addresses with mode VIP. It means that packets arrive with the address as their destination, so

@@ -19,9 +19,9 @@ import (
 
 // withPool returns a snapshot with the pool 192.0.2.0/28.
 func withPool() *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{{Name: "lan", AutoAssign: true,
-			Ranges: []model.AddrRange{model.RangeOf(netip.MustParsePrefix("192.0.2.0/28"))}}}})
+			Ranges: []model.AddrRange{model.RangeFromPrefix(netip.MustParsePrefix("192.0.2.0/28"))}}}})
 	})
 }
 
@@ -41,10 +41,10 @@ func TestAStatusThatIsNewerThanTheSnapshotIsNotOverwritten(t *testing.T) {
 		web := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", ResourceVersion: "41"},
 			Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.2", LoadBalancerIP: c.asks}}
 		web.Status.LoadBalancer.Ingress = c.seen
-		s := withPool().With(func(e *model.Edit) { e.SetService(&source.Service(web).Service) })
+		s := withPool().Edit(func(e *model.Editor) { e.SetService(&source.ConvertService(web).Service) })
 		web.Status.LoadBalancer.Ingress = c.newest
 		client := fake.NewClientset(web)
-		New(Config{API: API{Client: client, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
+		NewAddressWriter(AddressConfig{API: API{Client: client, Board: new(status.Board), Log: slog.New(slog.DiscardHandler),
 			Events: new(record.FakeRecorder)}}).round(t.Context(), s)
 		writes := 0
 		for _, a := range client.Actions() {
@@ -62,10 +62,10 @@ func TestAStatusThatIsNewerThanTheSnapshotIsNotOverwritten(t *testing.T) {
 
 func TestOnlyANodeInAPoolMakesTheWriterDecideAgain(t *testing.T) {
 	for addr, want := range map[string]bool{"192.0.2.1": true, "198.51.100.1": false} {
-		w, s := New(Config{}), withPool()
+		w, s := NewAddressWriter(AddressConfig{}), withPool()
 		w.concerned(s)
 		node := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr)}}
-		if got := w.concerned(s.With(func(e *model.Edit) { e.SetNode(node) })); got != want {
+		if got := w.concerned(s.Edit(func(e *model.Editor) { e.SetNode(node) })); got != want {
 			t.Errorf("a new node at %s: %t", addr, got)
 		}
 	}

@@ -56,8 +56,9 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, node: netnstest.Namespace(t, "node"), pod: netnstest.Namespace(t, "pod"), api: feed.New(), state: t.TempDir()}
-	netnstest.Link(t, w.node, "pod", nodeAddr+"/32", w.pod, "eth0", one+"/32")
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), pod: netnstest.NewNamespace(t, "pod"),
+		api: feed.New(), state: t.TempDir()}
+	netnstest.AddVethPair(t, w.node, "pod", nodeAddr+"/32", w.pod, "eth0", one+"/32")
 	for _, c := range []struct {
 		ns   netns.NS
 		line string
@@ -154,7 +155,7 @@ func (w *world) eventuallyAt(at, want string) {
 	w.t.Helper()
 	var last any
 	for deadline, row := time.Now().Add(time.Minute), 0; row < 20; {
-		a, err := netnstest.AskBriefly(w.node, "tcp", at)
+		a, err := netnstest.EchoWithShortTimeout(w.node, "tcp", at)
 		if row++; err != nil || a.Name != want {
 			row, last = 0, fmt.Sprint(a.Name, err)
 			time.Sleep(20 * time.Millisecond)
@@ -186,7 +187,7 @@ func TestConnectionsGoOnWithoutTheAgentAndChangesAreMadeUpFor(t *testing.T) {
 			end(s)
 			w.endpoints(two)
 			for range 20 {
-				if a := netnstest.MustAsk(t, w.node, "tcp", vip); a.Name != one {
+				if a := netnstest.MustEcho(t, w.node, "tcp", vip); a.Name != one {
 					t.Fatalf("answered by %s while nobody runs", a.Name)
 				}
 			}
@@ -247,10 +248,10 @@ func TestNodePortsAnswerAtTheLoopbackWhereThatIsAskedFor(t *testing.T) {
 			w.start()
 		}
 		w.eventually(one)
-		_, err := netnstest.AskBriefly(w.node, "tcp", "127.0.0.1:30080")
+		_, err := netnstest.EchoWithShortTimeout(w.node, "tcp", "127.0.0.1:30080")
 		// it opens after the rules are there
 		for deadline := time.Now().Add(time.Minute); asked && err != nil && time.Now().Before(deadline); {
-			_, err = netnstest.AskBriefly(w.node, "tcp", "127.0.0.1:30080")
+			_, err = netnstest.EchoWithShortTimeout(w.node, "tcp", "127.0.0.1:30080")
 		}
 		if (err == nil) != asked {
 			t.Errorf("asked for: %t, got %v", asked, err)

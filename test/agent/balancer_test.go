@@ -33,11 +33,11 @@ func (w *world) runBalancer(nodeAddr string) *logged {
 
 // plugInClient connects the node to the network of the pool. The result waits until the client reaches the Service.
 func (w *world) plugInClient() (awaitAnswer func()) {
-	client := netnstest.Namespace(w.t, "client")
-	netnstest.Link(w.t, w.node, "eth1", "198.51.100.11/24", client, "lan0", "198.51.100.1/24")
+	client := netnstest.NewNamespace(w.t, "client")
+	netnstest.AddVethPair(w.t, w.node, "eth1", "198.51.100.11/24", client, "lan0", "198.51.100.1/24")
 	return func() {
 		await(w.t, func() error {
-			_, err := netnstest.AskBriefly(client, "tcp", lanAddress+":80")
+			_, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
 			return err
 		})
 	}

@@ -59,14 +59,14 @@ type routedCluster struct {
 
 // newRoutedCluster starts all of it. peer has more fields of the BGPPeer.
 func newRoutedCluster(t *testing.T, kind router.Kind, peer string) *routedCluster {
-	c := &routedCluster{client: netnstest.Namespace(t, "client"),
-		lanCluster: &lanCluster{t: t, lan: netnstest.Namespace(t, "lan"), api: feed.New()}}
+	c := &routedCluster{client: netnstest.NewNamespace(t, "client"),
+		lanCluster: &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: feed.New()}}
 	c.api.Selectors = true
 	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "up", "type", "bridge")
 	const server, gateway = 11, 254
 	serveEcho(t, c.machine(server).node, lanAddr(server)+":8080")
 	at := c.machine(gateway).node
-	netnstest.Link(t, at, "wan", "198.51.100.1/24", c.client, "eth0", "198.51.100.2/24")
+	netnstest.AddVethPair(t, at, "wan", "198.51.100.1/24", c.client, "eth0", "198.51.100.2/24")
 	netnstest.Run(t, at, "sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1") // by ports too
 	netnstest.Run(t, c.client, "ip", "route", "add", "default", "via", "198.51.100.1")
 	c.api.SetCustom(fmt.Sprintf(routedPool, peer))
@@ -144,7 +144,7 @@ func serveEcho(t *testing.T, ns netns.NS, address string) {
 }
 
 func echo(conn net.Conn) error {
-	_ = conn.SetDeadline(time.Now().Add(netnstest.Wait))
+	_ = conn.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	_, err := conn.Write([]byte{1})
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))

@@ -48,7 +48,7 @@ type installation struct {
 const outsider, backend = 10, 11 // machines on the LAN
 
 func newInstallation(t *testing.T, nodes int) *installation {
-	c := &installation{lanCluster: &lanCluster{t: t, lan: netnstest.Namespace(t, "lan"), api: feed.New()},
+	c := &installation{lanCluster: &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: feed.New()},
 		key: filepath.Join(t.TempDir(), "key"), nodes: map[int]*world{}}
 	c.api.Selectors, c.agents = true, c.newAccount()
 	c.user = podapi.New(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -204,7 +204,7 @@ func TestCommandsAskThePodsOfACluster(t *testing.T) {
 	lan, announcer := c.machine(outsider).node, ""
 	await(t, func() error {
 		netnstest.Run(t, lan, "ip", "neighbour", "flush", "all")
-		answer, err := netnstest.AskBriefly(lan, "tcp", lanAddr(200)+":80")
+		answer, err := netnstest.EchoWithShortTimeout(lan, "tcp", lanAddr(200)+":80")
 		if err != nil {
 			return err
 		}
@@ -314,7 +314,7 @@ func (c *installation) expectKernel() {
 	var damaging sync.WaitGroup
 	damaging.Go(func() {
 		for ctx.Err() == nil { // the agent repairs it each second
-			_, _ = netnstest.Try(node, "nft", "flush map ip minato svc")
+			_, _ = netnstest.TryRun(node, "nft", "flush map ip minato svc")
 		}
 	})
 	defer damaging.Wait()

@@ -58,7 +58,7 @@ func newWorldWithDNS(t *testing.T) (*world, *load.Questions) {
 func eventuallyAnswers(t *testing.T, q *load.Questions) {
 	t.Helper()
 	await(t, func() error { return q.AskWithin(webName, time.Second) })
-	got, err := server.Ask(t.Context(), q.From.NS, netip.MustParseAddrPort(dnsAt), webName)
+	got, err := server.LookupAddrs(t.Context(), q.From.NS, netip.MustParseAddrPort(dnsAt), webName)
 	if err != nil || fmt.Sprint(got) != "["+q.Names[webName]+"]" {
 		t.Errorf("over TCP the answer is %v, %v", got, err)
 	}

@@ -74,7 +74,7 @@ func TestTheAgentSucceedsKubeProxy(t *testing.T) {
 	await(t, w.started)
 	a.await(`(?s)(not all of a revision.*){6}`) // by now, the data path waits for seconds between its attempts
 	at, _ := binary()
-	out, err := netnstest.Try(w.node, at, "--cleanup-kube-proxy")
+	out, err := netnstest.TryRun(w.node, at, "--cleanup-kube-proxy")
 	if err == nil || strings.Contains(a.log(), "left rules") {
 		t.Fatalf("kube-proxy was overlooked: %s", out)
 	}

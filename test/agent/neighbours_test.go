@@ -20,17 +20,17 @@ func TestAnAddressLeavesALinkWithoutCarrier(t *testing.T) {
 	c.api.Set(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "metallb-system", Name: "config"},
 		Data: map[string]string{"config": "address-pools: [{name: lan, protocol: layer2, addresses: [198.51.100.192/27]}]"}},
 		balancerAt(lanAddress))
-	client := netnstest.Namespace(t, "client")
+	client := netnstest.NewNamespace(t, "client")
 	netnstest.Run(t, client, "sh", "-ec", "ip link add lan up type bridge; ip address add 198.51.100.9/24 dev lan")
 	for i, w := range c.nodes {
-		netnstest.Link(t, w.node, "eth1", fmt.Sprintf("198.51.100.%d/24", i), client, lanNode(i), "")
+		netnstest.AddVethPair(t, w.node, "eth1", fmt.Sprintf("198.51.100.%d/24", i), client, lanNode(i), "")
 		netnstest.Run(t, client, "ip", "link", "set", lanNode(i), "master", "lan")
 		c.startAgent(i, fmt.Sprint("agent-", i))
 	}
 	reachedAt := func(i int) {
 		t.Helper()
 		await(t, func() error {
-			answer, err := netnstest.AskBriefly(client, "tcp", lanAddress+":80")
+			answer, err := netnstest.EchoWithShortTimeout(client, "tcp", lanAddress+":80")
 			if err == nil && answer.Peer.String() != lanAddr(i) {
 				return fmt.Errorf("the connection went through %s, want %s", answer.Peer, lanNode(i))
 			}
@@ -80,8 +80,8 @@ func balancerAt(addr string) *corev1.Service {
 }
 
 func TestPodsReachTheAPIAtAnAddressThatAServiceHasToo(t *testing.T) {
-	w, control := newWorld(t), netnstest.Namespace(t, "control")
-	netnstest.Link(t, w.node, "eth1", "198.51.100.11/24", control, "eth0", lanAddress+"/24")
+	w, control := newWorld(t), netnstest.NewNamespace(t, "control")
+	netnstest.AddVethPair(t, w.node, "eth1", "198.51.100.11/24", control, "eth0", lanAddress+"/24")
 	netnstest.Run(t, control, "ip", "route", "add", "default", "via", "198.51.100.11")
 	netnstest.Run(t, w.pod, "ip", "route", "replace", "default", "via", nodeAddr, "dev", "eth0", "onlink")
 	netnstest.ServeTCP(t, control, "API", lanAddress+":6443")
@@ -89,7 +89,7 @@ func TestPodsReachTheAPIAtAnAddressThatAServiceHasToo(t *testing.T) {
 		Data: map[string]string{"ClusterConfiguration": "controlPlaneEndpoint: " + lanAddress}})
 	w.runBalancer(nodeAddr).await("announcing a load balancer address")
 	w.eventuallyAt(lanAddress+":80", one)
-	if answer, err := netnstest.Ask(w.pod, "tcp", lanAddress+":6443"); err != nil || answer.Name != "API" {
+	if answer, err := netnstest.Echo(w.pod, "tcp", lanAddress+":6443"); err != nil || answer.Name != "API" {
 		t.Errorf("got %+v, %v", answer, err)
 	}
 }
@@ -102,7 +102,7 @@ func TestServicesComeBeforeTheNATOfAProgramThatStartsLater(t *testing.T) {
 	w.eventually(one)
 	netnstest.Run(t, w.node, "nft",
 		"table ip nat { chain OUTPUT { type nat hook output priority -100; tcp dport 80 dnat to "+two+":8080; }; }")
-	if answer, err := netnstest.Ask(w.node, "tcp", vip); err != nil || answer.Name != one {
+	if answer, err := netnstest.Echo(w.node, "tcp", vip); err != nil || answer.Name != one {
 		t.Errorf("got %+v, %v", answer, err)
 	}
 }

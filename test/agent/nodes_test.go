@@ -46,9 +46,9 @@ func (c *lanCluster) machine(i int) *world { return c.machineWith(i, c.keepSilen
 
 func (c *lanCluster) machineWith(i int, api http.HandlerFunc) *world {
 	t := c.t
-	w := &world{t: t, node: netnstest.Namespace(t, lanNode(i)), api: c.api, state: t.TempDir(),
+	w := &world{t: t, node: netnstest.NewNamespace(t, lanNode(i)), api: c.api, state: t.TempDir(),
 		kubeconf: filepath.Join(t.TempDir(), "kubeconfig")}
-	netnstest.Link(t, w.node, "eth0", lanAddr(i)+"/24", c.lan, lanNode(i), "")
+	netnstest.AddVethPair(t, w.node, "eth0", lanAddr(i)+"/24", c.lan, lanNode(i), "")
 	netnstest.Run(t, c.lan, "ip", "link", "set", lanNode(i), "master", "lan")
 	netnstest.Run(t, w.node, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0")
 	w.stopAPI = w.serveAPI(w.node, "127.0.0.1:6443")
@@ -83,7 +83,7 @@ func (c *lanCluster) headless(namespace, name string) {
 
 // Four Nodes are Ready, and three have an agent. A DNS pod runs on another machine.
 func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
-	c := &lanCluster{t: t, lan: netnstest.Namespace(t, "lan"), api: feed.New()}
+	c := &lanCluster{t: t, lan: netnstest.NewNamespace(t, "lan"), api: feed.New()}
 	c.api.Selectors = true
 	netnstest.Run(t, c.lan, "ip", "link", "add", "lan", "up", "type", "bridge")
 	const client, server = 10, 11
@@ -122,7 +122,7 @@ func TestNodesWithoutAgentsAndSilentNodes(t *testing.T) {
 
 	allAnswer := func() error {
 		for _, at := range balancers {
-			if _, err := netnstest.AskBriefly(pod.node, "tcp", at); err != nil {
+			if _, err := netnstest.EchoWithShortTimeout(pod.node, "tcp", at); err != nil {
 				return fmt.Errorf("%s: %w", at, err)
 			}
 		}

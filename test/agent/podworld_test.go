@@ -162,9 +162,9 @@ func (w *world) startPod(number int, a *account, args ...string) *workloadPod {
 		w.t.Fatal(err)
 	}
 	name := fmt.Sprint("pod", number)
-	p := &workloadPod{w: w, ns: netnstest.Namespace(w.t, name), addr: fmt.Sprintf("10.244.%d.2", number),
+	p := &workloadPod{w: w, ns: netnstest.NewNamespace(w.t, name), addr: fmt.Sprintf("10.244.%d.2", number),
 		ended: make(chan struct{})}
-	netnstest.Link(w.t, w.node, name, fmt.Sprintf("10.244.%d.1/24", number), p.ns, "eth0", p.addr+"/24")
+	netnstest.AddVethPair(w.t, w.node, name, fmt.Sprintf("10.244.%d.1/24", number), p.ns, "eth0", p.addr+"/24")
 	netnstest.Run(w.t, p.ns, "ip", "route", "add", "default", "via", fmt.Sprintf("10.244.%d.1", number))
 	netnstest.Run(w.t, p.ns, "sysctl", "-qw", "net.ipv4.ip_unprivileged_port_start=0")
 	var log strings.Builder

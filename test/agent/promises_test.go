@@ -66,7 +66,7 @@ func TestPromisesOfMetricsThatAnAgentServes(t *testing.T) {
 
 // Some metrics have no sample until something fails.
 func TestPromisesOfMetricsThatCollectorsDescribe(t *testing.T) {
-	dataplane, err := kernel.Open(kernel.Config{Netns: netnstest.Namespace(t, "node")})
+	dataplane, err := kernel.Open(kernel.Config{Netns: netnstest.NewNamespace(t, "node")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,10 +83,10 @@ func TestPromisesOfExitCodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	today, node := promises.Set{}, netnstest.Namespace(t, "node")
+	today, node := promises.Set{}, netnstest.NewNamespace(t, "node")
 	for _, line := range []string{"--help", "--cleanup", "--no-such-flag", "--affinity-clients x", "argument",
 		"--config /no/such/file", "--started", "--kubeconfig /no/such/file"} {
-		_, err := netnstest.Try(node, append([]string{at, "--state-dir", t.TempDir()}, strings.Fields(line)...)...)
+		_, err := netnstest.TryRun(node, append([]string{at, "--state-dir", t.TempDir()}, strings.Fields(line)...)...)
 		code := 0
 		if exit := new(exec.ExitError); errors.As(err, &exit) {
 			code = exit.ExitCode()

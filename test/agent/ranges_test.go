@@ -24,8 +24,8 @@ func TestSourceRangesHoldAtEveryAddressOfTheProxy(t *testing.T) {
 	const balancer, clusterIP = "172.30.0.200", "10.96.2.1"
 	w := newIngressWorld(t)
 	machine := func(name, addr string) netns.NS {
-		ns := netnstest.Namespace(t, name)
-		netnstest.Link(t, w.node, name, nodeAddr+"/32", ns, "eth0", addr+"/32")
+		ns := netnstest.NewNamespace(t, name)
+		netnstest.AddVethPair(t, w.node, name, nodeAddr+"/32", ns, "eth0", addr+"/32")
 		netnstest.Run(t, w.node, "ip", "route", "add", addr, "dev", name)
 		netnstest.Run(t, ns, "ip", "route", "add", nodeAddr, "dev", "eth0")
 		netnstest.Run(t, ns, "ip", "route", "add", "default", "via", nodeAddr)

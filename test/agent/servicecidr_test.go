@@ -20,9 +20,9 @@ import (
 // awaitRanges waits until the data path guards exactly these ranges.
 func (w *world) awaitRanges(want ...string) {
 	w.t.Helper()
-	need.Program(w.t, "nft")
+	need.RequireBinary(w.t, "nft")
 	await(w.t, func() error {
-		sets, err := netnstest.Try(w.node, "sh", "-ec", "nft list set ip minato range; nft list set ip6 minato range")
+		sets, err := netnstest.TryRun(w.node, "sh", "-ec", "nft list set ip minato range; nft list set ip6 minato range")
 		if got := regexp.MustCompile(`[0-9a-f.:]+/\d+`).FindAllString(sets, -1); err != nil || !slices.Equal(got, want) {
 			return fmt.Errorf("the ranges are %v, want %v: %v", got, want, err)
 		}

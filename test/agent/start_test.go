@@ -205,7 +205,7 @@ func TestTheAgentRunsWithoutAWritableStateFolder(t *testing.T) {
 			w.eventually(one)
 			w.awaitPorts(map[string]bool{":10053": true, ":10256": true})
 			await(t, func() error {
-				_, err := netnstest.Try(w.node, at, "--state-dir", folder, "--started")
+				_, err := netnstest.TryRun(w.node, at, "--state-dir", folder, "--started")
 				return err
 			})
 		})

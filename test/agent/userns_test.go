@@ -48,7 +48,7 @@ func TestTheAgentRunsInAUserNamespace(t *testing.T) {
 	if _, _, err := bufio.NewReader(out).ReadLine(); err != nil {
 		t.Fatal(err)
 	}
-	w.node = netns.At(fmt.Sprintf("/proc/%d/ns/net", agent.Process.Pid))
+	w.node = netns.FromPath(fmt.Sprintf("/proc/%d/ns/net", agent.Process.Pid))
 	w.serveAPI(w.node, "127.0.0.1:6443")
 	netnstest.ServeTCP(t, w.node, one, one+":8080")
 	fmt.Fprintln(in)

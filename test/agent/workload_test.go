@@ -186,7 +186,7 @@ func TestAForbiddenWatchOfPodsAffectsOnlyTheirNames(t *testing.T) {
 	pod := w.startPod(2, a, "--workload=dns", "--dns-watch-pods")
 	pod.awaitStatus("10256/readyz", http.StatusOK)
 	expect := func(name, want string) error {
-		addrs, err := server.Ask(t.Context(), w.node, netip.MustParseAddrPort(pod.addr+":53"), name)
+		addrs, err := server.LookupAddrs(t.Context(), w.node, netip.MustParseAddrPort(pod.addr+":53"), name)
 		if got := fmt.Sprint(addrs, err); got != want {
 			return fmt.Errorf("%s: got %s, want %s", name, got, want)
 		}
@@ -216,7 +216,7 @@ func (w *world) silentNodeIsLeftOut(from load.Source) {
 			Annotations: map[string]string{"minato.io/silent-nodes": "node9"}},
 			Spec: coordinationv1.LeaseSpec{RenewTime: &metav1.MicroTime{Time: time.Now()}}})
 	await(w.t, func() error {
-		got, err := server.Ask(w.t.Context(), from.NS, netip.MustParseAddrPort(from.DNS),
+		got, err := server.LookupAddrs(w.t.Context(), from.NS, netip.MustParseAddrPort(from.DNS),
 			"headless.default.svc.cluster.local.")
 		if fmt.Sprint(got) != "[10.244.8.1]" {
 			return fmt.Errorf("while node9 is silent, the answer is %v, %v", got, err)

@@ -111,7 +111,7 @@ func (s suite) row(known results) string {
 		says = append(says, fmt.Sprintf("%d of %d parts passed", passed, len(s.parts)))
 	}
 	if skipped > 0 {
-		says = append(says, plural.Of(skipped, "test")+" skipped")
+		says = append(says, plural.Count(skipped, "test")+" skipped")
 	}
 	return fmt.Sprintf("| %s | %s | %s |\n", s.title, strings.Join(slices.Compact(targets), ", "),
 		strings.Join(says, "; "))

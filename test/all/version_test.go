@@ -10,7 +10,7 @@ import (
 )
 
 func TestOnlyResultsMayChangeWithoutANewVersion(t *testing.T) {
-	need.Program(t, "git")
+	need.RequireBinary(t, "git")
 	const functions = `write() { mkdir -p "${1%/*}"; echo x >>"$1"; }
 		commit() { git add -A; git -c user.name=test -c user.email=test@example.com commit -qm x; }
 	`

@@ -75,7 +75,7 @@ func Start(t testing.TB) *World {
 	for i := range clients {
 		for ipv6, prefix := range map[bool]string{false: "172.30.0.1%02d/32", true: "fd00:172:30::1%02d/128"} {
 			a := netip.MustParsePrefix(fmt.Sprintf(prefix, i))
-			netnstest.Run(t, w.Host, "ip", "address", "add", a.String(), "dev", nodes.HostLink(w.Name))
+			netnstest.Run(t, w.Host, "ip", "address", "add", a.String(), "dev", nodes.HostLinkName(w.Name))
 			w.clients[ipv6] = append(w.clients[ipv6], load.Source{NS: w.Host, Addr: a.Addr()})
 		}
 	}

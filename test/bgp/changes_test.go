@@ -31,7 +31,7 @@ func TestSettingsThatThePeerDoesNotKnowKeepTheSession(t *testing.T) {
 // startInLine starts a speaker that gets its turn when the test sends to grant. It sends to done afterwards.
 func (s *site) startInLine() (grant, done chan struct{}) {
 	grant, done = make(chan struct{}), make(chan struct{}, 1)
-	s.startSpeaker(bgp.Config{AwaitTurn: func(ctx context.Context) func() {
+	s.startSpeaker(bgp.Config{AcquireResetLock: func(ctx context.Context) func() {
 		select {
 		case <-grant:
 		case <-ctx.Done():

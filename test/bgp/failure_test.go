@@ -79,8 +79,8 @@ func TestASessionThatWorksInPartSaysWhatIsMissing(t *testing.T) {
 // A second router stays untouched while the first one fails in every way.
 func TestAPeerThatRestartsOrFlapsGetsItsRoutesBackAndHarmsNoOther(t *testing.T) {
 	forEachRouter(t, func(s *site, kind router.Kind) {
-		other := netnstest.Namespace(s.t, "other")
-		netnstest.Link(s.t, s.nodeNS, "eth1", "172.29.0.11/24", other, "lan", "172.29.0.1/24")
+		other := netnstest.NewNamespace(s.t, "other")
+		netnstest.AddVethPair(s.t, s.nodeNS, "eth1", "172.29.0.11/24", other, "lan", "172.29.0.1/24")
 		steady := router.Start(s.t, router.BIRD, other,
 			router.Config{ASN: routerASN, Neighbors: []router.Neighbor{{Addr: "172.29.0.11", ASN: nodeASN}}})
 		second := *s.peer

@@ -21,8 +21,8 @@ func (s *site) internal() { s.session.PeerASN, s.config.ASN = nodeASN, nodeASN }
 
 // distant puts another machine between the node and the router.
 func (s *site) distant() {
-	far := netnstest.Namespace(s.t, "far")
-	netnstest.Link(s.t, s.routerNS, "far", "172.31.0.2/24", far, "lan", "172.31.0.1/24")
+	far := netnstest.NewNamespace(s.t, "far")
+	netnstest.AddVethPair(s.t, s.routerNS, "far", "172.31.0.2/24", far, "lan", "172.31.0.1/24")
 	s.run(s.routerNS, "sysctl -qw net.ipv4.ip_forward=1")
 	s.run(far, "ip route add default via 172.31.0.2")
 	s.run(s.nodeNS, "ip route add 172.31.0.0/24 via "+router4)

@@ -26,7 +26,7 @@ func TestTheRoutersOfTheManual(t *testing.T) {
 		s.session.GracefulRestart = true
 		s.services = append(s.services, service("filtered", "10.8.0.1"))
 		s.router = router.Start(s.t, kind, s.routerNS, s.config)
-		stop := s.startSpeaker(bgp.Config{Replaced: func() bool { return true }})
+		stop := s.startSpeaker(bgp.Config{HasSuccessor: func() bool { return true }})
 		s.awaitSession("^up=true bfd=up routes=2: $")
 		s.router.AwaitRoutes(plain)
 		lost := s.watchKernel()

@@ -69,7 +69,7 @@ func forRouters(t *testing.T, kinds []router.Kind, test func(*site, router.Kind)
 }
 
 func newSite(t *testing.T) *site {
-	s := &site{t: t, nodeNS: netnstest.Namespace(t, "node"), routerNS: netnstest.Namespace(t, "router"),
+	s := &site{t: t, nodeNS: netnstest.NewNamespace(t, "node"), routerNS: netnstest.NewNamespace(t, "router"),
 		node:     model.Node{Name: "node1", Ready: true, Addrs: []netip.Addr{addr(node4), addr(node6)}},
 		services: []*model.Service{service("web", web4, web6)},
 		config:   router.Config{ASN: routerASN, Neighbors: []router.Neighbor{{Addr: node4, ASN: nodeASN}}}}
@@ -83,7 +83,7 @@ func newSite(t *testing.T) *site {
 	for _, ns := range []netns.NS{s.nodeNS, s.routerNS} {
 		s.run(ns, "sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.accept_dad=0")
 	}
-	netnstest.Link(t, s.nodeNS, "eth0", node4+"/24", s.routerNS, "lan", router4+"/24")
+	netnstest.AddVethPair(t, s.nodeNS, "eth0", node4+"/24", s.routerNS, "lan", router4+"/24")
 	s.run(s.nodeNS, "ip address add "+node6+"/64 dev eth0")
 	s.run(s.routerNS, "ip address add "+router6+"/64 dev lan")
 	return s
@@ -94,7 +94,9 @@ func (s *site) run(ns netns.NS, line string) string {
 	return netnstest.Run(s.t, ns, strings.Fields(line)...)
 }
 
-func prefixRange(text string) model.AddrRange { return model.RangeOf(netip.MustParsePrefix(text)) }
+func prefixRange(text string) model.AddrRange {
+	return model.RangeFromPrefix(netip.MustParsePrefix(text))
+}
 
 // service has a ready endpoint of each family on node1.
 func service(name string, addrs ...string) *model.Service {
@@ -133,8 +135,8 @@ func (s *site) startSpeaker(cfg bgp.Config) (stop func()) {
 	speaker := bgp.New(cfg)
 	ctx, cancel := context.WithCancel(context.Background())
 	go speaker.Run(ctx)
-	stop = sync.OnceFunc(func() { cancel(); <-speaker.Ended() })
-	s.t.Cleanup(func() { speaker.Mute(true); stop() }) // without the time for draining
+	stop = sync.OnceFunc(func() { cancel(); <-speaker.Done() })
+	s.t.Cleanup(func() { speaker.SetMuted(true); stop() }) // without the time for draining
 	s.speaker = speaker
 	s.apply()
 	return stop
@@ -147,7 +149,7 @@ func (s *site) apply() {
 	for i := range l.Pools {
 		l.Pools[i].BGP = append([]model.BGPAdvertisement(nil), l.Pools[i].BGP...)
 	}
-	next := model.Empty().With(func(e *model.Edit) {
+	next := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&l)
 		e.SetNode(&node)
 		e.SetNode(&model.Node{Name: "node2", Ready: true})
@@ -178,7 +180,7 @@ func (s *site) await(check func() error) {
 }
 
 // awaitSession waits until the first session matches a pattern for text like "up=true bfd=up routes=1: REASON".
-func (s *site) awaitSession(pattern string) (state status.Session) {
+func (s *site) awaitSession(pattern string) (state status.BGPSession) {
 	s.t.Helper()
 	s.await(func() error {
 		state = s.speaker.Sessions()[0]

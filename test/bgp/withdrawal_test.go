@@ -57,7 +57,7 @@ func TestOnlyAPlannedWithdrawalIsAnnouncedFirst(t *testing.T) {
 		"the node is not selected":  {func(s *site) { s.ad.Nodes = model.Selectors{{{Key: "rack"}}} }, true},
 		"the advertisement is gone": {func(s *site) { s.balancing.Pools[0].BGP = nil }, true},
 		"the peer is gone":          {func(s *site) { s.balancing.Peers = nil }, true},
-		"the node stops":            {func(s *site) { s.speaker.Leave(true) }, true},
+		"the node stops":            {func(s *site) { s.speaker.SetLeaving(true) }, true},
 		"the Service is gone":       {func(s *site) { s.services = nil }, false},
 		"the pool is gone":          {func(s *site) { s.balancing.Pools = nil }, false},
 		"the endpoint is gone":      {func(s *site) { s.withPolicyLocal(func(b *model.Backend) { b.NodeName = "node2" }) }, false},
@@ -118,13 +118,13 @@ func TestASuccessorKeepsTheRoutesWithGracefulRestart(t *testing.T) {
 				}
 				s.services = append(s.services, service("deleted", "198.51.100.11"))
 				s.router = router.Start(s.t, kind, s.routerNS, s.config)
-				stop := s.startSpeaker(bgp.Config{Replaced: func() bool { return true }})
+				stop := s.startSpeaker(bgp.Config{HasSuccessor: func() bool { return true }})
 				s.awaitSession(up)
 				lost := s.watchKernel()
 
 				s.services = s.services[:1]
 				alone := make(chan struct{})
-				s.startSpeaker(bgp.Config{Alone: alone})
+				s.startSpeaker(bgp.Config{PredecessorDone: alone})
 				stop()
 				time.Sleep(4 * time.Second) // longer than BFD would wait
 				s.awaitSession("^up=false .*not connected yet")
@@ -171,13 +171,13 @@ func TestWhatStaysWhenTheProcessEnds(t *testing.T) {
 					up += " bfd=up"
 				}
 				s.router = router.Start(s.t, kind, s.routerNS, s.config)
-				stop := s.startSpeaker(bgp.Config{Outlived: tt.outlived})
+				stop := s.startSpeaker(bgp.Config{ForwardsAfterExit: tt.outlived})
 				s.awaitSession(up)
 				s.router.AwaitRoutes(plain)
 				if tt.bfd {
 					s.awaitAnswer(showBFD[kind], `Up |Status: up`)
 				}
-				s.speaker.Mute(tt.killed)
+				s.speaker.SetMuted(tt.killed)
 				stop()
 				s.awaitAnswer(showNeighbor[kind], "BGP state(: +| = )(Passive|Idle|Active)")
 				if kind == router.FRR && tt.killed && tt.bfd { // it ignores BFD once it waits for a restart

@@ -27,12 +27,12 @@ type Cluster struct {
 	Outside *Machine   // in the same networks, but no Node: it runs kubectl and the registry
 
 	layout   Layout
-	network  *netnstest.World // the router of the LAN, and the internet behind it
-	registry string           // its address
-	name     string           // of its folder and cgroups
-	dir      string           // everything that the cluster writes
-	bin      string           // the programs that were built for it
-	client   string           // the path of kubectl
+	network  *netnstest.Topology // the router of the LAN, and the internet behind it
+	registry string              // its address
+	name     string              // of its folder and cgroups
+	dir      string              // everything that the cluster writes
+	bin      string              // the programs that were built for it
+	client   string              // the path of kubectl
 	setups   []func(testing.TB, *Machine)
 }
 
@@ -45,7 +45,7 @@ func New(t testing.TB, images ...string) *Cluster {
 // NewWith starts a cluster and waits until its nodes are ready. The cluster ends with the test.
 func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	expectPackages(t)
 	layout.Version = cmp.Or(layout.Version, kubernetesVersion)
 	c := &Cluster{layout: layout, client: fromConda(t, "kubectl", layout.Version), name: fmt.Sprint(prefix, os.Getpid())}

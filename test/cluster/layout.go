@@ -94,7 +94,7 @@ func (c *Cluster) plugIn(t testing.TB, m *Machine) {
 	t.Helper()
 	for i, addr := range []string{m.Addr, m.addrIn(secondLAN)} {
 		link, port := fmt.Sprint("eth", i), m.port(i)
-		netnstest.Link(t, m.NS, link, addr+"/24", c.network.Host, port, "")
+		netnstest.AddVethPair(t, m.NS, link, addr+"/24", c.network.Host, port, "")
 		m.Run(t, "ip", "link", "set", link, "address", m.mac(i))
 		netnstest.Run(t, c.network.Host, "ip", "link", "set", port, "master", fmt.Sprint("lan", i))
 	}

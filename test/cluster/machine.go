@@ -77,7 +77,7 @@ func newMachine(t testing.TB, h Host, dir string) *Machine {
 // boot starts the first process, in new namespaces.
 func (m *Machine) boot(t testing.TB) {
 	t.Helper()
-	m.NS = netnstest.Namespace(t, m.Name)
+	m.NS = netnstest.NewNamespace(t, m.Name)
 	cmd := exec.Command("sh", "-c", bootScript, "sh", m.Name, m.dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   unix.CLONE_NEWPID | unix.CLONE_NEWUTS,

@@ -88,8 +88,8 @@ func (c *Cluster) startBIRD(t *testing.T) (client netns.NS) {
 		config.Neighbors = append(config.Neighbors, router.Neighbor{Addr: n.Addr, ASN: 64512})
 	}
 	router.Start(t, router.BIRD, c.network.Host, config)
-	client = netnstest.Namespace(t, "client")
-	netnstest.Link(t, client, "eth0", "172.29.0.2/24", c.network.Host, "client", "172.29.0.1/24")
+	client = netnstest.NewNamespace(t, "client")
+	netnstest.AddVethPair(t, client, "eth0", "172.29.0.2/24", c.network.Host, "client", "172.29.0.1/24")
 	netnstest.Run(t, client, "ip", "route", "add", "default", "via", "172.29.0.1")
 	netnstest.Run(t, c.network.Host, "sysctl", "-qw", "net.ipv4.fib_multipath_hash_policy=1") // by ports too
 	return client

@@ -145,7 +145,7 @@ func (p *policyCluster) compare(t *testing.T, queries []explain.Query, counts ma
 		outcome := outcomeOf(r, answered[i])
 		if counts[outcome]++; !strings.HasPrefix(outcome, "equal") {
 			var text strings.Builder
-			_ = printer.Result(&text, r, layout.Layout{}) // a Builder does not fail
+			_ = printer.WriteResult(&text, r, layout.Layout{}) // a Builder does not fail
 			t.Logf("%s: %+v was answered by %v\n%s", outcome, queries[i], answered[i], &text)
 		}
 		if outcome == unannounced {
@@ -184,7 +184,7 @@ func outcomeOf(r explain.Result, answered []string) string {
 
 func denied(r explain.Result) bool {
 	p := r.NetworkPolicies
-	return p != nil && p.Allow+p.Local+p.NoFix != ""
+	return p != nil && p.SuggestedYAML+p.NeedsLocalPolicy+p.NoFixReason != ""
 }
 
 // delivered returns the addresses of the backends that answer, according to explain.
@@ -210,9 +210,9 @@ func (p *policyCluster) repair(t *testing.T, queries []explain.Query, results []
 	var blocked []explain.Query
 	var documents []string
 	for i, r := range results {
-		if r.NetworkPolicies != nil && r.NetworkPolicies.Allow != "" && r.NetworkPolicies.Local == "" {
+		if r.NetworkPolicies != nil && r.NetworkPolicies.SuggestedYAML != "" && r.NetworkPolicies.NeedsLocalPolicy == "" {
 			blocked = append(blocked, queries[i])
-			documents = append(documents, strings.Split(r.NetworkPolicies.Allow, "---\n")...)
+			documents = append(documents, strings.Split(r.NetworkPolicies.SuggestedYAML, "---\n")...)
 		}
 	}
 	if len(blocked) == 0 {

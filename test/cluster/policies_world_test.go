@@ -85,10 +85,10 @@ func podNetworks(t *testing.T, n *Machine) map[string]netns.NS {
 	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/root/run/netns/cni-*", n.pid))
 	all := map[string]netns.NS{}
 	for _, file := range files {
-		err := netns.At(file).Do(func() error {
-			addrs, err := netns.OwnAddrs()
+		err := netns.FromPath(file).Do(func() error {
+			addrs, err := netns.HostAddrs()
 			for _, a := range addrs {
-				all[a.String()] = netns.At(file)
+				all[a.String()] = netns.FromPath(file)
 			}
 			return err
 		})
@@ -132,7 +132,7 @@ func (p *policyCluster) connect(ctx context.Context, q explain.Query, timeout ti
 	from := p.networks[q.From]
 	host, port, _ := net.SplitHostPort(q.To)
 	if _, err := netip.ParseAddr(host); err != nil {
-		query := probe.Probe{Kind: probe.Records, Network: "udp", Address: p.layout.dns() + ":53", Name: host + ".",
+		query := probe.Probe{Kind: probe.KindRecords, Network: "udp", Address: p.layout.dns() + ":53", Name: host + ".",
 			Type: dns.TypeA}
 		seen := probe.Observe(ctx, from.DialContext, slices.Repeat([]probe.Probe{query}, tries), timeout)
 		i := slices.IndexFunc(seen, func(o probe.Observation) bool { return len(o.Answers) > 0 })

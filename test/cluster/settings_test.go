@@ -111,7 +111,7 @@ func (tb *table) restrictPods(t *testing.T) {
 // addAddresses asks for NodePorts at the second link, at an ExternalIP and at a floating address, such as that of
 // keepalived. The address pool is on the second link too.
 func (tb *table) addAddresses(t *testing.T) {
-	tb.pool, tb.config.Addresses = secondLAN, map[string][]netip.Addr{}
+	tb.pool, tb.config.ExtraNodeAddresses = secondLAN, map[string][]netip.Addr{}
 	added := map[*Machine][]string{}
 	for _, n := range tb.Nodes {
 		external := within(tb.layout.LAN, 0, 100+n.number())
@@ -120,7 +120,7 @@ func (tb *table) addAddresses(t *testing.T) {
 			added[n] = append(added[n], within(tb.layout.LAN, 0, 250))
 		}
 		for _, a := range append([]string{n.addrIn(secondLAN)}, added[n]...) {
-			tb.config.Addresses[n.Name] = append(tb.config.Addresses[n.Name], netip.MustParseAddr(a))
+			tb.config.ExtraNodeAddresses[n.Name] = append(tb.config.ExtraNodeAddresses[n.Name], netip.MustParseAddr(a))
 		}
 		addresses := []corev1.NodeAddress{
 			{Type: corev1.NodeInternalIP, Address: n.Addr}, {Type: corev1.NodeExternalIP, Address: external}}
@@ -253,7 +253,7 @@ func (tb *table) watchHealth(t *testing.T, switchOver func()) {
 			var longest time.Duration
 			for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 				switch asked := time.Now(); {
-				case tb.get(url, url).Outcome != verify.Broken:
+				case tb.get(url, url).Outcome != verify.Errored:
 					since = time.Time{}
 				case since.IsZero():
 					since = asked
@@ -274,12 +274,12 @@ func (tb *table) watchHealth(t *testing.T, switchOver func()) {
 
 // get is a probe with HTTP from outside. Any result can be right: it only has to stay the same.
 func (tb *table) get(name, url string) verify.Result {
-	r := verify.Result{From: "outside", To: name, Verdict: verify.Noted, Outcome: verify.Answered}
+	r := verify.Result{From: "outside", To: name, Verdict: verify.Inconclusive, Outcome: verify.Answered}
 	client := http.Client{Timeout: 3 * time.Second,
 		Transport: &http.Transport{DisableKeepAlives: true, DialContext: tb.Outside.NS.DialContext}}
 	answer, err := client.Get("http://" + url)
 	if err != nil {
-		r.Outcome, r.Reason = verify.Broken, err.Error()
+		r.Outcome, r.Reason = verify.Errored, err.Error()
 		return r
 	}
 	answer.Body.Close()

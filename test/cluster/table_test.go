@@ -77,7 +77,8 @@ func testTable(t *testing.T, settings ...setting) {
 	}
 	tb.pushAgent(t)
 	tb.Kubectl(t, "apply", "--filename=testdata/web.yaml")
-	tb.config = verify.Config{REST: tb.REST(t), Image: tb.agentImage() + ":latest", Outside: tb.Outside.NS.DialContext,
+	tb.config = verify.Config{REST: tb.REST(t), Image: tb.agentImage() + ":latest",
+		DialExternal:  tb.Outside.NS.DialContext,
 		LoadBalancers: verify.LoadBalancersNo, Progress: t.Output()}
 	each(func(s setting) func(*table, *testing.T) { return s.nodes })
 	var err error
@@ -88,10 +89,10 @@ func testTable(t *testing.T, settings ...setting) {
 	tb.awaitPods(t, time.Time{})
 
 	tb.judge = tb.probe(t, "with kube-proxy and CoreDNS")
-	for _, r := range tb.judge.With(verify.Failed) {
+	for _, r := range tb.judge.WithVerdict(verify.Failed) {
 		t.Log("the judge fails too:", r)
 	}
-	if len(tb.judge.With(verify.Passed)) == 0 || !tb.judge.OK() && !tb.blocked {
+	if len(tb.judge.WithVerdict(verify.Passed)) == 0 || !tb.judge.OK() && !tb.blocked {
 		t.Error("the cluster does not work with kube-proxy and CoreDNS, so equal results prove too little")
 	}
 
@@ -132,8 +133,9 @@ func (tb *table) probe(t *testing.T, round string) verify.Report {
 		report.Results = append(report.Results, more(t)...)
 	}
 	t.Logf("%s %s: %d probes passed, %d failed, %d noted, %d skipped", time.Now().Format(time.TimeOnly), round,
-		len(report.With(verify.Passed)), len(report.With(verify.Failed)), len(report.With(verify.Noted)),
-		len(report.With(verify.Skipped)))
+		len(report.WithVerdict(verify.Passed)), len(report.WithVerdict(verify.Failed)),
+		len(report.WithVerdict(verify.Inconclusive)),
+		len(report.WithVerdict(verify.Skipped)))
 	return report
 }
 

@@ -43,7 +43,7 @@ func pages(t *testing.T, c *container) (all string) {
 	t.Helper()
 	for _, namespace := range namespaces {
 		world.Eventually(t, patience, func() error {
-			page, err := netnstest.Try(c.host, "curl", "-fsS", "--noproxy", "*", "--max-time", "10",
+			page, err := netnstest.TryRun(c.host, "curl", "-fsS", "--noproxy", "*", "--max-time", "10",
 				"-H", "Host: "+namespace+".localhost", c.addr)
 			if err == nil {
 				all += page

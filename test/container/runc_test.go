@@ -45,11 +45,11 @@ type engine struct {
 }
 
 func newEngine(t testing.TB) *engine {
-	image, err := tarball.ImageFromPath(need.Env(t, "MINATO_CONTAINER", "test-container"), nil)
+	image, err := tarball.ImageFromPath(need.RequireEnv(t, "MINATO_CONTAINER", "test-container"), nil)
 	if err != nil {
 		t.Fatalf("MINATO_CONTAINER does not name the image: %v", err)
 	}
-	return &engine{image: image, host: netnstest.Namespace(t, "host"), volume: t.TempDir()}
+	return &engine{image: image, host: netnstest.NewNamespace(t, "host"), volume: t.TempDir()}
 }
 
 // container is a bundle with its own root folder and its own address.
@@ -65,7 +65,7 @@ type container struct {
 func (e *engine) create(t testing.TB, flags ...string) *container {
 	t.Helper()
 	e.made++
-	c := &container{engine: e, id: netnstest.Name(fmt.Sprint("c", e.made)), dir: t.TempDir(),
+	c := &container{engine: e, id: netnstest.UniqueName(fmt.Sprint("c", e.made)), dir: t.TempDir(),
 		addr: fmt.Sprintf("172.18.%d.2", e.made)}
 	unpack := exec.Command("sh", "-ec", "mkdir root; tar -xC root; echo nameserver 127.0.0.11 >root/etc/resolv.conf; "+
 		"touch root/.dockerenv; runc spec")
@@ -116,10 +116,10 @@ func ownCapabilities(t testing.TB) (all []string) {
 func (c *container) start(t testing.TB) {
 	t.Helper()
 	c.made++
-	own, gateway := netnstest.Namespace(t, fmt.Sprint("n", c.made)), strings.TrimSuffix(c.addr, "2")+"1"
+	own, gateway := netnstest.NewNamespace(t, fmt.Sprint("n", c.made)), strings.TrimSuffix(c.addr, "2")+"1"
 	link := "to" + strings.ReplaceAll(c.addr, ".", "")
-	_, _ = netnstest.Try(c.host, "ip", "link", "delete", link) // that of the last start, if there was one
-	netnstest.Link(t, c.host, link, gateway+"/24", own, "eth0", c.addr+"/24")
+	_, _ = netnstest.TryRun(c.host, "ip", "link", "delete", link) // that of the last start, if there was one
+	netnstest.AddVethPair(t, c.host, link, gateway+"/24", own, "eth0", c.addr+"/24")
 	netnstest.Run(t, own, "ip", "route", "add", "default", "via", gateway)
 	for i, n := range c.spec.Linux.Namespaces {
 		if n.Type == specs.NetworkNamespace {
@@ -147,9 +147,9 @@ func (c *container) publish(t testing.TB, port string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := portforward.New(portforward.Config{Failed: func(_ net.Addr, err error) { t.Error(err) }})
-	f.TCP(l, func(ctx context.Context) (net.Conn, error) { return c.host.DialContext(ctx, "tcp", c.addr+":"+port) })
-	t.Cleanup(func() { l.Close(); f.Finish(false) })
+	f := portforward.New(portforward.Config{OnError: func(_ net.Addr, err error) { t.Error(err) }})
+	f.ServeTCP(l, func(ctx context.Context) (net.Conn, error) { return c.host.DialContext(ctx, "tcp", c.addr+":"+port) })
+	t.Cleanup(func() { l.Close(); f.Shutdown(false) })
 }
 
 func (c *container) runc(args ...string) *exec.Cmd {

@@ -19,7 +19,7 @@ func BenchmarkFirstStart(b *testing.B) {
 		inside += c.up(b)
 		c.kill(b)
 
-		dir, name := b.TempDir(), netnstest.Name("native")
+		dir, name := b.TempDir(), netnstest.UniqueName("native")
 		minato := func(args ...string) {
 			netnstest.Run(b, e.host, append([]string{filepath.Join(c.dir, "root/usr/bin/minato"),
 				"--name", name, "--state-dir", filepath.Join(dir, "state")}, args...)...)

@@ -144,15 +144,16 @@ func (c *cluster) open(t *testing.T) page {
 func (c *cluster) openMap(t *testing.T) page {
 	t.Helper()
 	api := fake.NewSimpleClientset(c.objects...)
-	config, err := dashboard.OfCluster(t.Context(),
-		dashboard.Cluster{Name: "production", Mirror: mirror.Of(t.Context(), api, api), Namespace: "shop"})
+	config, err := dashboard.NewClusterConfig(t.Context(),
+		dashboard.Cluster{Name: "production", Mirror: mirror.NewFromClients(t.Context(), api, api),
+			FallbackNamespace: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if c.api = api; c.flows != nil {
 		config.Flows = c.printFlows
 	}
-	ns := netnstest.Namespace(t, "browser")
+	ns := netnstest.NewNamespace(t, "browser")
 	l, err := ns.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -131,7 +131,7 @@ func compare(w *world, s *model.Snapshot, c connection, seen *counts) error {
 	}
 	if err != nil {
 		var text strings.Builder
-		_ = printer.Result(&text, r, layout.Layout{}) // into memory
+		_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
 		err = fmt.Errorf("%w\n%s", err, text.String())
 	}
 	return err
@@ -141,52 +141,54 @@ func compare(w *world, s *model.Snapshot, c connection, seen *counts) error {
 // was programmed: nobody else has touched them.
 func (w *world) explain(s *model.Snapshot, c connection) (explain.Result, error) {
 	r, err := trace.Explain(w.explained(s), explain.Query{To: c.to.String(), From: c.from.name, Protocol: c.network})
-	if err == nil && len(r.Kernel) > 0 {
-		err = fmt.Errorf("the kernel differs: %v", r.Kernel)
+	if err == nil && len(r.KernelDifferences) > 0 {
+		err = fmt.Errorf("the kernel differs: %v", r.KernelDifferences)
 	}
 	return r, err
 }
 
 // explained is what explain knows of the world.
 func (w *world) explained(s *model.Snapshot) explain.World {
-	return explain.World{Snapshot: s, Names: w.names.View(), Zone: zone, DNS: dnsService, LocalDNS: true,
-		ServiceCIDRs: []netip.Prefix{serviceCIDR}, Resolve: w.resolve, Nodes: sight{w: w}, Outside: sight{w: w}}
+	return explain.World{Snapshot: s, Names: w.names.View(), Zone: zone, DNSService: dnsService, LocalDNS: true,
+		ServiceCIDRs: []netip.Prefix{serviceCIDR}, ResolveUpstream: w.resolve, Nodes: sight{w: w}, LANClient: sight{w: w}}
 }
 
 // sight shows explain the nodes and the LAN of a world.
 type sight struct {
-	explain.Unseen
+	explain.NopSource
 	w *world
 }
 
-func (sight) Holder(netip.Addr) (string, error)    { return "node1", nil } // the LAN routes all Services to it
-func (sight) SeesSockets() (ofNodes, ofPods bool)  { return true, false }
-func (s sight) Refuses(a netip.Addr) (bool, error) { return s.w.network.Refuses(a), nil }
+func (sight) NodeWithAddr(netip.Addr) (string, error) { return "node1", nil } // the LAN routes all Services to it
+func (sight) CanReadSockets() (ofNodes, ofPods bool)  { return true, false }
+func (s sight) Refuses(a netip.Addr) (bool, error)    { return s.w.network.HostRejects(a), nil }
 
-func (s sight) Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
-	return s.w.network.Listens(node, at, uint8(p))
+func (s sight) IsListening(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
+	return s.w.network.HasListener(node, at, uint8(p))
 }
 
-func (s sight) Exit(to netip.Addr) netip.Addr {
-	a, err := s.w.network.Exit(to)
+func (s sight) EgressAddr(to netip.Addr) netip.Addr {
+	a, err := s.w.network.EgressAddr(to)
 	if err != nil {
 		s.w.t.Error(err)
 	}
 	return a
 }
 
-func (s sight) Held(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
+func (s sight) KernelState(node string, f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
 	for _, n := range s.w.nodes {
 		if n.name != "node/"+node {
 			continue
 		}
-		a, pin, found, err := n.dataplane.Read(nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol,
+		a, pin, found, err := n.dataplane.LookupInKernel(nftables.Key{Scope: f.Scope,
+			Addr: f.Addr.Addr(), Protocol: f.Protocol,
 			Port: f.Addr.Port()}, client)
-		return explain.Held{Held: nftables.Held{Found: found, Verdict: a.Verdict, Affinity: a.Affinity,
+		return explain.KernelState{ObservedFrontend: nftables.ObservedFrontend{Found: found,
+			Verdict: a.Verdict, Affinity: a.Affinity,
 			Endpoints: a.Endpoints, Masquerade: a.Masquerade},
-			Pin: explain.Pin{Backend: pin.Endpoint, Left: pin.Left}}, err
+			Pin: explain.AffinityPin{Backend: pin.Endpoint, TTL: pin.TTL}}, err
 	}
-	return explain.Held{}, fmt.Errorf("no node %s", node)
+	return explain.KernelState{}, fmt.Errorf("no node %s", node)
 }
 
 // delivered asks until every backend of r has answered, and compares the client's address that it has seen. With
@@ -199,8 +201,8 @@ func (c connection) delivered(w *world, s *model.Snapshot, r explain.Result, see
 		switch {
 		case b.Verdict != explain.Delivered:
 			failing[b.Verdict] = true
-		case b.Beyond != "": // another Service chooses who answers
-			onward, onwardFails = true, onwardFails || strings.Contains(b.Beyond, "will not answer")
+		case b.OnwardPath != "": // another Service chooses who answers
+			onward, onwardFails = true, onwardFails || strings.Contains(b.OnwardPath, "will not answer")
 		default:
 			want[b.Addr.String()] = b.Source
 		}
@@ -210,7 +212,7 @@ func (c connection) delivered(w *world, s *model.Snapshot, r explain.Result, see
 		sticky = s.Service(model.ServiceName{Namespace: ns, Name: name}).SessionAffinity > 0
 	}
 	got := map[string]bool{}
-	within := netnstest.Wait
+	within := netnstest.LongTimeout
 	if failing[explain.Dropped] || onwardFails {
 		within = silence
 	}
@@ -257,8 +259,8 @@ func (c connection) pinned(w *world, s *model.Snapshot, got map[string]bool, see
 		return err
 	case r.Pinned == nil || !got[r.Pinned.Backend.String()]:
 		return fmt.Errorf("%v answered, and then explain has the client kept at %v", got, r.Pinned)
-	case len(r.Backends) != 1 || r.Backends[0].Addr != r.Pinned.Backend || r.Pinned.Left <= 0 ||
-		r.Pinned.Left > 3*time.Hour:
+	case len(r.Backends) != 1 || r.Backends[0].Addr != r.Pinned.Backend || r.Pinned.TTL <= 0 ||
+		r.Pinned.TTL > 3*time.Hour:
 		return fmt.Errorf("the client is kept at %v, and the backends are %v", r.Pinned, r.Backends)
 	}
 	seen.pinned.Add(1)
@@ -268,7 +270,7 @@ func (c connection) pinned(w *world, s *model.Snapshot, got map[string]bool, see
 // reply is who answered, and the client's address as it has seen it.
 type reply struct{ server, peer string }
 
-// ask opens one connection and reads the server's words (see netnstest.Server).
+// ask opens one connection and reads the server's words (see netnstest.EchoServer).
 func (c connection) ask(within time.Duration) (a reply, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()

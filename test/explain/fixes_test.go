@@ -44,9 +44,9 @@ func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 			t.Fatalf("%s: %v, %s", a.connection, err, r.Headline())
 		}
 		switch fix := r.NetworkPolicies; {
-		case fix.NoFix != "" && fix.Allow == "":
-			counts["no fix: "+regexp.MustCompile(`\S+/\S+`).ReplaceAllString(fix.NoFix, "X")]++
-		case fix.Local != "":
+		case fix.NoFixReason != "" && fix.SuggestedYAML == "":
+			counts["no fix: "+regexp.MustCompile(`\S+/\S+`).ReplaceAllString(fix.NoFixReason, "X")]++
+		case fix.NeedsLocalPolicy != "":
 			counts["fixed with Local"]++
 			g.tryFix(a, fix)
 		default:
@@ -85,28 +85,28 @@ func (g *guarded) others(a attempt) (all []attempt) {
 func (g *guarded) tryFix(a attempt, fix *explain.PolicyReport) {
 	others, before, added := g.others(a), g.judge.policies, map[model.ObjectName]*model.NetworkPolicy{}
 	removed := maps.Clone(added)
-	for text := range strings.SplitSeq(fix.Allow, "---\n") {
+	for text := range strings.SplitSeq(fix.SuggestedYAML, "---\n") {
 		o := new(networkingv1.NetworkPolicy)
 		unreadable := yaml.UnmarshalStrict([]byte(text), o)
-		p, err := kube.NetworkPolicy(o)
+		p, err := kube.ConvertNetworkPolicy(o)
 		if err := errors.Join(unreadable, err); err != nil {
 			g.t.Fatal(err)
 		} else if name := (model.ObjectName{Namespace: o.Namespace, Name: o.Name}); text != "" {
 			added[name], removed[name], g.judge.policies = &p, nil, append(slices.Clip(g.judge.policies), o)
 		}
 	}
-	if g.local = fix.Local != ""; g.local {
+	if g.local = fix.NeedsLocalPolicy != ""; g.local {
 		g.take(strings.ReplaceAll(g.services, "type: NodePort", "type: NodePort, externalTrafficPolicy: Local"), nil)
 		defer func() { g.local, g.snapshot = false, g.take(g.services, nil) }()
 	}
 	err := g.applier.Update(policy.Changes{Policies: added})
-	if a = g.judged(a); a.allowed != (fix.Next == "") {
+	if a = g.judged(a); a.allowed != (fix.NextObstacle == "") {
 		g.t.Errorf("%s%s passes: %t, after %+v", a.connection, a.path, a.allowed, fix)
 	}
 	if g.local { // the next obstacle is a node without the pod
 		a.entry = a.pod / podsPerNode
 	}
-	if err := g.judged(a).try(netnstest.Wait); err != nil {
+	if err := g.judged(a).try(netnstest.LongTimeout); err != nil {
 		g.t.Errorf("%s%s: %v, after %+v", a.connection, a.path, err, fix)
 	}
 	var tries sync.WaitGroup
@@ -119,7 +119,8 @@ func (g *guarded) tryFix(a attempt, fix *explain.PolicyReport) {
 	}
 	tries.Wait()
 	g.judge.policies = before
-	if err := errors.Join(err, g.applier.Update(policy.Changes{Policies: removed}), g.applier.EndForbidden()); err != nil {
+	if err := errors.Join(err, g.applier.Update(policy.Changes{Policies: removed}),
+		g.applier.ResetDeniedConnections()); err != nil {
 		g.t.Fatal(err)
 	}
 }

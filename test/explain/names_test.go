@@ -35,8 +35,8 @@ var (
 	dnsAddr    = netip.MustParseAddr("10.96.0.10")
 	zone       = dns.Zone{Domain: "cluster.local", Service: dnsService, Addrs: []netip.Addr{dnsAddr}}
 	// known are the names that the servers outside the cluster know.
-	known = map[string]string{"www.example.com.": netnstest.FarAddr, "db.example.com.": netnstest.InternetAddr,
-		"s0.corp.example.": netnstest.FarAddr}
+	known = map[string]string{"www.example.com.": netnstest.RemoteAddr, "db.example.com.": netnstest.InternetAddr,
+		"s0.corp.example.": netnstest.RemoteAddr}
 )
 
 // startNames makes the cluster's names, and the DNS server of the internet.
@@ -86,23 +86,23 @@ func (w *world) serveNames(ns netns.NS) {
 }
 
 func (w *world) resolve(name string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), netnstest.Wait)
+	ctx, cancel := context.WithTimeout(w.t.Context(), netnstest.LongTimeout)
 	defer cancel()
-	return dnsserver.Ask(ctx, w.nodes[0].ns, netip.AddrPortFrom(dnsAddr, 53), name)
+	return dnsserver.LookupAddrs(ctx, w.nodes[0].ns, netip.AddrPortFrom(dnsAddr, 53), name)
 }
 
-// client is a pod with resolver settings of its own. It is the explain.Pods of its questions.
+// client is a pod with resolver settings of its own. It is the explain.PodSource of its questions.
 type client struct {
 	place
 	pod model.Pod
 }
 
 func (c client) Pod(string, string) (model.Pod, bool)       { return c.pod, true }
-func (c client) At(a netip.Addr) (model.Pod, bool)          { return c.pod, a == c.addr }
-func (client) In(string) []model.Pod                        { return nil }
-func (client) Match(string) []model.Pod                     { return nil }
-func (client) On(string) []model.Pod                        { return nil }
-func (client) Slices(string) map[string]string              { return nil }
+func (c client) PodByIP(a netip.Addr) (model.Pod, bool)     { return c.pod, a == c.addr }
+func (client) PodsInNamespace(string) []model.Pod           { return nil }
+func (client) PodsMatching(string) []model.Pod              { return nil }
+func (client) PodsOnNode(string) []model.Pod                { return nil }
+func (client) SliceOwners(string) map[string]string         { return nil }
 func (client) NetworkPolicies(string) []model.NetworkPolicy { return nil }
 
 func (d draw) client(w *world) client {
@@ -165,7 +165,7 @@ func (c client) lookup(dir, name string) (addrs []string, err error) {
 		return nil, err
 	}
 	const script = `mount --bind "$0" /etc/resolv.conf && mount --bind /dev/null /etc/hosts && exec getent ahosts "$1"`
-	out, err := netnstest.Try(c.ns, "unshare", "--mount", "sh", "-c", script, filepath.Clean(file.Name()), name)
+	out, err := netnstest.TryRun(c.ns, "unshare", "--mount", "sh", "-c", script, filepath.Clean(file.Name()), name)
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == 2 {
 		return nil, nil // no such name
 	}
@@ -212,7 +212,7 @@ func (w *world) compareName(s *model.Snapshot, c client, name, dir string, seen 
 		return err
 	}
 	var text strings.Builder
-	_ = printer.Result(&text, r, layout.Layout{}) // into memory
+	_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
 	found, err := c.lookup(dir, name)
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (w *world) compareName(s *model.Snapshot, c client, name, dir string, seen 
 	if !r.Addr.IsValid() { // a headless Service: each address is tried
 		for _, b := range r.Backends {
 			if err := (connection{from: c.place, network: r.Protocol, to: b.Addr}).ends(
-				explain.Result{Verdict: b.Verdict, Backends: []explain.Choice{b}}); err != nil {
+				explain.Result{Verdict: b.Verdict, Backends: []explain.Backend{b}}); err != nil {
 				return fmt.Errorf("%s: %w\n%s", b.Addr, err, &text)
 			}
 		}
@@ -248,13 +248,13 @@ func (w *world) compareName(s *model.Snapshot, c client, name, dir string, seen 
 // ends compares how one connection ends with what explain says.
 func (c connection) ends(r explain.Result) error {
 	possible := []explain.Verdict{r.Verdict}
-	answers := slices.ContainsFunc(r.Backends, func(b explain.Choice) bool { return b.Verdict == explain.Delivered })
+	answers := slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Verdict == explain.Delivered })
 	if r.Verdict == explain.Delivered || !answers { // the backends can end it in different ways
 		for _, b := range r.Backends {
 			possible = append(possible, b.Verdict)
 		}
 	}
-	within := netnstest.Wait
+	within := netnstest.LongTimeout
 	if slices.Contains(possible, explain.Dropped) {
 		within = silence
 	}
@@ -269,6 +269,6 @@ func (c connection) ends(r explain.Result) error {
 }
 
 func (client) NamespaceLabels(string) (map[string]string, bool) { return nil, false }
-func (client) Selected(string, string) ([]model.Pod, bool)      { return nil, true }
+func (client) SelectedPods(string, string) ([]model.Pod, bool)  { return nil, true }
 
 func (client) Webhooks(model.ServiceName) []model.Webhook { return nil }

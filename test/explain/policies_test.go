@@ -48,7 +48,7 @@ type guarded struct {
 	*world
 	applier  *policykernel.Applier
 	snapshot *model.Snapshot
-	objects  *kube.Pods
+	objects  *kube.PodLookup
 	judge    evaluator
 	policies []model.ObjectName
 	services string // as YAML
@@ -60,7 +60,7 @@ func newGuarded(t *testing.T) *guarded {
 	cfg := policykernel.Config{Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 	for i, n := range g.nodes {
 		cfg.Nodes = append(cfg.Nodes, policykernel.Node{Name: nodeOf(n.addr), Netns: n.ns, Commit: n.dataplane.Commit,
-			Families: []policykernel.Family{{Pods: podCIDR(i), DNS: dnsAddr}}})
+			Families: []policykernel.Family{{PodCIDR: podCIDR(i), ClusterDNS: dnsAddr}}})
 	}
 	var err error
 	if g.applier, err = policykernel.Open(cfg); err != nil {
@@ -100,23 +100,23 @@ func newGuarded(t *testing.T) *guarded {
 }
 
 func (g *guarded) startProxy(n *node) {
-	certificate, err := proxy.DefaultCertificate("")
+	certificate, err := proxy.LoadOrCreateCertificate("")
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	s, err := proxy.New(proxy.Config{Netns: n.ns, Addrs: []netip.Addr{n.addr}, Default: certificate,
-		Dial: g.applier.Dialer(n.ns), Log: slog.New(slog.DiscardHandler), Grace: time.Millisecond})
+	s, err := proxy.New(proxy.Config{Netns: n.ns, Addrs: []netip.Addr{n.addr}, DefaultCertificate: certificate,
+		Dial: g.applier.Dialer(n.ns), Log: slog.New(slog.DiscardHandler), GracePeriod: time.Millisecond})
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	done := make(chan error, 1)
 	go func() { done <- s.Run(g.t.Context()) }()
 	g.t.Cleanup(func() { <-done })
-	seen := g.snapshot.On(g.snapshot.NodeNamed(nodeOf(n.addr)))
+	seen := g.snapshot.ForNode(g.snapshot.NodeByName(nodeOf(n.addr)))
 	if err := s.Publish(g.t.Context(), seen, func(model.ServiceName) bool { return false }); err != nil {
 		g.t.Fatal(err)
 	}
-	testworld.Eventually(g.t, netnstest.Wait, func() error {
+	testworld.Eventually(g.t, netnstest.LongTimeout, func() error {
 		if !s.Listening() {
 			return errors.New("the proxy does not listen")
 		}
@@ -126,10 +126,12 @@ func (g *guarded) startProxy(n *node) {
 
 // redraw gives the pods other labels, and replaces all policies.
 func (g *guarded) redraw(d policies.Source) {
-	g.objects, g.judge = &kube.Pods{}, evaluator{pods: map[netip.Addr]*corev1.Pod{}, namespaces: map[string]map[string]string{}}
+	g.objects, g.judge = &kube.PodLookup{}, evaluator{pods: map[netip.Addr]*corev1.Pod{},
+		namespaces: map[string]map[string]string{}}
 	c := policy.Changes{Policies: map[model.ObjectName]*model.NetworkPolicy{}, Members: map[netip.Addr]*policy.Member{}}
 	for _, name := range append([]string{"kube-system"}, d.Namespaces...) {
-		g.judge.namespaces[name] = map[string]string{netpol.NameLabel: name, "team": policies.Pick(d.Rand, "red", "blue")}
+		g.judge.namespaces[name] = map[string]string{netpol.NamespaceNameLabel: name,
+			"team": policies.Pick(d.Rand, "red", "blue")}
 		g.objects.Add(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: g.judge.namespaces[name]}})
 	}
 	for i, p := range g.pods {
@@ -143,12 +145,13 @@ func (g *guarded) redraw(d policies.Source) {
 		g.objects.Add(o)
 		g.judge.pods[p.addr] = o
 		c.Members[p.addr] = &policy.Member{
-			Pod: netpol.PodIn(o.Namespace, g.judge.namespaces[o.Namespace], o.Labels, kube.Pod(o).Ports)}
+			Pod: netpol.NewPod(o.Namespace, g.judge.namespaces[o.Namespace], o.Labels, kube.ConvertPod(o).Ports)}
 	}
 	system := g.judge.namespaces["kube-system"]
-	c.Members[dnsAddr] = &policy.Member{Pod: netpol.DNSPod().Pod(system), StandIn: true}
+	c.Members[dnsAddr] = &policy.Member{Pod: netpol.DNSPod().Pod(system), IsPlaceholder: true}
 	for i := range g.nodes {
-		c.Members[netpol.ProxyAddr(podCIDR(i))] = &policy.Member{Pod: netpol.ProxyPods(nil)[0].Pod(system), StandIn: true}
+		c.Members[netpol.ProxySourceAddr(podCIDR(i))] = &policy.Member{Pod: netpol.ProxyPods(nil)[0].Pod(system),
+			IsPlaceholder: true}
 	}
 	for _, name := range g.policies {
 		c.Policies[name] = nil
@@ -156,14 +159,14 @@ func (g *guarded) redraw(d policies.Source) {
 	g.judge.policies = d.Policies("p", 2+d.IntN(6))
 	for _, o := range g.judge.policies {
 		g.objects.Add(o)
-		p, err := kube.NetworkPolicy(o)
+		p, err := kube.ConvertNetworkPolicy(o)
 		if err != nil {
 			g.t.Fatal(err)
 		}
 		name := model.ObjectName{Namespace: o.Namespace, Name: o.Name}
 		c.Policies[name], g.policies = &p, append(g.policies, name)
 	}
-	if err := errors.Join(g.applier.Update(c), g.applier.EndForbidden(), g.applier.Tend()); err != nil {
+	if err := errors.Join(g.applier.Update(c), g.applier.ResetDeniedConnections(), g.applier.Reconcile()); err != nil {
 		g.t.Fatal(err)
 	}
 }
@@ -254,8 +257,8 @@ func (a attempt) try(within time.Duration) error {
 
 func (g *guarded) explain(a attempt) (explain.Result, error) {
 	w, to := g.explained(g.snapshot), a.to.String()
-	w.Pods, w.Front = g.objects, model.IngressService
-	w.SetEngine(&netpol.Engine{Mode: netpol.Enforce, Proxy: netpol.ProxyPods(nil)})
+	w.Pods, w.ProxyService = g.objects, model.IngressService
+	w.SetPolicyEngine(&netpol.EngineState{Mode: netpol.Enforce, Proxy: netpol.ProxyPods(nil)})
 	if a.path != "" {
 		to = "http://" + to + a.path
 	}
@@ -267,12 +270,12 @@ func (g *guarded) compare(a attempt) error {
 	if err != nil {
 		return err
 	}
-	err = a.try(map[bool]time.Duration{true: netnstest.Wait, false: silence}[a.allowed])
+	err = a.try(map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[a.allowed])
 	if (err == nil) == a.allowed && (r.Verdict == explain.Delivered) == a.allowed && r.Doubt == "" {
 		return nil
 	}
 	var text strings.Builder
-	_ = printer.Result(&text, r, layout.Layout{}) // into memory
+	_ = printer.WriteResult(&text, r, layout.Layout{}) // into memory
 	return fmt.Errorf("%s%s: the evaluator allows it: %t; packets: %v; explain:\n%s", a.connection, a.path, a.allowed, err,
 		&text)
 }

@@ -75,7 +75,7 @@ func newWorld(t *testing.T) *world {
 	t.Helper()
 	outside := netnstest.New(t)
 	cfg := nodes.Config{
-		Name: netnstest.Name("x"), StateDir: t.TempDir(), HostNetns: outside.Host,
+		Name: netnstest.UniqueName("x"), StateDir: t.TempDir(), HostNetns: outside.Host,
 		Families: []nodes.Family{{NodeCIDR: netip.MustParsePrefix("172.30.0.0/24"),
 			PodCIDR:     netip.MustParsePrefix("10.244.0.0/16"),
 			ServiceCIDR: serviceCIDR, HostAddr: lanAddr}},
@@ -105,7 +105,7 @@ func newWorld(t *testing.T) *world {
 	}
 	// Somebody on the LAN has a route for externalIPs; explain takes the first node where it cannot know.
 	netnstest.Run(t, outside.Host, "ip", "route", "add", externalIPs.String(), "via", nodeAddr(0).String())
-	for _, a := range []string{netnstest.InternetAddr, netnstest.FarAddr} {
+	for _, a := range []string{netnstest.InternetAddr, netnstest.RemoteAddr} {
 		w.outside = append(w.outside, place{name: a, addr: netip.MustParseAddr(a), ns: outside.Internet})
 	}
 	w.outside = append(w.outside, w.lan[0])
@@ -153,7 +153,7 @@ func (w *world) addNode(p place) {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { dp.Close() })
-	dp.Except(dnsService)
+	dp.SetExcluded(dnsService)
 	name := strings.TrimPrefix(p.name, "node/")
 	w.nodes = append(w.nodes,
 		&node{p, dp, lan.New(lan.Config{Node: name, Netns: p.ns, Addr: p.addr, Log: slog.New(slog.DiscardHandler)})})
@@ -162,9 +162,9 @@ func (w *world) addNode(p place) {
 
 func (w *world) addPod(network *nodes.Network, node string) {
 	w.t.Helper()
-	ns := netnstest.Namespace(w.t, "pod")
+	ns := netnstest.NewNamespace(w.t, "pod")
 	r, err := network.Attach(w.t.Context(),
-		nodes.AttachRequest{Node: node, Netns: ns.Path(), ContainerID: netnstest.Name("container")})
+		nodes.AttachRequest{Node: node, Netns: ns.Path(), ContainerID: netnstest.UniqueName("container")})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -222,10 +222,10 @@ func (w *world) take(yaml string, silent []string) *model.Snapshot {
 	if err := objects.Parse("services.yaml", []byte(yaml)); err != nil {
 		w.t.Fatalf("%v in:\n%s", err, yaml)
 	}
-	objects.Fill(w.builder)
-	snapshot := w.builder.Current().WithSilent(silent, model.Empty())
+	objects.Populate(w.builder)
+	snapshot := w.builder.Current().WithDeadNodes(silent, model.EmptySnapshot())
 	taken := map[netip.Addr]string{}
-	for _, c := range model.Diff(model.Empty(), snapshot).Services {
+	for _, c := range model.Diff(model.EmptySnapshot(), snapshot).Services {
 		for _, a := range snapshot.Service(c.Name).ClusterIPs {
 			taken[a] = c.Name.String()
 		}
@@ -251,7 +251,7 @@ func (w *world) take(yaml string, silent []string) *model.Snapshot {
 		func(n *node, s *model.Snapshot) error { return n.dataplane.Reap(w.t.Context(), s) },
 	} {
 		for _, n := range w.nodes {
-			if err := phase(n, snapshot.On(snapshot.NodeNamed(nodeOf(n.addr)))); err != nil {
+			if err := phase(n, snapshot.ForNode(snapshot.NodeByName(nodeOf(n.addr)))); err != nil {
 				w.t.Fatalf("%s: %v", n.name, err)
 			}
 		}

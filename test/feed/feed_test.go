@@ -30,13 +30,13 @@ func TestAClientSeesWhatIsSetBeforeAndAfterItCame(t *testing.T) {
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(t.Context(), l) }()
 	t.Cleanup(func() { <-served })
-	client, err := kube.Client(&rest.Config{Host: "http://" + l.Addr().String()})
+	client, err := kube.NewClient(&rest.Config{Host: "http://" + l.Addr().String()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
 	ended := make(chan error, 1)
-	go func() { ended <- kube.Run(t.Context(), client, b, kube.Everything) }()
+	go func() { ended <- kube.Run(t.Context(), client, b, kube.WatchAll) }()
 	t.Cleanup(func() { <-ended })
 	expect := func(want ...string) {
 		t.Helper()

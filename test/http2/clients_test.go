@@ -68,7 +68,7 @@ type rollout struct {
 
 func startRollout(t *testing.T, protocol model.UpstreamProtocol) *rollout {
 	t.Parallel()
-	r := &rollout{t: t, ns: netnstest.Namespace(t, "http2"), protocol: protocol, end: make(chan string, 1)}
+	r := &rollout{t: t, ns: netnstest.NewNamespace(t, "http2"), protocol: protocol, end: make(chan string, 1)}
 	r.replace()
 	front := r.listen(frontAddr)
 	go func() {
@@ -108,7 +108,7 @@ func (r *rollout) relay(client net.Conn) {
 	}
 	if r.mu.Unlock(); err == nil {
 		r.conns.Add(1)
-		wire.Join(r.t.Context(), client, pod, wait)
+		wire.CopyBidirectional(r.t.Context(), client, pod, wait)
 	}
 }
 
@@ -117,8 +117,8 @@ func (r *rollout) replace() {
 	defer r.mu.Unlock()
 	old := r.current
 	r.started++
-	r.current = StartProxy(r.t, proxy.Config{Netns: r.ns, Pod: new(proxy.Pod), Grace: wait,
-		Front: route.Ports{HTTP: 1000 + r.started, HTTPS: 2000 + r.started}}, backendAddr, r.protocol)
+	r.current = StartProxy(r.t, proxy.Config{Netns: r.ns, Pod: new(proxy.PodConfig), GracePeriod: wait,
+		ProxyServicePorts: route.Ports{HTTP: 1000 + r.started, HTTPS: 2000 + r.started}}, backendAddr, r.protocol)
 	if old.Stop != nil {
 		go old.Stop()
 	}
@@ -143,7 +143,7 @@ func (r *rollout) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 func startWeb(t *testing.T, client string) *rollout {
-	need.Program(t, client)
+	need.RequireBinary(t, client)
 	r := startRollout(t, model.HTTP)
 	go http.Serve(r.listen(backendAddr), r)
 	t.Cleanup(func() {
@@ -166,7 +166,7 @@ func TestCurlAndNghttpLoseNothingInARollout(t *testing.T) {
 		t.Run(argv[0], func(t *testing.T) {
 			r := startWeb(t, argv[0])
 			inParallel(t, 4, 5, func() error {
-				out, err := netnstest.Try(r.ns, argv...)
+				out, err := netnstest.TryRun(r.ns, argv...)
 				if err == nil && out != strings.Repeat("\x00", 10*uploadSize) {
 					err = fmt.Errorf("the responses have %d bytes", len(out))
 				}

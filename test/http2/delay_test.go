@@ -40,7 +40,7 @@ type discarding struct{}
 
 func (discarding) Serve(_ context.Context, r *message.Request, w message.Responder) {
 	if pacer, ok := w.(message.Pacer); ok {
-		pacer.Counted()
+		pacer.MarkCounted()
 	}
 	if _, err := io.Copy(io.Discard, r.Body.Stream); err == nil {
 		w.Respond(&message.Response{Status: http.StatusOK})
@@ -71,13 +71,14 @@ func TestAnUploadOverADelayIsNoSlowerThanWithNetHTTP(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	for _, memory := range []int64{16 << 20, 1 << 30} {
 		synctest.Test(t, func(t *testing.T) {
-			window := connlimit.For(1024, memory, log).Budget.HTTP2Window()
-			own := &http2.Server{Handler: discarding{}, Head: wait, Silence: wait, Idle: wait, Window: window, Log: log}
+			window := connlimit.NewWithCapacity(1024, memory, log).Budget.HTTP2Window()
+			own := &http2.Server{Handler: discarding{}, ReadHeaderTimeout: wait, WriteTimeout: wait,
+				IdleTimeout: wait, Window: window, Log: log}
 			standard := nethttp.NewServer(t.Context(), discarding{}, wait, wait, wait, window, nil, log)
 			defer standard.Shutdown(t.Context(), wait, func() {})
 			for _, size := range []int{100_000, 30_000_000} {
 				got := timeUpload(t, size, func(c net.Conn) { own.Serve(c, new(message.Conn), func() {}) })
-				want := timeUpload(t, size, func(c net.Conn) { standard.Add(c, new(message.Conn), true) })
+				want := timeUpload(t, size, func(c net.Conn) { standard.AddConn(c, new(message.Conn), true) })
 				if t.Logf("%d bytes take %s, and %s with net/http", size, got, want); got > want {
 					t.Fail()
 				}

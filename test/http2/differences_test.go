@@ -100,7 +100,7 @@ func (s *script) hasUndecodable() bool {
 	for _, step := range s.steps {
 		all = append(all, step.frames...)
 	}
-	frames := proxytest.NewFrames(io.Discard, bytes.NewReader(all[len(h2.ClientPreface):]))
+	frames := proxytest.NewFrameClient(io.Discard, bytes.NewReader(all[len(h2.ClientPreface):]))
 	for {
 		frame, err := frames.ReadFrame()
 		switch ofStream := errors.As(err, new(h2.StreamError)); {

@@ -41,55 +41,55 @@ const (
 type flood struct {
 	window uint32 // of each stream
 	times  uint32
-	send   func(f *proxytest.Frames, id uint32) error
+	send   func(f *proxytest.FrameClient, id uint32) error
 }
 
 // afterRequest opens stream 1, and leaves the further frames to send.
-func afterRequest(path string, send func(*proxytest.Frames) error) flood {
-	return flood{0, 20_000, func(f *proxytest.Frames, id uint32) error {
+func afterRequest(path string, send func(*proxytest.FrameClient) error) flood {
+	return flood{0, 20_000, func(f *proxytest.FrameClient, id uint32) error {
 		if id == 1 {
-			return f.Headers(1, path != "/wait", proxytest.Fields("POST", path)...)
+			return f.SendHeaders(1, path != "/wait", proxytest.RequestFields("POST", path)...)
 		}
 		return send(f)
 	}}
 }
 
 // eachRequest opens streams, and calls then for each of them.
-func eachRequest(times uint32, then func(f *proxytest.Frames, id uint32) error) flood {
-	return flood{0, times, func(f *proxytest.Frames, id uint32) error {
-		f.Headers(id, false, proxytest.Fields("POST", "/wait")...)
+func eachRequest(times uint32, then func(f *proxytest.FrameClient, id uint32) error) flood {
+	return flood{0, times, func(f *proxytest.FrameClient, id uint32) error {
+		f.SendHeaders(id, false, proxytest.RequestFields("POST", "/wait")...)
 		return then(f, id)
 	}}
 }
 
 func requests(window uint32, fields ...string) flood {
-	return flood{window, 128, func(f *proxytest.Frames, id uint32) error {
+	return flood{window, 128, func(f *proxytest.FrameClient, id uint32) error {
 		f.WriteWindowUpdate(0, 1<<23)
-		return f.Headers(id, true, proxytest.Fields("GET", "/endless", fields...)...)
+		return f.SendHeaders(id, true, proxytest.RequestFields("GET", "/endless", fields...)...)
 	}}
 }
 
 func continuations(fields ...string) flood {
-	return flood{0, 50_000, func(f *proxytest.Frames, id uint32) error {
+	return flood{0, 50_000, func(f *proxytest.FrameClient, id uint32) error {
 		if id == 1 {
 			return f.WriteHeaders(h2.HeadersFrameParam{StreamID: 1})
 		}
-		return f.WriteContinuation(1, false, f.Block(fields...))
+		return f.WriteContinuation(1, false, f.EncodeHeaderBlock(fields...))
 	}}
 }
 
 var floods = map[string]flood{
-	"rapid reset, CVE-2023-44487": eachRequest(3000, func(f *proxytest.Frames, id uint32) error {
+	"rapid reset, CVE-2023-44487": eachRequest(3000, func(f *proxytest.FrameClient, id uint32) error {
 		return f.WriteRSTStream(id, h2.ErrCodeCancel)
 	}),
-	"provoked resets, CVE-2025-8671": eachRequest(3000, func(f *proxytest.Frames, id uint32) error {
+	"provoked resets, CVE-2025-8671": eachRequest(3000, func(f *proxytest.FrameClient, id uint32) error {
 		return f.WriteWindowUpdate(id, 0)
 	}),
-	"malformed requests, CVE-2019-9514": {0, 3000, func(f *proxytest.Frames, id uint32) error {
-		f.Headers(id, false, ":method=POST")
+	"malformed requests, CVE-2019-9514": {0, 3000, func(f *proxytest.FrameClient, id uint32) error {
+		f.SendHeaders(id, false, ":method=POST")
 		return f.WriteData(id, false, make([]byte, 1<<10))
 	}},
-	"uploads that wait": eachRequest(8, func(f *proxytest.Frames, id uint32) (err error) {
+	"uploads that wait": eachRequest(8, func(f *proxytest.FrameClient, id uint32) (err error) {
 		for range 60 {
 			err = f.WriteData(id, false, make([]byte, 16<<10))
 		}
@@ -102,12 +102,24 @@ var floods = map[string]flood{
 	"empty headers, CVE-2019-9516":     requests(0, slices.Repeat([]string{"a="}, 990)...),
 	"closed windows":                   requests(0),
 	"open windows, CVE-2019-9517":      requests(1 << 23),
-	"tiny windows, CVE-2019-9511":      afterRequest("/endless", func(f *proxytest.Frames) error { return f.WriteWindowUpdate(1, 1) }),
-	"PING, CVE-2019-9512":              afterRequest("/wait", func(f *proxytest.Frames) error { return f.WritePing(false, [8]byte{}) }),
-	"PRIORITY, CVE-2019-9513":          afterRequest("/wait", func(f *proxytest.Frames) error { return f.WritePriority(1, h2.PriorityParam{}) }),
-	"SETTINGS, CVE-2019-9515":          afterRequest("/wait", func(f *proxytest.Frames) error { return f.WriteSettings() }),
-	"empty DATA, CVE-2019-9518":        afterRequest("/wait", func(f *proxytest.Frames) error { return f.WriteData(1, false, nil) }),
-	"tiny DATA":                        afterRequest("/wait", func(f *proxytest.Frames) error { return f.WriteData(1, false, []byte{1}) }),
+	"tiny windows, CVE-2019-9511": afterRequest("/endless", func(f *proxytest.FrameClient) error {
+		return f.WriteWindowUpdate(1, 1)
+	}),
+	"PING, CVE-2019-9512": afterRequest("/wait", func(f *proxytest.FrameClient) error {
+		return f.WritePing(false, [8]byte{})
+	}),
+	"PRIORITY, CVE-2019-9513": afterRequest("/wait", func(f *proxytest.FrameClient) error {
+		return f.WritePriority(1, h2.PriorityParam{})
+	}),
+	"SETTINGS, CVE-2019-9515": afterRequest("/wait", func(f *proxytest.FrameClient) error {
+		return f.WriteSettings()
+	}),
+	"empty DATA, CVE-2019-9518": afterRequest("/wait", func(f *proxytest.FrameClient) error {
+		return f.WriteData(1, false, nil)
+	}),
+	"tiny DATA": afterRequest("/wait", func(f *proxytest.FrameClient) error {
+		return f.WriteData(1, false, []byte{1})
+	}),
 }
 
 // run sends the flood over one connection, which it leaves open and never reads.
@@ -124,7 +136,7 @@ func (fl flood) run(t *testing.T, at string) {
 		t.Error(err)
 	}
 	out := bufio.NewWriterSize(c, 64<<10)
-	f := proxytest.NewFrames(out, nil, h2.Setting{ID: h2.SettingInitialWindowSize, Val: fl.window})
+	f := proxytest.NewFrameClient(out, nil, h2.Setting{ID: h2.SettingInitialWindowSize, Val: fl.window})
 	for id := uint32(1); id < 2*fl.times && fl.send(f, id) == nil; id += 2 {
 	}
 	out.Flush()
@@ -210,9 +222,9 @@ func startLimitedProxy(t *testing.T) (at string, _ procfs.Proc) {
 
 // serveWithLittleMemory runs until its input ends. The kernel refuses more memory, and Go then ends the process.
 func serveWithLittleMemory(t *testing.T, backend string) {
-	limits := connlimit.For(1<<14, floodMemory, slog.New(slog.DiscardHandler))
-	cfg := proxy.Config{Budget: limits.Budget, Sockets: handover.New(), Grace: time.Millisecond}
-	cfg.Sockets.Guard(limits.Listener)
+	limits := connlimit.NewWithCapacity(1<<14, floodMemory, slog.New(slog.DiscardHandler))
+	cfg := proxy.Config{Budget: limits.Budget, Sockets: handover.New(), GracePeriod: time.Millisecond}
+	cfg.Sockets.WrapListeners(limits.Listener)
 	p := StartProxy(t, cfg, backend, model.HTTP)
 	self, _ := procfs.Self()
 	status, err := self.NewStatus()

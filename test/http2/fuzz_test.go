@@ -67,7 +67,7 @@ func startEngines(t testing.TB) engines {
 // player sends a script to one proxy.
 type player struct {
 	*net.TCPConn
-	frames  *proxytest.Frames
+	frames  *proxytest.FrameClient
 	answers map[uint32]string // by stream: the header Seen, or empty for a refusal
 	end     string            // why the connection takes no more requests
 	failed  bool              // that is an error
@@ -80,7 +80,8 @@ func newPlayer(t *testing.T, at netip.AddrPort) *player {
 	}
 	c.SetLinger(0) // or the ports run out
 	c.SetDeadline(time.Now().Add(wait))
-	return &player{TCPConn: c, frames: proxytest.NewFrames(io.Discard, bufio.NewReader(c)), answers: map[uint32]string{}}
+	return &player{TCPConn: c, frames: proxytest.NewFrameClient(io.Discard, bufio.NewReader(c)),
+		answers: map[uint32]string{}}
 }
 
 // play returns when a step has had its effect, so that no result depends on a race.
@@ -105,9 +106,9 @@ func (p *player) play(t *testing.T, s step) {
 		case *h2.RSTStreamFrame:
 			p.answers[f.StreamID] += ""
 		case *h2.GoAwayFrame:
-			p.end, p.failed = proxytest.Describe(f), f.ErrCode != h2.ErrCodeNo
+			p.end, p.failed = proxytest.DescribeFrame(f), f.ErrCode != h2.ErrCodeNo
 		}
-		if wire.Timeout(err) {
+		if wire.IsTimeout(err) {
 			t.Fatalf("no answer to %.200q", s.frames)
 		} else if err != nil {
 			p.end, p.failed = err.Error(), true

@@ -26,12 +26,12 @@ type Proxy struct {
 // StartProxy runs a proxy that sends all requests to one backend. It completes the Config.
 func StartProxy(t testing.TB, cfg proxy.Config, backend string, protocol model.UpstreamProtocol) Proxy {
 	loopback := netip.MustParseAddr("127.0.0.1")
-	certificate, err := proxy.DefaultCertificate(filepath.Join(t.TempDir(), "default.pem"))
+	certificate, err := proxy.LoadOrCreateCertificate(filepath.Join(t.TempDir(), "default.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Addrs, cfg.Ports, cfg.Shared = []netip.Addr{loopback}, route.Ports{HTTP: 18080, HTTPS: 18443}, cfg.Pod == nil
-	cfg.Default, cfg.Log = certificate, cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	cfg.Addrs, cfg.Ports, cfg.SharedNetns = []netip.Addr{loopback}, route.Ports{HTTP: 18080, HTTPS: 18443}, cfg.Pod == nil
+	cfg.DefaultCertificate, cfg.Log = certificate, cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	server, err := proxy.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func StartProxy(t testing.TB, cfg proxy.Config, backend string, protocol model.U
 			t.Fatalf("the proxy does not listen: %s", server.Problem())
 		}
 	}
-	ports, _ := server.ListensAt()
+	ports, _ := server.ListenPorts()
 	return Proxy{netip.AddrPortFrom(loopback, ports.HTTP), netip.AddrPortFrom(loopback, ports.HTTPS), stop}
 }
 
@@ -63,11 +63,11 @@ func oneIngress(backend netip.AddrPort, protocol model.UpstreamProtocol) *model.
 	slice := &model.BackendSlice{Name: "web",
 		Backends: []model.Backend{{Addr: backend, Protocol: model.TCP, Ready: true, Serving: true}}}
 	ingress := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "web"}, Served: true,
-		Default: &model.IngressBackend{Service: name.Name, Port: 80}}
+		DefaultBackend: &model.IngressBackend{Service: name.Name, Port: 80}}
 	ingress.EditPolicy().Upstream.Protocol = protocol
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
-		e.SetIngressesKnown()
+		e.SetIngressesSynced()
 		e.SetService(&model.Service{Name: name, Proxied: true, Slices: []*model.BackendSlice{slice},
 			ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.9")},
 			Ports:      []model.Port{{Protocol: model.TCP, Port: 80}}})

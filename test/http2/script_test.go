@@ -16,7 +16,7 @@ import (
 type script struct {
 	input    []byte
 	wire     bytes.Buffer
-	frames   *proxytest.Frames // writes to wire
+	frames   *proxytest.FrameClient // writes to wire
 	steps    []step
 	requests []*request // that of stream 2n+1 has the index n
 }
@@ -54,7 +54,7 @@ func oneOf[T any](s *script, all ...T) T { return all[s.number(len(all))] }
 
 func newScript(input []byte) *script {
 	s := &script{input: input}
-	s.frames = proxytest.NewFrames(&s.wire, nil)
+	s.frames = proxytest.NewFrameClient(&s.wire, nil)
 	s.frames.WriteSettingsAck()
 	s.add(step{})
 	for len(s.input) > 0 && len(s.steps) < 40 {
@@ -110,7 +110,7 @@ func (s *script) field() string {
 }
 
 func (s *script) open() {
-	r := &request{id: uint32(2*len(s.requests) + 1), fields: proxytest.Fields(oneOf(s, "POST", "GET", "PUT"), "/")}
+	r := &request{id: uint32(2*len(s.requests) + 1), fields: proxytest.RequestFields(oneOf(s, "POST", "GET", "PUT"), "/")}
 	s.requests = append(s.requests, r)
 	for range s.number(6) {
 		field := s.field()
@@ -137,13 +137,13 @@ func (s *script) trailer() {
 }
 
 func (s *script) headers(r *request, fields []string, end bool, odd string) {
-	p := h2.HeadersFrameParam{StreamID: r.id, EndStream: end, BlockFragment: s.frames.Block(fields...),
+	p := h2.HeadersFrameParam{StreamID: r.id, EndStream: end, BlockFragment: s.frames.EncodeHeaderBlock(fields...),
 		PadLength: oneOf[uint8](s, 0, 0, 1, 255)}
 	if s.number(8) == 7 {
 		p.Priority = h2.PriorityParam{StreamDep: uint32(s.number(8)), Weight: 1}
 		r.broken = r.broken || !r.ended && p.Priority.StreamDep == r.id
 	}
-	s.frames.Fragments(p, max(oneOf(s, 16_000, 16_000, 16_000, 7, 1), len(p.BlockFragment)/50))
+	s.frames.SendHeaderFragments(p, max(oneOf(s, 16_000, 16_000, 16_000, 7, 1), len(p.BlockFragment)/50))
 	if isLarge(fields) {
 		odd = largeHeader
 	}

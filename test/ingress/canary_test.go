@@ -48,7 +48,7 @@ func storefront(namespace string, annotations ...string) *networkingv1.Ingress {
 func annotate(i *networkingv1.Ingress, annotations ...string) {
 	for _, a := range annotations {
 		name, value, _ := strings.Cut(a, "=")
-		metav1.SetMetaDataAnnotation(&i.ObjectMeta, nginx.Prefix+name, value)
+		metav1.SetMetaDataAnnotation(&i.ObjectMeta, nginx.AnnotationPrefix+name, value)
 	}
 }
 
@@ -94,7 +94,7 @@ func startReleaseWith(t *testing.T, keys map[string]string, services string, obj
 	var policy model.IngressPolicy
 	must(t, policy.AddTakeOverClasses("nginx"))
 	must(t, policy.AddTakeOverConfigMaps("edge/controller"))
-	controllers := slices.DeleteFunc(decode(t, surveytest.TakeOver), func(o runtime.Object) bool {
+	controllers := slices.DeleteFunc(decode(t, surveytest.TakeOverManifests), func(o runtime.Object) bool {
 		_, isIngress := o.(*networkingv1.Ingress)
 		return isIngress
 	})
@@ -177,7 +177,7 @@ func (r release) wantRoute(service, host, path string) {
 func (r release) explainWorld() explain.World {
 	outside, err := remote.Read(r.t.Context(), r.api, "default")
 	must(r.t, err)
-	return explain.World{Snapshot: r.source.Current(), Names: outside.World.Names, Front: model.IngressService}
+	return explain.World{Snapshot: r.source.Current(), Names: outside.World.Names, ProxyService: model.IngressService}
 }
 
 func (r release) explain(to string) explain.Result {
@@ -192,12 +192,12 @@ func (r release) explain(to string) explain.Result {
 
 func (r release) showRoutes() (rows show.Routes, text string) {
 	r.t.Helper()
-	snapshot := r.source.Current().On(&model.Node{Name: "node1"})
-	view, err := show.Of("routes", show.World{Snapshot: snapshot, Ingress: route.New(snapshot)}, model.ServiceName{})
+	snapshot := r.source.Current().ForNode(&model.Node{Name: "node1"})
+	view, err := show.NewView("routes", show.World{Snapshot: snapshot, Ingress: route.New(snapshot)}, model.ServiceName{})
 	must(r.t, err)
 
 	var out strings.Builder
-	must(r.t, view.Text(&out))
+	must(r.t, view.WriteText(&out))
 	return view.Rows.(show.Routes), out.String()
 }
 

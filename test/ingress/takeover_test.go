@@ -21,7 +21,7 @@ import (
 func annotated(i *networkingv1.Ingress, annotations ...string) *networkingv1.Ingress {
 	i.Annotations = map[string]string{}
 	for n := 0; n < len(annotations); n += 2 {
-		i.Annotations[nginx.Prefix+annotations[n]] = annotations[n+1]
+		i.Annotations[nginx.AnnotationPrefix+annotations[n]] = annotations[n+1]
 	}
 	return i
 }

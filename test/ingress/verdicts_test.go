@@ -31,7 +31,7 @@ import (
 func site(name, class, port string, annotations ...string) string {
 	all := ""
 	for _, a := range annotations {
-		all += nginx.Prefix + a + ","
+		all += nginx.AnnotationPrefix + a + ","
 	}
 	return fmt.Sprintf(`---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: default, name: %s, annotations: {%s}},
@@ -136,7 +136,7 @@ func (c cluster) test(t *testing.T) {
 	if c.flag != "" {
 		c.changes = []string{program, program + ", " + c.flag, "take-over-flag: []", "take-over-flag: [" + c.flag + "]"}
 	}
-	manifests := strings.NewReplacer(c.changes...).Replace(surveytest.TakeOver) + behindSite + c.ingresses
+	manifests := strings.NewReplacer(c.changes...).Replace(surveytest.TakeOverManifests) + behindSite + c.ingresses
 	var policy model.IngressPolicy
 	must(t, errors.Join(policy.AddTakeOverClasses("nginx"), policy.AddTakeOverConfigMaps("edge/controller"),
 		policy.AddTakeOverFlag(c.flag)))
@@ -174,10 +174,12 @@ func (c cluster) testExplain(t *testing.T, w *world, manifests string) {
 	}
 	outside, err := remote.Read(t.Context(), w.api, "default")
 	must(t, err)
-	outside.World.Resolve = func(string) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(nodeAddr)}, nil }
+	outside.World.ResolveUpstream = func(string) ([]netip.Addr, error) {
+		return []netip.Addr{netip.MustParseAddr(nodeAddr)}, nil
+	}
 	agree("kubeconfig", outside.Explain, outside.Check("default"))
 
-	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, Front: model.IngressService}
+	own := explain.World{Snapshot: w.source.Current(), Names: outside.World.Names, ProxyService: model.IngressService}
 	agree("instance", func(q explain.Query) (explain.Result, error) { return trace.Explain(own, q) },
 		check.Run(own, "default"))
 
@@ -210,8 +212,8 @@ func (c cluster) testMigrate(t *testing.T, w *world) {
 			topics = append(topics, f.Topic)
 		}
 	}
-	if read.Outlooks["nginx"] == nil || strings.Join(topics, " ") != c.blocks {
-		t.Errorf("migrate cluster: blocked by %q, with the outlook %+v", topics, read.Outlooks["nginx"])
+	if read.TakeOverChecks["nginx"] == nil || strings.Join(topics, " ") != c.blocks {
+		t.Errorf("migrate cluster: blocked by %q, with the outlook %+v", topics, read.TakeOverChecks["nginx"])
 	}
 }
 

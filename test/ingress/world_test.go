@@ -59,7 +59,7 @@ func newWorld(t *testing.T) *world { return newWorldWith(t, model.IngressPolicy{
 
 // newWorldWith has the objects before minato starts.
 func newWorldWith(t *testing.T, policy model.IngressPolicy, all ...runtime.Object) *world {
-	w := &world{t: t, node: netnstest.Namespace(t, "node")}
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node")}
 	netnstest.Run(t, w.node, "ip", "address", "add", nodeAddr+"/32", "dev", "lo")
 	netnstest.Run(t, w.node, "ip", "route", "add", "local", "10.244.1.0/24", "dev", "lo")
 	w.api = fake.NewClientset(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default"}},
@@ -68,29 +68,32 @@ func newWorldWith(t *testing.T, policy model.IngressPolicy, all ...runtime.Objec
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}})
 	w.add(all...)
 
-	certificate, err := proxy.DefaultCertificate(filepath.Join(t.TempDir(), "default.pem"))
+	certificate, err := proxy.LoadOrCreateCertificate(filepath.Join(t.TempDir(), "default.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	objects, board, log, listening := source.NewBuilder(), new(status.Board), slog.New(slog.DiscardHandler), wake.New()
 	w.source = objects
-	objects.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
+	objects.Update(func(b *source.Batch) { b.Restrictions.IngressPolicy = policy })
 	node := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(nodeAddr)}}
-	server, err := proxy.New(proxy.Config{Netns: w.node, Addrs: node.Addrs, Default: certificate, Log: log,
-		LogWriter: io.Discard, OnChange: listening.Notify})
+	server, err := proxy.New(proxy.Config{Netns: w.node, Addrs: node.Addrs, DefaultCertificate: certificate, Log: log,
+		AccessLogWriter: io.Discard, OnChange: listening.Notify})
 	if err != nil {
 		t.Fatal(err)
 	}
 	writer := statuswriter.NewIngressWriter(statuswriter.IngressConfig{
-		API:       statuswriter.API{Client: w.api, Source: objects, Board: board, Log: log, Events: record.NewFakeRecorder(1000)},
-		Listening: func(string) (route.Ports, bool) { return server.ListensAt() }, Changed: listening,
-		Settle: time.Millisecond, ServesTarget: func(_ string, port uint16) (bool, bool) { return server.ServesTarget(port) },
+		API: statuswriter.API{Client: w.api, Source: objects, Board: board, Log: log,
+			Events: record.NewFakeRecorder(1000)},
+		ProxyPorts: func(string) (route.Ports, bool) { return server.ListenPorts() }, Changed: listening,
+		ReportDelay: time.Millisecond, ListensOnTargetPort: func(_ string, port uint16) (bool, bool) {
+			return server.ListensOnTargetPort(port)
+		},
 	})
 	loop := apply.New(apply.Config{Source: objects, Node: node, Publishers: []apply.Publisher{server}, Board: board, Log: log})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, run := range []func(context.Context) error{server.Run, loop.Run, writer.Run,
-		func(ctx context.Context) error { return kube.Run(ctx, w.api, objects, kube.Everything) }} {
+		func(ctx context.Context) error { return kube.Run(ctx, w.api, objects, kube.WatchAll) }} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
 				t.Error(err)

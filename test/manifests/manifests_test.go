@@ -36,13 +36,13 @@ const namespace = "shop"
 func TestUpstream(t *testing.T) {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.ServiceCIDRs = append(cfg.ServiceCIDRs, netip.MustParsePrefix("fd00:10:96::/108"))
-	api, volumes := apiservertest.StartWith(t, cfg), folders.Dir(t.TempDir())
+	api, volumes := apiservertest.StartWithConfig(t, cfg), folders.Dir(t.TempDir())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
-		done <- controllers.Run(ctx, controllers.Config{API: api.Privileged(), Informers: api.Informers(),
-			RootCA: api.CA(), SigningCA: api.CAFile(), Tokens: api.SecretTokens(), Volumes: volumes,
-			NodeMonitorGrace: time.Hour})
+		done <- controllers.Run(ctx, controllers.Config{RESTConfig: api.PrivilegedConfig(), Informers: api.Informers(),
+			RootCA: api.CACertPEM(), SigningCAFile: api.CAFile(), TokenGenerator: api.SecretTokenGenerator(), VolumeDir: volumes,
+			NodeMonitorGracePeriod: time.Hour})
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -50,7 +50,7 @@ func TestUpstream(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	apiservertest.Node(t, api, "node1")
+	apiservertest.RegisterNode(t, api, "node1")
 	t.Run("makes the same cluster", func(t *testing.T) { sameCluster(t, api) })
 	t.Run("rejects the same objects", func(t *testing.T) { sameRejections(t, api) })
 }
@@ -66,14 +66,14 @@ func create(ctx context.Context, api *apiserver.Server, document string, dryRun 
 	if o.GetKind() == "Namespace" {
 		in = ""
 	}
-	_, err := dynamic.NewForConfigOrDie(api.Privileged()).Resource(resource).Namespace(in).Create(ctx, &o,
+	_, err := dynamic.NewForConfigOrDie(api.PrivilegedConfig()).Resource(resource).Namespace(in).Create(ctx, &o,
 		metav1.CreateOptions{DryRun: dryRun, FieldValidation: metav1.FieldValidationStrict})
 	return err
 }
 
 func sameCluster(t *testing.T, api *apiserver.Server) {
 	const file = "testdata/cluster.yaml"
-	sets, err := manifest.Apart(manifest.Input{Paths: []string{file}, Namespace: namespace})
+	sets, err := manifest.ReadPerRoot(manifest.Input{Paths: []string{file}, Namespace: namespace})
 	if err != nil || len(sets[0].Problems) > 0 {
 		t.Fatal(err, sets)
 	}

@@ -74,14 +74,14 @@ func sameRejections(t *testing.T, api *apiserver.Server) {
 	for frame, fillings := range candidates {
 		for _, filling := range fillings {
 			document := fmt.Sprintf(frame, filling)
-			sets, err := manifest.Apart(manifest.Input{Paths: []string{"-"}, Stdin: strings.NewReader(document),
+			sets, err := manifest.ReadPerRoot(manifest.Input{Paths: []string{"-"}, Stdin: strings.NewReader(document),
 				Namespace: namespace})
 			if err != nil {
 				t.Fatal(err)
 			}
 			set := sets[0]
 			err = create(t.Context(), api, document, metav1.DryRunAll)
-			if slices.ContainsFunc(set.Problems, func(p manifest.Problem) bool { return !p.Warning }) != (err != nil) {
+			if slices.ContainsFunc(set.Problems, func(p manifest.ObjectDiagnostic) bool { return !p.Warning }) != (err != nil) {
 				t.Errorf("%s\nthe problems are %v, but the API says: %v", document, set.Problems, err)
 			}
 			if err != nil {

@@ -80,29 +80,29 @@ func (c counting) RoundTrip(r *http.Request) (*http.Response, error) {
 func startWithoutDefinitions(t *testing.T, settings source.LoadBalancerDefaults) metalLB {
 	t.Helper()
 	api := apiservertest.Start(t, t.TempDir())
-	admin, err := kube.Client(api.Privileged())
+	admin, err := kube.NewClient(api.PrivilegedConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := metalLB{admin, kube.Custom(admin), "metallb-system", new(atomic.Int32), source.NewBuilder(), nil}
+	m := metalLB{admin, kube.DynamicClient(admin), "metallb-system", new(atomic.Int32), source.NewBuilder(), nil}
 	cfg, err := api.AgentConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return counting{next, m} })
-	client, err := kube.Client(cfg)
+	client, err := kube.NewClient(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.agent = client
 	builder := m.builder
 	builder.Update(func(b *source.Batch) { b.LoadBalancing = settings })
-	events, stop := statuswriter.RecordTo(client)
-	w := statuswriter.New(statuswriter.Config{API: statuswriter.API{Client: client, Source: builder,
+	events, stop := statuswriter.StartEventRecorder(client)
+	w := statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: statuswriter.API{Client: client, Source: builder,
 		Board: new(status.Board), Events: events, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { _ = kube.Run(ctx, client, builder, kube.Everything) })
+	running.Go(func() { _ = kube.Run(ctx, client, builder, kube.WatchAll) })
 	running.Go(func() { _ = w.Run(ctx) })
 	t.Cleanup(func() { cancel(); running.Wait(); stop() })
 	return m

@@ -47,13 +47,13 @@ func (v visitors) visit(to string) (names []string) {
 
 func visit(from netns.NS, source netip.Addr, to string) (name string, err error) {
 	err = from.Do(func() error {
-		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), Timeout: netnstest.Wait}
+		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), Timeout: netnstest.LongTimeout}
 		c, err := d.DialContext(context.Background(), "tcp", to)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(netnstest.Wait))
+		c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 		_, err = fmt.Fscan(c, &name)
 		return err
 	})
@@ -121,7 +121,7 @@ func TestAffinityLastsFromTheLastConnection(t *testing.T) {
 		}
 		last = round
 	}
-	for deadline := time.Now().Add(netnstest.Wait); w.remembered() > 0; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(netnstest.LongTimeout); w.remembered() > 0; time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d clients are remembered long after their last connection", w.remembered())
 		}

@@ -14,10 +14,10 @@ import (
 )
 
 // configure gives the node the settings of minato-agent, or with nil those of `minato up`.
-func (w *world) configure(s *model.ProxySettings) {
+func (w *world) configure(s *model.KubeProxySettings) {
 	w.t.Helper()
 	if (s == nil) != (w.self.Proxy == nil) {
-		dp, err := kernel.Open(kernel.Config{Netns: w.node, AllAddrs: s != nil})
+		dp, err := kernel.Open(kernel.Config{Netns: w.node, NodePortsOnAllAddrs: s != nil})
 		if err != nil {
 			w.t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestFlowsToNodePortsSurviveAChangeOfTheRulesInBothDirections(t *testing.T) 
 		return string(buf[:n])
 	}
 	first := source()
-	for _, s := range []*model.ProxySettings{{}, nil} {
+	for _, s := range []*model.KubeProxySettings{{}, nil} {
 		w.configure(s)
 		if now := source(); now != first {
 			t.Errorf("with settings %v the flow is %s, and was %s", s, now, first)
@@ -59,7 +59,7 @@ func TestNodePortsAtAllAddresses(t *testing.T) {
 	const floating, external = "172.30.0.77", "203.0.113.5"
 	w := newWorld(t)
 	w.serve(2, 3, 4)
-	w.configure(&model.ProxySettings{})
+	w.configure(&model.KubeProxySettings{})
 	w.run(w.node, "ip route add local "+floating+" dev lo") // as the guest agents of clouds do
 	other := w.service("other", 2, func(s *model.Service) {
 		s.Frontends = append(s.Frontends, model.Frontend{Addr: netip.MustParseAddrPort(external + ":30001"),
@@ -76,18 +76,18 @@ func TestNodePortsAtAllAddresses(t *testing.T) {
 
 	refused := func(when, at string) {
 		t.Helper()
-		if a, err := netnstest.Ask(w.pod(4), "tcp", at); !errors.Is(err, syscall.ECONNREFUSED) {
+		if a, err := netnstest.Echo(w.pod(4), "tcp", at); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("%s, %s: %v %v, want connection refused", when, at, a, err)
 		}
 	}
 	refused("at another machine", outsideAddr+":30001")
-	w.configure(&model.ProxySettings{NodePorts: model.NodePortAddresses{Primary: true}})
-	netnstest.MustAsk(t, w.outside, "tcp", nodeAddr+":30001")
+	w.configure(&model.KubeProxySettings{NodePorts: model.NodePortAddresses{Primary: true}})
+	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30001")
 	refused("with primary", floating+":30001")
 	w.self = &model.Node{Name: w.self.Name, Proxy: w.self.Proxy}
 	w.apply()
 	for _, at := range []string{nodeAddr, floating} { // kube-proxy has no range then
-		netnstest.MustAsk(t, w.outside, "tcp", at+":30001")
+		netnstest.MustEcho(t, w.outside, "tcp", at+":30001")
 	}
 
 	w.run(w.node, "nft list ruleset")
@@ -101,20 +101,20 @@ func TestAgentThatKnowsNothingOfPodsKeepsTheirAddresses(t *testing.T) {
 	w.serve(2)
 	netnstest.ServeTCP(t, w.outside, farPod, farPod+":8080")
 	local := w.service("local", 2, func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }, farPod)
-	w.configure(&model.ProxySettings{})
+	w.configure(&model.KubeProxySettings{})
 	w.apply(w.service("web", 1, nil, "10.244.1.2"), local)
-	if a := netnstest.MustAsk(t, w.outside, "tcp", "10.96.0.1:80"); a.Peer.String() != outsideAddr {
+	if a := netnstest.MustEcho(t, w.outside, "tcp", "10.96.0.1:80"); a.Peer.String() != outsideAddr {
 		t.Errorf("a client that may be a pod is seen as %s", a.Peer)
 	}
-	if a := netnstest.MustAsk(t, w.pod(2), "tcp", nodeAddr+":30002"); a.Peer.String() != "10.244.1.2" {
+	if a := netnstest.MustEcho(t, w.pod(2), "tcp", nodeAddr+":30002"); a.Peer.String() != "10.244.1.2" {
 		t.Errorf("a pod of the Node's range is seen as %s", a.Peer)
 	}
 
 	// The agent also runs on the nodes of `minato up`, whose pod links have names like this one.
 	w.run(w.node, "ip link set pod2 down", "ip link set pod2 name pod0123456789ab up",
 		"ip route replace 10.244.1.2 dev pod0123456789ab")
-	w.configure(&model.ProxySettings{DetectLocal: model.LocalByBridge, BridgeInterface: "pod0123456789ab"})
-	if a := netnstest.MustAsk(t, w.outside, "tcp", "10.96.0.1:80"); a.Peer.String() != nodeAddr {
+	w.configure(&model.KubeProxySettings{DetectLocal: model.LocalByBridge, BridgeInterface: "pod0123456789ab"})
+	if a := netnstest.MustEcho(t, w.outside, "tcp", "10.96.0.1:80"); a.Peer.String() != nodeAddr {
 		t.Errorf("a client from outside is seen as %s", a.Peer)
 	}
 	w.run(w.node, "nft list ruleset")

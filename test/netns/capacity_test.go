@@ -49,7 +49,7 @@ func (w *world) countsElements() bool {
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	_, counts, err := conn.Count(nfnl.IPv4, kernel.DefaultTable, rules.SetAff)
+	_, counts, err := conn.Count(nfnl.IPv4, kernel.DefaultTable, rules.SetAffinity)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func (w *world) running(clients int, counts bool) (log *records) {
 	w.t.Helper()
 	w.dp.Close()
 	log = &records{}
-	cfg := kernel.Config{Netns: w.node, AffinityClients: clients, Log: slog.New(slog.NewTextHandler(log, nil))}
+	cfg := kernel.Config{Netns: w.node, MaxAffinityClients: clients, Log: slog.New(slog.NewTextHandler(log, nil))}
 	if !counts {
 		conn, err := nfnl.Open(w.node)
 		if err != nil {
@@ -91,8 +91,8 @@ func (w *world) running(clients int, counts bool) (log *records) {
 // problem waits until the applier says something, or nothing any more.
 func (w *world) problem(want string) {
 	w.t.Helper()
-	for deadline := time.Now().Add(netnstest.Wait); ; time.Sleep(50 * time.Millisecond) {
-		got := w.dp.Problem()
+	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(50 * time.Millisecond) {
+		got := w.dp.AffinityWarning()
 		if strings.Contains(got, want) && (want != "" || got == "") {
 			return
 		}
@@ -107,10 +107,10 @@ func (w *world) problem(want string) {
 func (v visitors) visitUntilFull(to string) {
 	v.w.t.Helper()
 	want := fmt.Sprintf("no room for more than %d clients", len(v.addrs)-1)
-	for deadline := time.Now().Add(netnstest.Wait); !strings.Contains(v.w.dp.Problem(), want); {
+	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(v.w.dp.AffinityWarning(), want); {
 		v.visit(to)
 		if time.Now().After(deadline) {
-			v.w.t.Fatalf("the applier says %q, want %q", v.w.dp.Problem(), want)
+			v.w.t.Fatalf("the applier says %q, want %q", v.w.dp.AffinityWarning(), want)
 		}
 	}
 }

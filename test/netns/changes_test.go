@@ -23,8 +23,8 @@ import (
 // elements counts the changes of elements that another process sees.
 func (w *world) listing() string {
 	w.t.Helper()
-	need.Program(w.t, "nft")
-	out, err := netnstest.Try(w.node, "sh", "-c", "nft --handle list ruleset 2>/dev/null")
+	need.RequireBinary(w.t, "nft")
+	out, err := netnstest.TryRun(w.node, "sh", "-c", "nft --handle list ruleset 2>/dev/null")
 	if err != nil {
 		w.t.Fatalf("nft list ruleset: %v\n%s", err, out)
 	}
@@ -63,7 +63,7 @@ func TestScalingUnderTrafficFailsNoConnection(t *testing.T) {
 					return
 				default:
 				}
-				if _, err := netnstest.Ask(client, "tcp", "10.96.0.1:80"); err != nil {
+				if _, err := netnstest.Echo(client, "tcp", "10.96.0.1:80"); err != nil {
 					failed.Add(1)
 					t.Log(err)
 				}
@@ -89,7 +89,7 @@ func TestRestartAdoptsWhatIsThere(t *testing.T) {
 	sticky := func(s *model.Service) { s.SessionAffinity = time10m }
 	w.apply(w.service("web", 1, nil, "10.244.1.2", "10.244.1.3"),
 		w.service("sticky", 2, sticky, "10.244.1.2", "10.244.1.3"))
-	remembered := netnstest.MustAsk(t, client, "tcp", "10.96.0.2:80").Name
+	remembered := netnstest.MustEcho(t, client, "tcp", "10.96.0.2:80").Name
 	before := w.listing()
 	w.dp.Close()
 
@@ -99,7 +99,7 @@ func TestRestartAdoptsWhatIsThere(t *testing.T) {
 	if withoutCounters(before) != withoutCounters(after) {
 		t.Errorf("the restart changed the tables:\n%s", netnstest.Diff(before, after))
 	}
-	if a := netnstest.MustAsk(t, client, "tcp", "10.96.0.2:80"); a.Name != remembered {
+	if a := netnstest.MustEcho(t, client, "tcp", "10.96.0.2:80"); a.Name != remembered {
 		t.Errorf("affinity is lost: %s after %s", a.Name, remembered)
 	}
 }
@@ -111,7 +111,9 @@ func TestRestartDeletesWhatIsGoneOnceTheSnapshotIsComplete(t *testing.T) {
 	w.dp.Close()
 
 	w.dp = w.open()
-	incomplete := model.Empty().With(func(e *model.Edit) { e.SetService(w.service("web", 1, nil, "10.244.1.2")) }).On(
+	incomplete := model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e.SetService(w.service("web", 1, nil, "10.244.1.2"))
+	}).ForNode(
 		w.self)
 	for _, f := range []func() error{
 		func() error { _, err := w.dp.Program(context.Background(), incomplete); return err },
@@ -121,7 +123,7 @@ func TestRestartDeletesWhatIsGoneOnceTheSnapshotIsComplete(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	netnstest.MustAsk(t, w.node, "tcp", "10.96.0.2:80")
+	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.2:80")
 	w.snap = incomplete
 	w.apply()
 	if strings.Contains(w.listing(), "10.96.0.2 ") {
@@ -157,8 +159,8 @@ func TestTamperingIsFoundAndRepaired(t *testing.T) {
 			if d := w.differences(); len(d) > 0 {
 				t.Errorf("after: %v", d)
 			}
-			netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
-			netnstest.MustAsk(t, w.outside, "tcp", nodeAddr+":30001")
+			netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
+			netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30001")
 		})
 	}
 }
@@ -166,8 +168,8 @@ func TestTamperingIsFoundAndRepaired(t *testing.T) {
 // observed looks for changes by others, until it is time for that.
 func (w *world) observed(want bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(netnstest.Wait); ; time.Sleep(10 * time.Millisecond) {
-		differs, err := w.dp.Observe(context.Background())
+	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(10 * time.Millisecond) {
+		differs, err := w.dp.DetectDrift(context.Background())
 		switch {
 		case err != nil:
 			w.t.Fatal(err)
@@ -189,7 +191,7 @@ func TestObservingAgainFindsLaterTampering(t *testing.T) {
 	w.run(w.node, "nft flush map ip minato ep")
 	w.observed(true)
 	w.programmed()
-	netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
+	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
 }
 
 // The number of commits alone would not tell: the tampering moves the generation, and the commit after it does too.
@@ -250,7 +252,7 @@ func TestRemoveLeavesNothingAndCloseLeavesAll(t *testing.T) {
 	w.serve(2)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
 	w.dp.Close()
-	netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
+	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
 }
 
 func TestTableOfAnotherVersionIsReplacedWithoutAGap(t *testing.T) {
@@ -274,7 +276,7 @@ func TestTableOfAnotherVersionIsReplacedWithoutAGap(t *testing.T) {
 	}
 
 	w.dp = w.open()
-	if _, err := w.dp.Program(context.Background(), model.Empty().On(w.self)); err != nil {
+	if _, err := w.dp.Program(context.Background(), model.EmptySnapshot().ForNode(w.self)); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(w.listing(), "chain theirs") {
@@ -285,7 +287,7 @@ func TestTableOfAnotherVersionIsReplacedWithoutAGap(t *testing.T) {
 	if strings.Contains(w.listing(), "chain theirs") {
 		t.Error("not replaced")
 	}
-	netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
+	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
 	if d := w.differences(); len(d) > 0 {
 		t.Errorf("differences: %v", d)
 	}
@@ -301,7 +303,7 @@ func TestNewNodeAddressServesNodePorts(t *testing.T) {
 	w.self = &moved
 	w.apply()
 	for _, addr := range []string{"172.30.0.12", nodeAddr} {
-		if a := netnstest.MustAsk(t, w.outside, "tcp", addr+":30001"); a.Peer.String() != "172.30.0.12" {
+		if a := netnstest.MustEcho(t, w.outside, "tcp", addr+":30001"); a.Peer.String() != "172.30.0.12" {
 			t.Errorf("%s: the pod saw %s, want the node's first address", addr, a.Peer)
 		}
 	}

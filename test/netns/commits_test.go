@@ -93,11 +93,11 @@ func TestLargeChangesAreCommittedInParts(t *testing.T) {
 	}
 	changes("all at once", func() { w.apply(all...) })
 	changes("all gone", func() {
-		w.snap = w.snap.With(func(e *model.Edit) {
+		w.snap = w.snap.Edit(func(e *model.Editor) {
 			for _, s := range all {
 				e.DeleteService(s.Name)
 			}
-		}).On(w.self)
+		}).ForNode(w.self)
 		w.programmed()
 	})
 }
@@ -155,25 +155,25 @@ func TestServiceThatTheKernelRefusesDoesNotHoldUpTheOthers(t *testing.T) {
 	k.add.AddElements(nfnl.IPv4, kernel.DefaultTable, "svc", others...)
 	k.delete.DeleteElements(nfnl.IPv4, kernel.DefaultTable, "svc", others...)
 	broken := w.service("broken", 3, nil, "10.244.1.3")
-	w.snap = w.snap.With(func(e *model.Edit) {
+	w.snap = w.snap.Edit(func(e *model.Editor) {
 		for _, s := range []*model.Service{w.service("before", 2, nil, "10.244.1.3"), broken,
 			w.service("later", 4, nil, "10.244.1.3")} {
 			e.SetService(s)
 		}
-	}).On(w.self)
+	}).ForNode(w.self)
 	failed, err := w.dp.Program(context.Background(), w.snap)
 	var refusal *nfnl.Error
 	if err != nil || len(failed) != 1 || !errors.As(failed[broken.Name], &refusal) {
 		t.Errorf("failed %v, err %v", failed, err)
 	}
 	for _, at := range []string{"10.96.0.2:80", "10.96.0.4:80", nodeAddr + ":30002"} {
-		if a := netnstest.MustAsk(t, w.outside, "tcp", at); a.Name != "10.244.1.3" {
+		if a := netnstest.MustEcho(t, w.outside, "tcp", at); a.Name != "10.244.1.3" {
 			t.Errorf("%s is answered by %s", at, a.Name)
 		}
 	}
 	w.observed(true)
 	w.programmed()
-	if a := netnstest.MustAsk(t, w.node, "tcp", "10.96.0.3:80"); a.Name != "10.244.1.3" {
+	if a := netnstest.MustEcho(t, w.node, "tcp", "10.96.0.3:80"); a.Name != "10.244.1.3" {
 		t.Errorf("answered by %s", a.Name)
 	}
 	if d := w.differences(); len(d) > 0 {

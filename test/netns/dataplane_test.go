@@ -28,7 +28,7 @@ func TestClusterIPFromPodAndNode(t *testing.T) {
 			ns           netns.NS
 		}{{"pod", "10.244.1.9", client}, {"node", nodeAddr, w.node}} {
 			t.Run(network+" from "+from.name, func(t *testing.T) {
-				a := netnstest.MustAsk(t, from.ns, network, "10.96.0.1:80")
+				a := netnstest.MustEcho(t, from.ns, network, "10.96.0.1:80")
 				if !strings.HasPrefix(a.Name, "10.244.1.") || a.Peer.String() != from.seenAs {
 					t.Errorf("answered by %s, which saw %s; want it to see %s", a.Name, a.Peer, from.seenAs)
 				}
@@ -42,7 +42,7 @@ func TestNodePortFromOutsideComesFromTheNodesAddress(t *testing.T) {
 	w.serve(2)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
 	for _, network := range []string{"tcp", "udp"} {
-		a := netnstest.MustAsk(t, w.outside, network, nodeAddr+":30001")
+		a := netnstest.MustEcho(t, w.outside, network, nodeAddr+":30001")
 		if a.Peer.String() != nodeAddr {
 			t.Errorf("%s: the pod saw %s, want the node's address", network, a.Peer)
 		}
@@ -53,7 +53,7 @@ func TestPodReachesItselfByItsServiceUnderTheNodesAddress(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
-	a := netnstest.MustAsk(t, w.pod(2), "tcp", "10.96.0.1:80")
+	a := netnstest.MustEcho(t, w.pod(2), "tcp", "10.96.0.1:80")
 	if a.Name != "10.244.1.2" || a.Peer.String() != nodeAddr {
 		t.Errorf("answered by %s, which saw %s", a.Name, a.Peer)
 	}
@@ -75,7 +75,7 @@ func TestServiceWithoutEndpointsRefusesAtOnce(t *testing.T) {
 		{w.outside, "tcp", nodeAddr + ":30001", syscall.ECONNREFUSED},
 		{w.outside, "udp", nodeAddr + ":30001", syscall.ECONNREFUSED},
 	} {
-		if _, err := netnstest.Ask(c.from, c.network, c.address); !errors.Is(err, c.want) {
+		if _, err := netnstest.Echo(c.from, c.network, c.address); !errors.Is(err, c.want) {
 			t.Errorf("%s %s from %s: got %v, want %v", c.network, c.address, c.from, err, c.want)
 		}
 	}
@@ -86,10 +86,10 @@ func TestRestOfTheServiceRange(t *testing.T) {
 	w.serve(2)
 	client := w.pod(9)
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
-	if _, err := netnstest.Ask(client, "tcp", "10.96.0.1:81"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := netnstest.Echo(client, "tcp", "10.96.0.1:81"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a port that is none: got %v, want connection refused", err)
 	}
-	if _, err := netnstest.AskBriefly(client, "tcp", "10.96.0.77:80"); !timedOut(err) {
+	if _, err := netnstest.EchoWithShortTimeout(client, "tcp", "10.96.0.77:80"); !timedOut(err) {
 		t.Errorf("an address that is none: got %v, want silence", err)
 	}
 }
@@ -99,14 +99,14 @@ func TestPolicyLocalKeepsTheClientsAddressAndDropsWhereNoEndpointIs(t *testing.T
 	w.serve(2)
 	local := func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }
 	w.apply(w.service("here", 1, local, "10.244.1.2"), w.service("there", 2, local, farPod))
-	if a := netnstest.MustAsk(t, w.outside, "tcp", nodeAddr+":30001"); a.Peer.String() != outsideAddr {
+	if a := netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30001"); a.Peer.String() != outsideAddr {
 		t.Errorf("the pod saw %s, want the client's address", a.Peer)
 	}
-	if _, err := netnstest.AskBriefly(w.outside, "tcp", nodeAddr+":30002"); !timedOut(err) {
+	if _, err := netnstest.EchoWithShortTimeout(w.outside, "tcp", nodeAddr+":30002"); !timedOut(err) {
 		t.Errorf("without an endpoint on the node: got %v, want silence", err)
 	}
 	netnstest.ServeTCP(t, w.outside, farPod, farPod+":8080")
-	if a := netnstest.MustAsk(t, w.pod(9), "tcp", nodeAddr+":30002"); a.Name != farPod {
+	if a := netnstest.MustEcho(t, w.pod(9), "tcp", nodeAddr+":30002"); a.Name != farPod {
 		t.Errorf("from a pod of the node: answered by %s, want %s", a.Name, farPod)
 	}
 }
@@ -118,14 +118,14 @@ func TestLoadBalancerAddressServesClientsInRangeOnly(t *testing.T) {
 	w.run(w.outside, "ip route add 172.30.0.200/31 via "+nodeAddr)
 	w.apply(w.service("open", 1, balanced("172.30.0.200:80"), "10.244.1.2"),
 		w.service("guarded", 2, balanced("172.30.0.201:80", "10.0.0.0/8", "192.0.2.0/24"), "10.244.1.2"))
-	if a := netnstest.MustAsk(t, w.outside, "tcp", "172.30.0.200:80"); a.Peer.String() != nodeAddr {
+	if a := netnstest.MustEcho(t, w.outside, "tcp", "172.30.0.200:80"); a.Peer.String() != nodeAddr {
 		t.Errorf("the pod saw %s, want the node's address", a.Peer)
 	}
-	netnstest.MustAsk(t, client, "tcp", "172.30.0.201:80")
-	if _, err := netnstest.AskBriefly(w.outside, "tcp", "172.30.0.201:80"); !timedOut(err) {
+	netnstest.MustEcho(t, client, "tcp", "172.30.0.201:80")
+	if _, err := netnstest.EchoWithShortTimeout(w.outside, "tcp", "172.30.0.201:80"); !timedOut(err) {
 		t.Errorf("a client out of range: got %v, want silence", err)
 	}
-	netnstest.MustAsk(t, w.outside, "tcp", nodeAddr+":30002") // ranges do not hold for node ports
+	netnstest.MustEcho(t, w.outside, "tcp", nodeAddr+":30002") // ranges do not hold for node ports
 	w.listing()
 }
 
@@ -153,8 +153,8 @@ func TestSourceRangesNarrowWidenSplitAndJoin(t *testing.T) {
 	} {
 		w.apply(w.service("web", 1, balanced("172.30.0.200:80", c.ranges...), "10.244.1.2"))
 		if c.admits {
-			netnstest.MustAsk(t, w.outside, "tcp", "172.30.0.200:80")
-		} else if _, err := netnstest.AskBriefly(w.outside, "tcp", "172.30.0.200:80"); !timedOut(err) {
+			netnstest.MustEcho(t, w.outside, "tcp", "172.30.0.200:80")
+		} else if _, err := netnstest.EchoWithShortTimeout(w.outside, "tcp", "172.30.0.200:80"); !timedOut(err) {
 			t.Errorf("with %v: got %v, want silence", c.ranges, err)
 		}
 	}
@@ -169,7 +169,7 @@ func TestBalanceIsEven(t *testing.T) {
 	const n = 900
 	got := map[string]int{}
 	for range n {
-		got[netnstest.MustAsk(t, client, "tcp", "10.96.0.1:80").Name]++
+		got[netnstest.MustEcho(t, client, "tcp", "10.96.0.1:80").Name]++
 	}
 	for _, pod := range []string{"10.244.1.2", "10.244.1.3", "10.244.1.4"} {
 		if got[pod] < 230 || got[pod] > 370 { // 300, five standard deviations of 14 to either side
@@ -194,17 +194,17 @@ func TestIPv6(t *testing.T) {
 	}
 	w.apply(w.service("web", 1, dual, "fd00:244:1::2"))
 	for _, network := range []string{"tcp", "udp"} {
-		if a := netnstest.MustAsk(t, client, network, "[fd00:96::1]:80"); a.Peer.String() != "fd00:244:1::9" {
+		if a := netnstest.MustEcho(t, client, network, "[fd00:96::1]:80"); a.Peer.String() != "fd00:244:1::9" {
 			t.Errorf("%s: the pod saw %s", network, a.Peer)
 		}
-		if a := netnstest.MustAsk(t, w.outside, network, "["+nodeAddr6+"]:30001"); a.Peer.String() != nodeAddr6 {
+		if a := netnstest.MustEcho(t, w.outside, network, "["+nodeAddr6+"]:30001"); a.Peer.String() != nodeAddr6 {
 			t.Errorf("%s node port: the pod saw %s, want the node's address", network, a.Peer)
 		}
 	}
-	if _, err := netnstest.Ask(client, "tcp", "10.96.0.1:80"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := netnstest.Echo(client, "tcp", "10.96.0.1:80"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("IPv4 frontend without IPv4 endpoints: got %v, want connection refused", err)
 	}
-	if _, err := netnstest.Ask(client, "tcp", "[fd00:96::1]:81"); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := netnstest.Echo(client, "tcp", "[fd00:96::1]:81"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a port that is none: got %v, want connection refused", err)
 	}
 }
@@ -217,9 +217,9 @@ func TestAffinityHoldsUntilTheEndpointGoes(t *testing.T) {
 	w.apply(w.service("web", 1, sticky, "10.244.1.2", "10.244.1.3", "10.244.1.4"))
 	stays := func() string {
 		t.Helper()
-		first := netnstest.MustAsk(t, client, "tcp", "10.96.0.1:80").Name
+		first := netnstest.MustEcho(t, client, "tcp", "10.96.0.1:80").Name
 		for range 30 {
-			if a := netnstest.MustAsk(t, client, "tcp", "10.96.0.1:80"); a.Name != first {
+			if a := netnstest.MustEcho(t, client, "tcp", "10.96.0.1:80"); a.Name != first {
 				t.Fatalf("answered by %s after %s", a.Name, first)
 			}
 		}
@@ -268,14 +268,14 @@ func TestLoadBalancerAddressAnswersPings(t *testing.T) {
 	w.apply(w.service("web", 1, lb, "10.244.1.2", "fd00:244:1::2"))
 	for _, addr := range []string{"172.30.0.200", "fd00:31::200"} {
 		for _, from := range []netns.NS{w.outside, client, w.node} {
-			if err := ping(from, addr, netnstest.Wait); err != nil {
+			if err := ping(from, addr, netnstest.LongTimeout); err != nil {
 				t.Errorf("ping %s from %s: %v", addr, from, err)
 			}
 		}
 	}
 	w.apply(w.service("web", 1, nil, "10.244.1.2"))
 	for _, addr := range []string{"172.30.0.200", "fd00:31::200"} {
-		if err := ping(client, addr, netnstest.Brief); err == nil {
+		if err := ping(client, addr, netnstest.ShortTimeout); err == nil {
 			t.Errorf("%s answers, and is nobody's any more", addr)
 		}
 	}
@@ -295,11 +295,11 @@ func TestUndefinedPortOfALoadBalancerAddressIsNotPassedOn(t *testing.T) {
 	}
 	w.apply(w.service("balanced", 1, balanced("192.0.2.6:80"), "10.244.1.2"),
 		w.service("external", 2, external, "10.244.1.2"))
-	netnstest.MustAsk(t, client, "tcp", "192.0.2.6:80")
-	if _, err := netnstest.AskBriefly(client, "tcp", "192.0.2.6:81"); !timedOut(err) {
+	netnstest.MustEcho(t, client, "tcp", "192.0.2.6:80")
+	if _, err := netnstest.EchoWithShortTimeout(client, "tcp", "192.0.2.6:81"); !timedOut(err) {
 		t.Errorf("another port of a load balancer's address: got %v, want silence", err)
 	}
-	if a := netnstest.MustAsk(t, client, "tcp", "192.0.2.7:81"); a.Name != "192.0.2.7" {
+	if a := netnstest.MustEcho(t, client, "tcp", "192.0.2.7:81"); a.Name != "192.0.2.7" {
 		t.Errorf("another port of an external IP: answered by %s, want the machine that has the address", a.Name)
 	}
 }

@@ -53,7 +53,7 @@ func (c client) ask(within time.Duration) (string, error) {
 
 func (c client) expect(want string) {
 	c.t.Helper()
-	if got, err := c.ask(netnstest.Wait); err != nil || got != want {
+	if got, err := c.ask(netnstest.LongTimeout); err != nil || got != want {
 		c.t.Errorf("%s is answered by %q (%v), want %s", c.RemoteAddr(), got, err, want)
 	}
 }
@@ -61,7 +61,7 @@ func (c client) expect(want string) {
 func (c client) expectRefused() {
 	c.t.Helper()
 	for range 2 { // the first write after an ICMP error may report that of the packet before
-		if got, err := c.ask(netnstest.Wait); !errors.Is(err, syscall.ECONNREFUSED) {
+		if got, err := c.ask(netnstest.LongTimeout); !errors.Is(err, syscall.ECONNREFUSED) {
 			c.t.Errorf("%s: got %q (%v), want connection refused", c.RemoteAddr(), got, err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestFlowsAreToldAsTheyBeginAndWithTheirState(t *testing.T) {
 	}()
 	to := netip.MustParseAddrPort("10.96.0.1:80")
 	var first nfnl.Flow
-	deadline := time.After(netnstest.Wait)
+	deadline := time.After(netnstest.LongTimeout)
 	for first.Dst != to { // the watch begins when it does: connect until one is told of
 		conn, err := w.node.DialContext(t.Context(), "tcp", to.String())
 		if err != nil {
@@ -112,7 +112,7 @@ func TestFlowsAreToldAsTheyBeginAndWithTheirState(t *testing.T) {
 	for protocol, want := range map[model.Protocol][]string{model.TCP: half, model.UDP: {nfnl.Replied}} {
 		found := false
 		if err := c.Flows(nfnl.IPv4, uint8(protocol), func(f nfnl.Flow) {
-			found = found || f.Dst == to && slices.Contains(want, f.State) && f.Left > 0 &&
+			found = found || f.Dst == to && slices.Contains(want, f.State) && f.TTL > 0 &&
 				f.ReplySrc.String() == "10.244.1.2:8080"
 		}); err != nil || !found {
 			t.Errorf("%s: no flow is %s (%v)", protocol, want, err)
@@ -194,7 +194,7 @@ func TestADNSFlowThatWasJustUsedMovesASecondLater(t *testing.T) {
 	began := time.Now()
 	busy.expect("10.244.1.2")
 	w.apply(w.service("web", 1, dns, "10.244.1.3"))
-	if got, err := busy.ask(netnstest.Wait); got != "10.244.1.2" && time.Since(began) < 900*time.Millisecond {
+	if got, err := busy.ask(netnstest.LongTimeout); got != "10.244.1.2" && time.Since(began) < 900*time.Millisecond {
 		t.Errorf("the flow is gone within its second: %q, %v", got, err)
 	}
 	idle.expect("10.244.1.3")
@@ -246,16 +246,16 @@ func TestFlowsEndWithTheirFrontend(t *testing.T) {
 			client.expect("10.244.1.2")
 		}
 		if c.after == nil {
-			w.snap = w.snap.With(
-				func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) }).On(w.self)
+			w.snap = w.snap.Edit(
+				func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) }).ForNode(w.self)
 			w.programmed()
 		} else {
 			w.apply(w.service("web", 1, c.after, "10.244.1.2"))
 		}
 		for at, client := range clients {
-			ended, within := slices.Contains(c.ended, at), netnstest.Wait
+			ended, within := slices.Contains(c.ended, at), netnstest.LongTimeout
 			if ended {
-				within = netnstest.Brief
+				within = netnstest.ShortTimeout
 			}
 			if by, err := client.ask(within); ended == (err == nil) {
 				t.Errorf("%s: %s is answered by %q (%v), want an end: %t", c.name, at, by, err, ended)
@@ -305,7 +305,7 @@ func TestFlowsOfLiveEndpointsAreLeftAlone(t *testing.T) {
 	var names []string
 	for range 8 {
 		c := w.client(t, w.pod(9), "10.96.0.1:80")
-		name, err := c.ask(netnstest.Wait)
+		name, err := c.ask(netnstest.LongTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -350,7 +350,7 @@ func TestRestartLeavesFlowsAlone(t *testing.T) {
 	w.apply(w.service("web", 1, everywhere, "10.244.1.2", "10.244.1.3", "fd00:244:1::2"))
 	for i := range 10 {
 		to := []string{"10.96.0.1:80", "[fd00:96::1]:80", nodeAddr + ":30001"}[i%3]
-		if _, err := w.client(t, w.pod(9), to).ask(netnstest.Wait); err != nil {
+		if _, err := w.client(t, w.pod(9), to).ask(netnstest.LongTimeout); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -397,10 +397,10 @@ func TestAConnectionThatMetTwoTablesGetsThrough(t *testing.T) {
 	w.serve(5)
 	w.apply(w.service("web", 1, nil, "10.244.1.5"))
 	w.run(w.pod(5), "ip route add blackhole "+outsideAddr)
-	need.Program(t, "nft")
+	need.RequireBinary(t, "nft")
 	w.run(w.node, "nft flush chain ip minato postrouting")
 	var err error
-	if w.dp, err = kernel.Open(kernel.Config{Netns: w.node, AffinityClients: 7}); err != nil {
+	if w.dp, err = kernel.Open(kernel.Config{Netns: w.node, MaxAffinityClients: 7}); err != nil {
 		t.Fatal(err)
 	}
 	defer w.dp.Close()

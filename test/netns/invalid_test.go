@@ -69,7 +69,7 @@ func TestSegmentsOutOfOrderDoNotReachTheClientUntranslated(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_ = seen.SetReadDeadline(time.Now().Add(netnstest.Wait))
+	_ = seen.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 	for buf := make([]byte, 1500); ; {
 		n, from, err := seen.ReadFrom(buf)
 		if err != nil {

@@ -19,7 +19,7 @@ import (
 func inBothForms(t *testing.T, test func(*testing.T)) {
 	for name, lacks := range map[string]string{"usual": "", "without numgen and fib": "numgen,fib"} {
 		t.Run(name, func(t *testing.T) {
-			t.Setenv(nfnl.LacksVariable, lacks)
+			t.Setenv(nfnl.UnsupportedExprsEnv, lacks)
 			test(t)
 		})
 	}
@@ -59,7 +59,7 @@ func TestConnectionsSpreadAsEvenlyAsChanceAllows(t *testing.T) {
 				want[name] = 1 / float64(backends)
 			}
 			expect(want, limit, func() (string, error) {
-				answer, err := netnstest.Ask(w.pod(9), "tcp", "10.96.0.2:80")
+				answer, err := netnstest.Echo(w.pod(9), "tcp", "10.96.0.2:80")
 				return answer.Name, err
 			})
 		}
@@ -73,7 +73,7 @@ func TestNodePortsFollowTheAddressesOfTheMachine(t *testing.T) {
 	inBothForms(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.serve(2)
-		w.configure(&model.ProxySettings{})
+		w.configure(&model.KubeProxySettings{})
 		w.apply(w.service("web", 1, nil, "10.244.1.2"))
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
@@ -86,7 +86,7 @@ func TestNodePortsFollowTheAddressesOfTheMachine(t *testing.T) {
 		} {
 			w.run(w.node, step.change)
 			for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-				if a, err := netnstest.AskBriefly(w.pod(9), "tcp", "203.0.113.5:30001"); a.Name == step.answerer {
+				if a, err := netnstest.EchoWithShortTimeout(w.pod(9), "tcp", "203.0.113.5:30001"); a.Name == step.answerer {
 					break
 				} else if time.Now().After(deadline) {
 					t.Fatalf("after %s: %+v, %v", step.change, a, err)

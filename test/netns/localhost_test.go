@@ -37,14 +37,14 @@ func TestNodePortsAtTheLoopback(t *testing.T) {
 		t.Fatal(err)
 	}
 	for at, want := range map[string]string{"127.0.0.1:30001": nodeAddr, "[::1]:30001": nodeAddr6} {
-		if a := netnstest.MustAsk(t, w.node, "tcp", at); a.Peer.String() != want {
+		if a := netnstest.MustEcho(t, w.node, "tcp", at); a.Peer.String() != want {
 			t.Errorf("%s: the pod saw %s, want the node's address", at, a.Peer)
 		}
 	}
-	if a := netnstest.MustAsk(t, w.node, "udp", "127.0.0.1:30001"); a.Peer.String() != nodeAddr {
+	if a := netnstest.MustEcho(t, w.node, "udp", "127.0.0.1:30001"); a.Peer.String() != nodeAddr {
 		t.Errorf("UDP: the pod saw %s, want the node's address", a.Peer)
 	}
-	if _, err := netnstest.Ask(w.node, "tcp", "127.0.0.1:30002"); !errors.Is(err, syscall.ECONNRESET) {
+	if _, err := netnstest.Echo(w.node, "tcp", "127.0.0.1:30002"); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("without an endpoint: got %v, want a reset", err)
 	}
 	for _, line := range strings.Split(strings.TrimSpace(netnstest.Run(t, w.node, "sysctl", "-a", "-r", "route_localnet")),

@@ -46,10 +46,10 @@ func TestTheKernelCountsConnectionsByWhatBecomesOfThem(t *testing.T) {
 	w.apply(w.service("web", 1, nil, "10.244.1.2"), w.service("empty", 2, nil))
 	before := figures(t, w.dp)
 	for range 5 {
-		netnstest.MustAsk(t, w.pod(9), "tcp", "10.96.0.1:80")
+		netnstest.MustEcho(t, w.pod(9), "tcp", "10.96.0.1:80")
 	}
 	for range 3 {
-		if _, err := netnstest.Ask(w.pod(9), "tcp", "10.96.0.2:80"); !errors.Is(err, syscall.ECONNREFUSED) {
+		if _, err := netnstest.Echo(w.pod(9), "tcp", "10.96.0.2:80"); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("got %v, want connection refused", err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestMetricsTellWhatWasProgrammed(t *testing.T) {
 	c := w.client(t, w.pod(9), "10.96.0.1:80")
 	c.expect("10.244.1.2")
 	before := figures(t, w.dp)
-	cause := func(s *model.Service) { s.Slices[0].Triggered = time.Now() }
+	cause := func(s *model.Service) { s.Slices[0].TriggeredAt = time.Now() }
 	w.apply(w.service("web", 1, cause, "10.244.1.3"))
 	c.expect("10.244.1.3")
 	after := figures(t, w.dp)

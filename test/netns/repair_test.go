@@ -29,7 +29,7 @@ func TestWhatSomebodyDeletesIsBack(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.serve(2)
-	snap := model.Empty().With(func(e *model.Edit) {
+	snap := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetService(w.service("web", 1, nil, "10.244.1.2"))
 	})
@@ -40,25 +40,25 @@ func TestWhatSomebodyDeletesIsBack(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- loop.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
-	wait, stop := context.WithTimeout(ctx, netnstest.Wait)
+	wait, stop := context.WithTimeout(ctx, netnstest.LongTimeout)
 	defer stop()
-	if err := board.Wait(wait, status.Reached(snap.Revision)); err != nil {
+	if err := board.Wait(wait, status.ReachedRevision(snap.Revision)); err != nil {
 		t.Fatal(err)
 	}
-	netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
+	netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
 	// The differences end when the loop has read the kernel, which is a moment before it writes the elements.
 	repaired := func() bool {
-		_, err := netnstest.AskBriefly(w.node, "tcp", "10.96.0.1:80")
+		_, err := netnstest.EchoWithShortTimeout(w.node, "tcp", "10.96.0.1:80")
 		return err == nil && len(w.differences()) == 0
 	}
 	for _, command := range []string{"nft flush map ip minato svc", "nft flush chain ip minato output",
 		"nft delete table ip minato", "nft flush ruleset"} {
 		w.run(w.node, command)
-		for deadline := time.Now().Add(netnstest.Wait); !repaired(); time.Sleep(20 * time.Millisecond) {
+		for deadline := time.Now().Add(netnstest.LongTimeout); !repaired(); time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("not repaired after %s: %v", command, w.differences())
 			}
 		}
-		netnstest.MustAsk(t, w.node, "tcp", "10.96.0.1:80")
+		netnstest.MustEcho(t, w.node, "tcp", "10.96.0.1:80")
 	}
 }

@@ -30,7 +30,7 @@ import (
 type drainWorld struct {
 	*world
 	drainer        *drainer.Drainer
-	inherited      *reset.Inherited
+	inherited      *reset.InheritedConns
 	stopDrainer    func()
 	report         func(problem string) // gets the problems of the resets
 	remote, behind netns.NS
@@ -73,7 +73,7 @@ func newDrainWorld(t *testing.T) *drainWorld {
 // startDrainer starts a Drainer as a new process would.
 func (w *drainWorld) startDrainer() {
 	report := w.report
-	r := reset.New(reset.Config{Netns: w.node, Dataplane: w.dp, Report: func(problem string) {
+	r := reset.New(reset.Config{Netns: w.node, Dataplane: w.dp, ReportProblem: func(problem string) {
 		if problem != "" {
 			report(problem)
 		}
@@ -82,7 +82,7 @@ func (w *drainWorld) startDrainer() {
 	if w.inherited, err = reset.OpenInherited(w.node, w.dp); err != nil {
 		w.t.Fatal(err)
 	}
-	d := drainer.New(drainer.Config{Tables: []drainer.Table{r}, Inherited: w.inherited,
+	d := drainer.New(drainer.Config{Tables: []drainer.ConnTable{r}, Inherited: w.inherited,
 		Paused: func() bool { return false }, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil))})
 
 	ctx, cancel := context.WithCancel(w.t.Context())
@@ -118,13 +118,13 @@ func (w *drainWorld) hasTable(name string) bool {
 }
 
 func (w *drainWorld) beyond(name, net4, net6 string) netns.NS {
-	ns := netnstest.Namespace(w.t, name)
-	netnstest.Link(w.t, w.outside, name, net4+"1/24", ns, "eth0", net4+"2/24")
+	ns := netnstest.NewNamespace(w.t, name)
+	netnstest.AddVethPair(w.t, w.outside, name, net4+"1/24", ns, "eth0", net4+"2/24")
 	w.run(w.outside, "ip address add "+net6+"1/64 nodad dev "+name)
 	w.run(ns, "ip address add "+net6+"2/64 nodad dev eth0", "ip route add default via "+net4+"1",
 		"ip route add default via "+net6+"1")
-	netnstest.Settle(w.t, ns)
-	netnstest.Settle(w.t, w.outside)
+	netnstest.WaitForIPv6Addrs(w.t, ns)
+	netnstest.WaitForIPv6Addrs(w.t, w.outside)
 	return ns
 }
 
@@ -150,7 +150,7 @@ type session struct{ client, server net.Conn }
 
 func (w *drainWorld) connect(from netns.NS, local net.Addr, to string) (s session) {
 	w.t.Helper()
-	d := net.Dialer{LocalAddr: local, Timeout: netnstest.Wait, KeepAlive: -1}
+	d := net.Dialer{LocalAddr: local, Timeout: netnstest.LongTimeout, KeepAlive: -1}
 	if err := from.Do(func() (err error) { s.client, err = d.Dial("tcp", to); return err }); err != nil {
 		w.t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func (w *drainWorld) connectAll() (all []session) {
 }
 
 func readByte(c net.Conn) error {
-	c.SetReadDeadline(time.Now().Add(netnstest.Wait))
+	c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 	_, err := c.Read(make([]byte, 1))
 	return err
 }
@@ -242,7 +242,7 @@ func TestClientsOfADeadNodeAreReset(t *testing.T) {
 	for _, s := range all {
 		w.expectReset(s.client)
 	}
-	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.Table) })
+	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.TableName) })
 	if n := len(w.drainer.History()); n != len(all) {
 		t.Errorf("%d of %d connections are reported as ended", n, len(all))
 	}
@@ -314,7 +314,7 @@ func TestAClientThatGetsNoResetIsNotReportedAsEnded(t *testing.T) {
 	w.database(1, nextBackend)
 	w.expectReset(reachable.client)
 	io.WriteString(writer.client, "a query") // the firewall drops the reset too
-	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.Table) })
+	w.await("the rules for the resets are gone", func() bool { return !w.hasTable(reset.TableName) })
 
 	history := w.drainer.History()
 	if len(history) != 1 || history[0].Client.String() != reachable.client.LocalAddr().String() {
@@ -335,13 +335,13 @@ func TestARestartSparesTheConnectionsOfADeletedService(t *testing.T) {
 	w.publish(func() { w.apply(deleted) })
 	old := connect()
 	w.publish(func() {
-		w.snap = w.snap.With(func(e *model.Edit) { e.DeleteService(deleted.Name) })
+		w.snap = w.snap.Edit(func(e *model.Editor) { e.DeleteService(deleted.Name) })
 		w.programmed()
 	})
 
 	w.database(1, remoteBackend)
 	own := connect()
-	w.await("the old connections are recorded", func() bool { return w.hasTable(reset.InheritedTable) })
+	w.await("the old connections are recorded", func() bool { return w.hasTable(reset.InheritedTableName) })
 	w.stopDrainer()
 	w.startDrainer()
 	if err := w.inherited.Prune(); err != nil {
@@ -358,7 +358,9 @@ func TestARestartSparesTheConnectionsOfADeletedService(t *testing.T) {
 		s.client.Close()
 		s.server.Close()
 	}
-	w.await("the record is gone", func() bool { return w.inherited.Prune() == nil && !w.hasTable(reset.InheritedTable) })
+	w.await("the record is gone", func() bool {
+		return w.inherited.Prune() == nil && !w.hasTable(reset.InheritedTableName)
+	})
 }
 
 func TestAUDPClientLeavesASilentNode(t *testing.T) {
@@ -383,11 +385,11 @@ func TestAUDPClientLeavesASilentNode(t *testing.T) {
 	w.publish(func() { w.apply(w.service("quic", 1, nil, remoteBackend[0], nextBackend[0])) })
 	silent := time.Now()
 	w.publish(func() {
-		w.snap = w.snap.WithSilent([]string{"node2"}, model.Empty())
+		w.snap = w.snap.WithDeadNodes([]string{"node2"}, model.EmptySnapshot())
 		w.programmed()
 	})
 	w.await("the next backend answers", func() bool { return answers("next") })
-	if after := time.Since(silent); after < model.StallGrace {
+	if after := time.Since(silent); after < model.StallGracePeriod {
 		t.Errorf("the flow has moved after %s", after)
 	}
 }

@@ -99,14 +99,14 @@ func serveSCTP(t *testing.T, ns netns.NS, addr string, port uint16) {
 // associate sends INIT from a port and returns the last octet of the server that acknowledges it.
 func associate(from netns.NS, port uint16, to string) (server uint32, err error) {
 	at := netip.MustParseAddrPort(to)
-	ctx, cancel := context.WithTimeout(context.Background(), netnstest.Wait)
+	ctx, cancel := context.WithTimeout(context.Background(), netnstest.LongTimeout)
 	defer cancel()
 	c, err := from.DialContext(ctx, sctpNetwork, at.Addr().String())
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(netnstest.Wait))
+	c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	const tag = 4711
 	if _, err := c.Write(chunk{src: port, dst: at.Port(), kind: sctpInit, tag: tag}.marshal()); err != nil {
 		return 0, err

@@ -21,12 +21,12 @@ import (
 func (w *world) startAgent(l conntrack.Limits) {
 	w.t.Helper()
 	l.MaxPerCore = new(0) // the size belongs to the whole machine
-	dp, err := kernel.Open(kernel.Config{Netns: w.node, AllAddrs: true, Limits: &l})
+	dp, err := kernel.Open(kernel.Config{Netns: w.node, NodePortsOnAllAddrs: true, ConntrackLimits: &l})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { dp.Close() })
-	w.dp, w.self.Proxy = dp, &model.ProxySettings{}
+	w.dp, w.self.Proxy = dp, &model.KubeProxySettings{}
 }
 
 // An agent may not know kube-proxy's settings yet when it opens the data path, and --cleanup runs beside kube-proxy.
@@ -75,7 +75,7 @@ func TestLiberalConntrackLetsInvalidSegmentsPass(t *testing.T) {
 		const syn, synAck = 0x02, 0x12
 		from, to := netip.MustParseAddrPort("10.244.1.2:8080"), netip.MustParseAddrPort(outsideAddr+":9")
 		buf, passes := make([]byte, 1500), false
-		_ = seen.SetReadDeadline(time.Now().Add(netnstest.Wait))
+		_ = seen.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 		send := func(flags byte) {
 			if _, err := raw.WriteTo(segment(from, to, 1, flags), &net.IPAddr{IP: to.Addr().AsSlice()}); err != nil {
 				t.Fatal(err)
@@ -103,7 +103,8 @@ func TestNftListsTheRuleset(t *testing.T) {
 	if !json.Valid([]byte(out)) || !strings.Contains(out, "10.244.1.2") {
 		t.Errorf("nft prints:\n%s", out)
 	}
-	if out, err := netnstest.Try(w.node, "sh", "-c", "{ echo flush ruleset; nft list ruleset; } | nft -f -"); err == nil {
+	if out, err := netnstest.TryRun(w.node, "sh", "-c",
+		"{ echo flush ruleset; nft list ruleset; } | nft -f -"); err == nil {
 		t.Errorf("the incomplete rules can be loaded again, and the agent would take them for its own:\n%s", out)
 	}
 }

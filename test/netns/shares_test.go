@@ -50,8 +50,8 @@ func (w *world) gateway(shares ...share) *model.Service {
 }
 
 // gatewayConnections adds up the counters of the Gateway's pools.
-func (w *world) gatewayConnections() (sum kernel.Connections) {
-	pools, err := w.dp.Connections(model.ServiceName{})
+func (w *world) gatewayConnections() (sum kernel.ConnectionCounts) {
+	pools, err := w.dp.ReadConnectionCounts(model.ServiceName{})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -65,14 +65,14 @@ func (w *world) gatewayConnections() (sum kernel.Connections) {
 // dropped (UDP). The counters say which datagrams were dropped, so that no timeout decides.
 func (w *world) answerer(t *testing.T, network, to string) (name string, err error) {
 	if network == "tcp" {
-		a, err := netnstest.Ask(w.outside, network, to)
+		a, err := netnstest.Echo(w.outside, network, to)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return "", nil
 		}
 		return a.Name, err
 	}
 	before, c := w.gatewayConnections(), w.client(t, w.outside, to)
-	deadline := time.Now().Add(netnstest.Wait)
+	deadline := time.Now().Add(netnstest.LongTimeout)
 	c.SetDeadline(deadline)
 	if _, err := c.Write([]byte("who?")); err != nil {
 		return "", err
@@ -119,7 +119,7 @@ func TestSharesGetTheirWeightsOfConnections(t *testing.T) {
 	if c := w.gatewayConnections(); c.Refused == 0 || c.Dropped == 0 {
 		t.Errorf("counted are %+v", c)
 	}
-	pools, err := w.dp.Connections(model.ServiceName{Namespace: "default", Name: "gateway"})
+	pools, err := w.dp.ReadConnectionCounts(model.ServiceName{Namespace: "default", Name: "gateway"})
 	if err != nil || len(pools[0].Endpoints) != 3 {
 		t.Errorf("want each endpoint once: %+v (%v)", pools, err)
 	}
@@ -129,9 +129,9 @@ func TestSharesAreMasqueradedAlsoToTheClientItself(t *testing.T) {
 	w := newWorld(t)
 	w.serve(2)
 	w.apply(w.gateway(share{1, []int{2}}))
-	for _, a := range []netnstest.Answer{netnstest.MustAsk(t, w.outside, "tcp", gatewayAddr),
-		netnstest.MustAsk(t, w.outside, "udp", nodeAddr+":30001"), netnstest.MustAsk(t, w.node, "tcp", gatewayAddr),
-		netnstest.MustAsk(t, w.pod(2), "tcp", gatewayAddr), netnstest.MustAsk(t, w.pod(2), "tcp", "10.96.0.1:80")} {
+	for _, a := range []netnstest.EchoReply{netnstest.MustEcho(t, w.outside, "tcp", gatewayAddr),
+		netnstest.MustEcho(t, w.outside, "udp", nodeAddr+":30001"), netnstest.MustEcho(t, w.node, "tcp", gatewayAddr),
+		netnstest.MustEcho(t, w.pod(2), "tcp", gatewayAddr), netnstest.MustEcho(t, w.pod(2), "tcp", "10.96.0.1:80")} {
 		if a.Peer.String() != nodeAddr {
 			t.Errorf("the pod saw %s, want the node's address", a.Peer)
 		}
@@ -156,7 +156,7 @@ func TestUDPFlowsFollowTheShares(t *testing.T) {
 	change(share{1, []int{2}})
 	c.expect("10.244.1.2")
 	change(share{1, nil}) // the grant is withdrawn
-	if name, err := c.ask(netnstest.Brief); !timedOut(err) {
+	if name, err := c.ask(netnstest.ShortTimeout); !timedOut(err) {
 		t.Errorf("got %q (%v), want silence", name, err)
 	}
 	if n, ok := figures(t, w.dp)["kubeproxy_sync_proxy_rules_no_local_endpoints_total IPv4 external"]; !ok || n != 0 {

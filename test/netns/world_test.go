@@ -37,12 +37,12 @@ type world struct {
 
 func newWorld(t testing.TB) *world {
 	t.Helper()
-	w := &world{t: t, node: netnstest.Namespace(t, "node"), outside: netnstest.Namespace(t, "outside"),
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), outside: netnstest.NewNamespace(t, "outside"),
 		pods: map[string]netns.NS{},
 		self: &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(nodeAddr), netip.MustParseAddr(nodeAddr6)},
 			PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:244:1::/64")}},
-		snap: model.Empty()}
-	netnstest.Link(t, w.node, "eth0", nodeAddr+"/24", w.outside, "eth0", outsideAddr+"/24")
+		snap: model.EmptySnapshot()}
+	netnstest.AddVethPair(t, w.node, "eth0", nodeAddr+"/24", w.outside, "eth0", outsideAddr+"/24")
 	for _, s := range []string{"net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"} {
 		netnstest.Run(t, w.node, "sysctl", "-qw", s)
 	}
@@ -50,8 +50,8 @@ func newWorld(t testing.TB) *world {
 	w.run(w.outside, "ip -6 address add fd00:30::9/64 dev eth0 nodad", "ip address add "+farPod+"/32 dev lo",
 		"ip route add default via "+nodeAddr, "ip -6 route add default via "+nodeAddr6)
 	w.run(w.node, "ip route add default via "+outsideAddr, "ip -6 route add default via fd00:30::9")
-	netnstest.Settle(t, w.node)
-	netnstest.Settle(t, w.outside)
+	netnstest.WaitForIPv6Addrs(t, w.node)
+	netnstest.WaitForIPv6Addrs(t, w.outside)
 	w.dp = w.open()
 	return w
 }
@@ -82,15 +82,15 @@ func (w *world) pod(n int) netns.NS {
 	if ns, ok := w.pods[addr]; ok {
 		return ns
 	}
-	ns := netnstest.Namespace(w.t, fmt.Sprintf("pod%d", n))
+	ns := netnstest.NewNamespace(w.t, fmt.Sprintf("pod%d", n))
 	dev := fmt.Sprintf("pod%d", n)
-	netnstest.Link(w.t, w.node, dev, "", ns, "eth0", addr+"/32")
+	netnstest.AddVethPair(w.t, w.node, dev, "", ns, "eth0", addr+"/32")
 	w.run(ns, "ip route add 169.254.1.1 dev eth0", "ip route add default via 169.254.1.1",
 		"ip -6 address add "+addr6+"/128 dev eth0 nodad", "ip -6 route add default via fe80::1 dev eth0")
 	w.run(w.node, "ip address add 169.254.1.1/32 dev "+dev, "ip route add "+addr+" dev "+dev,
 		"ip -6 address add fe80::1/64 dev "+dev+" nodad", "ip -6 route add "+addr6+" dev "+dev)
-	netnstest.Settle(w.t, ns)
-	netnstest.Settle(w.t, w.node)
+	netnstest.WaitForIPv6Addrs(w.t, ns)
+	netnstest.WaitForIPv6Addrs(w.t, w.node)
 	w.pods[addr] = ns
 	return ns
 }
@@ -126,12 +126,12 @@ func (w *world) service(name string, id int, edit func(*model.Service), endpoint
 // apply takes the node to the world with these Services instead of those of their names.
 func (w *world) apply(services ...*model.Service) {
 	w.t.Helper()
-	w.snap = w.snap.With(func(e *model.Edit) {
+	w.snap = w.snap.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for _, s := range services {
 			e.SetService(s)
 		}
-	}).On(w.self)
+	}).ForNode(w.self)
 	w.programmed()
 }
 

@@ -93,7 +93,7 @@ func ingress(name string, annotations map[string]string, rules ...string) string
 		Spec: networkingv1.IngressSpec{IngressClassName: &class}}
 	for key, value := range annotations {
 		if !strings.Contains(key, "/") {
-			key = nginx.Prefix + key
+			key = nginx.AnnotationPrefix + key
 		}
 		metav1.SetMetaDataAnnotation(&i.ObjectMeta, key, value)
 	}
@@ -239,7 +239,7 @@ func (c installation) missingServices(t *testing.T, text string, defined []*core
 // startMinato runs the source and the proxy. It reads the objects as files, so all are known before the first request.
 func startMinato(t *testing.T, c installation, objects cluster) *side {
 	t.Helper()
-	ns := netnstest.Namespace(t, "minato")
+	ns := netnstest.NewNamespace(t, "minato")
 	netnstest.Run(t, ns, "ip", "route", "add", "local", "0.0.0.0/0", "dev", "lo")
 	s := newSide(t, ns, proxyAddr, c, objects)
 	policy := c.policy
@@ -248,22 +248,22 @@ func startMinato(t *testing.T, c installation, objects cluster) *side {
 	check(t, policy.AddTakeOverFlag(strings.Join(c.flags, "\n")))
 	builder := source.NewBuilder()
 	builder.Update(func(b *source.Batch) {
-		if b.Policy.IngressPolicy = policy; c.ownPods {
-			b.Policy.IngressClass = policy.TakeOverClass
+		if b.Restrictions.IngressPolicy = policy; c.ownPods {
+			b.Restrictions.IngressClass = policy.TakeOverClass
 		}
 	})
 	var read file.Objects
 	for _, o := range objects.objects {
 		check(t, read.Parse(o.GetName(), must(o.MarshalJSON())))
 	}
-	read.Fill(builder)
+	read.Populate(builder)
 	s.snapshot = builder.Current()
 
-	certificate, err := proxy.DefaultCertificate(filepath.Join(t.TempDir(), "default.pem"))
+	certificate, err := proxy.LoadOrCreateCertificate(filepath.Join(t.TempDir(), "default.pem"))
 	check(t, err)
 	var errorLog lockedBuffer
-	s.proxy, err = proxy.New(proxy.Config{Settings: c.settings, Netns: s.ns, Domain: "cluster.local",
-		Addrs: []netip.Addr{netip.MustParseAddr(proxyAddr)}, Default: certificate, LogWriter: &s.accessLog,
+	s.proxy, err = proxy.New(proxy.Config{Settings: c.settings, Netns: s.ns, ClusterDomain: "cluster.local",
+		Addrs: []netip.Addr{netip.MustParseAddr(proxyAddr)}, DefaultCertificate: certificate, AccessLogWriter: &s.accessLog,
 		Log: slog.New(slog.NewTextHandler(&errorLog, nil))})
 	check(t, err)
 	check(t, s.proxy.Publish(t.Context(), s.snapshot, func(model.ServiceName) bool { return false }))

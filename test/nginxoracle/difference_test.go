@@ -75,7 +75,7 @@ func (s *side) reportsDifference(host string) bool {
 	own := func(f model.Finding) bool { return !f.Shared }
 	for i := range s.snapshot.Ingresses() {
 		if slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return r.Host == host }) &&
-			slices.ContainsFunc(slices.Concat(s.proxy.Plan().Findings(i.Name), i.Controller.Findings), own) {
+			slices.ContainsFunc(slices.Concat(s.proxy.Plan().Findings(i.Name), i.TakenOverConfig.Findings), own) {
 			return true
 		}
 	}
@@ -87,14 +87,16 @@ func (s *side) protectsMore(r request, got outcome) difference {
 	_, name, target := r.parts()
 	written, _, _ := strings.Cut(target, "?")
 	path, h := must(table.ParsePath(written)), s.proxy.Plan().Port(route.IngressPort(false)).Host(name)
-	rule := h.Rules.First(path.Match, table.PlainRequest)
-	if path.Odd && got["status"] == "400" &&
-		slices.ContainsFunc(path.Others, func(p string) bool { return h.Rules.First(p, table.PlainRequest) != rule }) {
+	rule := h.Rules.FirstMatch(path.Normalized, table.DefaultVariables)
+	if path.HasUnsafeEscapes && got["status"] == "400" &&
+		slices.ContainsFunc(path.Alternatives, func(p string) bool {
+			return h.Rules.FirstMatch(p, table.DefaultVariables) != rule
+		}) {
 		return oddPath
 	}
-	if h.OwnReading != nil {
-		own := h.OwnReading.Rules.First(path.Match, table.PlainRequest)
-		if own != nil && (own.Restricts() || own.Policy.Snippet.Refuses()) && !own.SamePlace(rule) {
+	if h.NativeVariant != nil {
+		own := h.NativeVariant.Rules.FirstMatch(path.Normalized, table.DefaultVariables)
+		if own != nil && (own.RestrictsAccess() || own.Policy.Snippet.MayReject()) && !own.SameLocation(rule) {
 			return beginnings
 		}
 	}

@@ -140,7 +140,7 @@ func TestSeriesGoWithTheirIngress(t *testing.T) {
 		t.Fatalf("the Ingress has no series:%s", series)
 	}
 	app := model.IngressName{Namespace: "default", Name: "app"}
-	next := minato.snapshot.With(func(e *model.Edit) { e.DeleteIngress(app) })
+	next := minato.snapshot.Edit(func(e *model.Editor) { e.DeleteIngress(app) })
 	check(t, minato.proxy.Publish(t.Context(), next, func(model.ServiceName) bool { return false }))
 	if series := minato.series(t); strings.Contains(series, `"app`) || !strings.Contains(series, "success{} 2") ||
 		!strings.Contains(series, `host="other.test",ingress="stays"`) {

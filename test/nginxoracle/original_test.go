@@ -40,7 +40,7 @@ func (c installation) askOriginal(t *testing.T, objects cluster) []outcome {
 	if *originalAPI == "" || *originalNetns == "" {
 		t.Fatal("-original needs -kubeconfig and -netns")
 	}
-	ns := netns.At(*originalNetns)
+	ns := netns.FromPath(*originalNetns)
 	addrs := map[string]bool{clientAddr: true, machineAddr: true, "192.0.2.8": true}
 	for _, r := range c.requests {
 		addrs[cmp.Or(r.from, clientAddr)] = true

@@ -21,7 +21,7 @@ import (
 // returns the values of a query, and none while Prometheus is not ready.
 func startPrometheus(t *testing.T, minato *side) (query func(string) []string) {
 	t.Helper()
-	need.Asked(t, "ci") // it downloads Prometheus
+	need.SkipUnlessSelected(t, "ci") // it downloads Prometheus
 	file, err := DownloadPrometheus(t.Context())
 	check(t, err)
 	dir := t.TempDir() // installed, the package would start a server

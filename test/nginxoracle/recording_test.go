@@ -111,7 +111,7 @@ func usualOutcome(r request, by string) outcome {
 	}
 	o["status"], o["body"] = "200", by
 	o["header Content-Type"], o["header Content-Length"] = "text/plain", fmt.Sprint(len(by))
-	receives(by, method+" "+target, "Host:"+host, "X-Forwarded-Host:"+host, "X-Forwarded-Port:"+table.UsualPort(scheme),
+	receives(by, method+" "+target, "Host:"+host, "X-Forwarded-Host:"+host, "X-Forwarded-Port:"+table.DefaultPort(scheme),
 		"X-Forwarded-Proto:"+scheme, "X-Forwarded-Scheme:"+scheme, "X-Scheme:"+scheme)
 	return o
 }

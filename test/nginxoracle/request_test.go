@@ -104,7 +104,7 @@ func (s *side) exchange(t *testing.T, r request) outcome {
 		return err
 	}))
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(netnstest.Wait))
+	conn.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	io.WriteString(conn, r.proxyHeader)
 	if scheme == "https" {
 		secure := tls.Client(conn, r.tlsConfig(host))

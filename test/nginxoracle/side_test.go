@@ -225,7 +225,7 @@ func check(t *testing.T, err error) {
 
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(netnstest.Wait); !done(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(netnstest.LongTimeout); !done(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("timeout while waiting until " + what)
 		}

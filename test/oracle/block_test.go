@@ -108,11 +108,11 @@ func snapshot(b upstream.Block) *model.Snapshot {
 	builder.Update(func(batch *source.Batch) {
 		var services []*source.ServiceObject
 		for _, s := range b.Services {
-			services = append(services, source.Service(s))
+			services = append(services, source.ConvertService(s))
 		}
 		var all []*source.SliceObject
 		for _, s := range b.Slices {
-			if o, ok := source.Slice(s); ok {
+			if o, ok := source.ConvertEndpointSlice(s); ok {
 				all = append(all, o)
 			}
 		}
@@ -122,7 +122,7 @@ func snapshot(b upstream.Block) *model.Snapshot {
 		batch.Namespaces.Replace(nil)
 	})
 	s := builder.Current()
-	return s.On(s.NodeNamed(node(b).Name))
+	return s.ForNode(s.NodeByName(node(b).Name))
 }
 
 // node is the node of the block. NodePorts are answered at the addresses that the API has of it, so it has those at

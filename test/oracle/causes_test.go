@@ -69,14 +69,14 @@ func checkCauses(t *testing.T, u upstream.Tracked, slices []upstream.Tracked) {
 		}
 	})
 	n := &model.Node{Name: "here"}
-	if _, err := a.Program(context.Background(), b.Current().On(n)); err != nil {
+	if _, err := a.Program(context.Background(), b.Current().ForNode(n)); err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range slices {
 		told(t, b, s)
 	}
 	time.Sleep(10 * time.Second)
-	if _, err := a.Program(context.Background(), b.Current().On(n)); err != nil {
+	if _, err := a.Program(context.Background(), b.Current().ForNode(n)); err != nil {
 		t.Fatal(err)
 	}
 	var want time.Duration

@@ -71,7 +71,7 @@ func newCluster(t *testing.T, s setting) *cluster {
 	}
 	for name, ns := range map[string]*netns.NS{"outside": &c.outside, "node1": &c.node1, "node2": &c.node2,
 		"client": &c.client, "here": &c.here, "there": &c.there} {
-		*ns = netnstest.Namespace(t, name)
+		*ns = netnstest.NewNamespace(t, name)
 	}
 	c.connect()
 	for _, f := range c.families {
@@ -130,7 +130,7 @@ func (c *cluster) address(f family) {
 	}
 	if f.name == corev1.IPv6Protocol {
 		for _, ns := range []netns.NS{c.outside, c.node1, c.node2, c.client, c.here, c.there} {
-			netnstest.Settle(c.t, ns)
+			netnstest.WaitForIPv6Addrs(c.t, ns)
 		}
 	}
 }
@@ -251,6 +251,6 @@ func (c *cluster) float(verb string) {
 			false: "/32 dev eth1"}[f.name == corev1.IPv6Protocol])
 	}
 	if c.dualStack {
-		netnstest.Settle(c.t, c.node1)
+		netnstest.WaitForIPv6Addrs(c.t, c.node1)
 	}
 }

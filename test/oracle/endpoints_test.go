@@ -89,12 +89,12 @@ func checkJoin(t *testing.T, u upstream.Join) {
 	b.Update(func(batch *source.Batch) {
 		var all []*source.SliceObject
 		for _, s := range u.Slices {
-			if o, ok := source.Slice(s); ok {
+			if o, ok := source.ConvertEndpointSlice(s); ok {
 				all = append(all, o)
 			}
 		}
 		batch.Slices.Replace(all)
-		batch.Services.Replace([]*source.ServiceObject{source.Service(svc)})
+		batch.Services.Replace([]*source.ServiceObject{source.ConvertService(svc)})
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace(nil)
 	})
@@ -135,7 +135,7 @@ func joined(s *model.Service, node string) map[portKey][]string {
 		f := model.Frontend{Addr: netip.AddrPortFrom(backend.Addr.Addr(), 1), Protocol: k.protocol, PortName: k.port}
 		sel := model.Select(s, f, nil, model.Inside)
 		all := sel.Backends
-		for _, l := range sel.LeftOut {
+		for _, l := range sel.Excluded {
 			if l.Reason != model.Duplicate {
 				all = append(all, l.Backend)
 			}

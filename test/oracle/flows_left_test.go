@@ -70,10 +70,10 @@ func checkCleaning(t *testing.T, u upstream.Cleaning) {
 		t.Fatal(err)
 	}
 	n := &model.Node{Name: "here", Addrs: addrs(nodeAddr(false))}
-	without := model.Empty().With(func(e *model.Edit) { e.SetComplete() })
-	program(t, a, without.On(n))
-	with := without.With(func(e *model.Edit) { e.SetService(cleanedService(t, u)) })
-	program(t, a, with.On(n))
+	without := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetComplete() })
+	program(t, a, without.ForNode(n))
+	with := without.Edit(func(e *model.Editor) { e.SetService(cleanedService(t, u)) })
+	program(t, a, with.ForNode(n))
 	deleted := map[uint32]bool{}
 	for _, f := range ct.deleted {
 		deleted[f.ID] = true

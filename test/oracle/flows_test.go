@@ -65,7 +65,7 @@ func TestPlanDoesWhatKubeProxyDoes(t *testing.T) {
 func planned(s *model.Snapshot, f upstream.Flow) outcome {
 	src, dst := netip.MustParseAddr(f.Source), netip.MustParseAddr(f.Dest)
 	key := nftables.Key{Scope: model.Outside, Addr: dst, Protocol: protocol(f), Port: uint16(f.Port)}
-	if slices.ContainsFunc(nftables.PlanNode(s.Node).Inside, func(p netip.Prefix) bool { return p.Contains(src) }) {
+	if slices.ContainsFunc(nftables.PlanNode(s.Node).InsideCIDRs, func(p netip.Prefix) bool { return p.Contains(src) }) {
 		key.Scope = model.Inside
 	}
 	for svc := range s.Services() {
@@ -74,7 +74,9 @@ func planned(s *model.Snapshot, f upstream.Flow) outcome {
 		if !ok {
 			continue
 		}
-		if len(fe.Sources) > 0 && !slices.ContainsFunc(fe.Sources, func(p netip.Prefix) bool { return p.Contains(src) }) {
+		if len(fe.SourceRanges) > 0 && !slices.ContainsFunc(fe.SourceRanges, func(p netip.Prefix) bool {
+			return p.Contains(src)
+		}) {
 			return outcome{output: "DROP"}
 		}
 		switch pool.Class.Verdict {
@@ -83,7 +85,7 @@ func planned(s *model.Snapshot, f upstream.Flow) outcome {
 		case model.Drop:
 			return outcome{output: "DROP"}
 		}
-		hairpin := len(pool.Endpoints) == 1 && pool.Endpoints[0].Addr() == src && slices.Contains(p.Hairpin, src)
+		hairpin := len(pool.Endpoints) == 1 && pool.Endpoints[0].Addr() == src && slices.Contains(p.HairpinIPs, src)
 		return forwarded(pool.Endpoints, fe.Masquerade || hairpin || slices.Contains(nodeAddrs, src))
 	}
 	return rest(s, key)
@@ -97,7 +99,7 @@ func rest(s *model.Snapshot, k nftables.Key) outcome {
 		case p == nil:
 		case slices.Contains(p.ClusterIPs, k.Addr):
 			return outcome{output: "REJECT"}
-		case slices.Contains(p.LoadBalancers, k.Addr):
+		case slices.Contains(p.LoadBalancerIPs, k.Addr):
 			return outcome{output: "DROP"}
 		}
 	}
@@ -152,7 +154,7 @@ func interpreted(k *nfnltest.Kernel, f upstream.Flow) outcome {
 			return outcome{output: "REJECT"}
 		case "dnat":
 			to = append(to, r.To)
-			p.Original, p.Dst, p.Mark = p.Dst, r.To, r.Mark
+			p.OriginalDst, p.Dst, p.Mark = p.Dst, r.To, r.Mark
 			masq = masq || k.Run(family, kernel.DefaultTable, "postrouting", p).Action == "snat"
 		}
 	}

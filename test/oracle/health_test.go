@@ -91,7 +91,7 @@ type healthWorld struct {
 }
 
 func newHealthWorld(t *testing.T, ranges string, met map[string]bool) *healthWorld {
-	w := &healthWorld{t: t, node: netnstest.Namespace(t, "node"), builder: completeBuilder(), board: new(status.Board),
+	w := &healthWorld{t: t, node: netnstest.NewNamespace(t, "node"), builder: completeBuilder(), board: new(status.Board),
 		broken: make(chan bool, 1), met: met,
 		opened: map[uint16]bool{}, serving: healthAddrs}
 	w.broken <- false
@@ -105,19 +105,19 @@ func newHealthWorld(t *testing.T, ranges string, met map[string]bool) *healthWor
 		if ranges != "" {
 			met[notLoopback] = met[notLoopback] || ranges == "[127.0.0.0/8]"
 			w.serving = healthAddrs[:1]
-			b.Policy = source.Policy{NodePorts: []netip.Prefix{netip.PrefixFrom(healthAddrs[0], 32)}}
+			b.Restrictions = source.AdminRestrictions{NodePortRanges: []netip.Prefix{netip.PrefixFrom(healthAddrs[0], 32)}}
 		}
-		b.Nodes.Set(source.Node(node))
+		b.Nodes.Set(source.ConvertNode(node))
 	})
 	log := slog.New(slog.DiscardHandler)
 	progress := new(apply.Progress)
 	// With such a timeout the node is out of date as soon as something waits.
 	s := server.New(server.Config{Netns: w.node, Addrs: healthAddrs, Progress: progress, Log: log,
-		Timeout: time.Nanosecond})
+		SyncTimeout: time.Nanosecond})
 	loop := apply.New(apply.Config{Source: w.builder, Node: model.Node{Name: "node1"}, Board: w.board, Log: log,
 		Progress:    progress,
-		Programmers: []apply.Programmer{w}, Publishers: []apply.Publisher{s}, RetryMax: 100 * time.Millisecond,
-		ObserveEvery: time.Hour})
+		Programmers: []apply.Programmer{w}, Publishers: []apply.Publisher{s}, MaxRetryDelay: 100 * time.Millisecond,
+		DriftCheckInterval: time.Hour})
 	run(t, s.Run, loop.Run)
 	return w
 }
@@ -287,7 +287,7 @@ func (w *healthWorld) checkAnswer(at netip.AddrPort, want upstream.HealthEvent) 
 }
 
 func balancedService(n model.ServiceName, port uint16) *source.ServiceObject {
-	return source.Service(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: n.Namespace, Name: n.Name},
+	return source.ConvertService(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: n.Namespace, Name: n.Name},
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: fmt.Sprintf("10.96.0.%d", n.Name[0]),
 			Ports:                 []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}},
@@ -304,6 +304,6 @@ func localSlice(s model.ServiceName, n int) *source.SliceObject {
 		o.Endpoints = append(o.Endpoints, discoveryv1.Endpoint{Addresses: []string{fmt.Sprintf("10.244.1.%d", i+1)},
 			NodeName: &node})
 	}
-	out, _ := source.Slice(o)
+	out, _ := source.ConvertEndpointSlice(o)
 	return out
 }

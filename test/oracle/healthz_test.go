@@ -71,10 +71,11 @@ func newNodeWorld(t *testing.T, first upstream.HealthEvent) *nodeWorld {
 	w.setNode(first.Node)
 	log := slog.New(slog.DiscardHandler)
 	progress := new(apply.Progress)
-	w.server = server.New(server.Config{Progress: progress, Log: log, Timeout: first.Timeout})
+	w.server = server.New(server.Config{Progress: progress, Log: log, SyncTimeout: first.Timeout})
 	loop := apply.New(apply.Config{Source: w.builder, Node: model.Node{Name: first.Node.Name}, Board: new(status.Board),
 		Log: log, Progress: progress,
-		Programmers: []apply.Programmer{w}, Publishers: []apply.Publisher{w.server}, Max: -1}) // no change waits for others
+		// no change waits for others
+		Programmers: []apply.Programmer{w}, Publishers: []apply.Publisher{w.server}, MaxDebounceDelay: -1})
 	run(t, loop.Run)
 	synctest.Wait()
 	return w
@@ -99,7 +100,7 @@ func (*nodeWorld) Reap(context.Context, *model.Snapshot) error { return nil }
 func (w *nodeWorld) setNode(n *corev1.Node) {
 	n = n.DeepCopy()
 	n.Status.Addresses = append(n.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: "fd00::1"})
-	w.builder.Update(func(b *source.Batch) { b.Nodes.Set(source.Node(n)) })
+	w.builder.Update(func(b *source.Batch) { b.Nodes.Set(source.ConvertNode(n)) })
 }
 
 // begin has the Loop program something.
@@ -159,7 +160,7 @@ func (w *nodeWorld) happen(e upstream.HealthEvent) {
 
 func (w *nodeWorld) check(u upstream.HealthEvent) {
 	resp := httptest.NewRecorder()
-	w.server.Health().ServeHTTP(resp, httptest.NewRequest("GET", u.Path, nil))
+	w.server.HealthHandler().ServeHTTP(resp, httptest.NewRequest("GET", u.Path, nil))
 	var got upstream.ProxyHealth
 	if err := json.Unmarshal(resp.Body.Bytes(), &got); err != nil {
 		w.t.Fatal(err)

@@ -78,7 +78,7 @@ func checkAnswers(t *testing.T, n *model.Node, u upstream.NodePortAddresses) {
 	if !slices.Equal(got, want) {
 		t.Errorf("of %v in %v answer %v, want %v", n.Addrs, u.Ranges, got, want)
 	}
-	if all := n.AnswersNodePorts(strangers[u.Family]); all != u.All {
+	if all := n.ServesNodePortsAt(strangers[u.Family]); all != u.All {
 		t.Errorf("%v: any address of %s answers: %t, want %t", u.Ranges, u.Family, all, u.All)
 	}
 }
@@ -133,7 +133,7 @@ func checkRead(t *testing.T, u upstream.NodeEvent) {
 		}
 		return
 	}
-	n := source.Node(u.Object)
+	n := source.ConvertNode(u.Object)
 	var got, want []string
 	for _, ipv6 := range []bool{false, true} {
 		if a := n.Addr(ipv6); a.IsValid() {
@@ -152,15 +152,15 @@ func checkRead(t *testing.T, u upstream.NodeEvent) {
 // checkEvent has a Builder know the node that kube-proxy knows, and learn what kube-proxy learns.
 func checkEvent(t *testing.T, u upstream.NodeEvent) {
 	b := completeBuilder()
-	b.Update(func(batch *source.Batch) { batch.Nodes.Set(source.Node(u.Before)) })
+	b.Update(func(batch *source.Batch) { batch.Nodes.Set(source.ConvertNode(u.Before)) })
 	b.Update(func(batch *source.Batch) {
 		if u.Kind == upstream.NodeGone {
 			batch.Nodes.Delete(model.ObjectName{Name: u.Object.Name})
 		} else {
-			batch.Nodes.Set(source.Node(u.Object))
+			batch.Nodes.Set(source.ConvertNode(u.Object))
 		}
 	})
-	switch got := b.Current().NodeNamed(u.Object.Name); {
+	switch got := b.Current().NodeByName(u.Object.Name); {
 	case u.Kind == upstream.NodeGone: // an agent goes on with the node as it was last known, as kube-proxy does
 		if got != nil || u.After == nil {
 			t.Errorf("after it was deleted there is %+v; kube-proxy has %v", got, u.After)
@@ -168,7 +168,8 @@ func checkEvent(t *testing.T, u upstream.NodeEvent) {
 	case got == nil:
 		t.Error("the node is gone")
 	default:
-		if want := source.Node(u.After); !slices.Equal(got.Addrs, want.Addrs) || !slices.Equal(got.PodCIDRs, want.PodCIDRs) {
+		if want := source.ConvertNode(u.After); !slices.Equal(got.Addrs, want.Addrs) ||
+			!slices.Equal(got.PodCIDRs, want.PodCIDRs) {
 			t.Errorf("the node is %+v, want %+v", got, want)
 		}
 	}
@@ -186,9 +187,9 @@ func TestTopologyLabelsAreThoseOfKubeProxy(t *testing.T) {
 	b := completeBuilder()
 	for i, u := range all {
 		before := b.Current()
-		known := before.NodeNamed(u.Object.Name)
-		b.Update(func(batch *source.Batch) { batch.Nodes.Set(source.Node(u.Object)) })
-		n := b.Current().NodeNamed(u.Object.Name)
+		known := before.NodeByName(u.Object.Name)
+		b.Update(func(batch *source.Batch) { batch.Nodes.Set(source.ConvertNode(u.Object)) })
+		n := b.Current().NodeByName(u.Object.Name)
 		if n.Zone != u.Zone {
 			t.Errorf("%d: the zone is %q, want %q", i, n.Zone, u.Zone)
 		}

@@ -175,7 +175,7 @@ func (c *cluster) run(probes []probe) map[string]string {
 	results, sockets := map[string]string{}, map[string]*os.File{}
 	for _, p := range probes {
 		if p.udp {
-			a, err := netnstest.Ask(p.from, "udp", p.to.String())
+			a, err := netnstest.Echo(p.from, "udp", p.to.String())
 			results[p.name] = fmt.Sprint(a.Name, " sees ", a.Peer, " ", err)
 			continue
 		}
@@ -229,7 +229,7 @@ func result(s *os.File, deadline time.Time) string {
 	} else if failure != 0 {
 		return unix.Errno(failure).Error()
 	}
-	s.SetDeadline(time.Now().Add(netnstest.Wait))
+	s.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	answer, err := io.ReadAll(s)
 	if err != nil {
 		return err.Error()

@@ -76,7 +76,7 @@ func newTrackers(all []upstream.Tracked) *trackers {
 // serviceOf is the Service of a slice.
 func serviceOf(s *discoveryv1.EndpointSlice) *source.ServiceObject {
 	meta := metav1.ObjectMeta{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
-	return source.Service(&corev1.Service{ObjectMeta: meta, Spec: corev1.ServiceSpec{ClusterIP: "172.30.0.1"}})
+	return source.ConvertService(&corev1.Service{ObjectMeta: meta, Spec: corev1.ServiceSpec{ClusterIP: "172.30.0.1"}})
 }
 
 func (tr *trackers) check(t *testing.T, u upstream.Tracked) {
@@ -84,11 +84,11 @@ func (tr *trackers) check(t *testing.T, u upstream.Tracked) {
 	switch u.Kind {
 	case upstream.Converted:
 		b := completeBuilder()
-		b.Update(func(batch *source.Batch) { batch.Services.Set(source.Service(u.Service)) })
+		b.Update(func(batch *source.Batch) { batch.Services.Set(source.ConvertService(u.Service)) })
 		tr.sameServices(t, b.Current(), u)
 	case upstream.Told:
 		b.Update(func(batch *source.Batch) {
-			if o := source.Service(u.Service); u.Removed {
+			if o := source.ConvertService(u.Service); u.Removed {
 				batch.Services.Delete(o.Name)
 			} else {
 				batch.Services.Set(o)
@@ -124,7 +124,7 @@ func completeBuilder() *source.Builder {
 func told(t *testing.T, b *source.Builder, u upstream.Tracked) {
 	before := b.Current()
 	b.Update(func(batch *source.Batch) {
-		if o, ok := source.Slice(u.Slice); ok && !u.Removed {
+		if o, ok := source.ConvertEndpointSlice(u.Slice); ok && !u.Removed {
 			batch.Slices.Set(o)
 		} else {
 			batch.Slices.Delete(model.ObjectName{Namespace: u.Slice.Namespace, Name: u.Slice.Name})
@@ -174,7 +174,7 @@ func sameLines(t *testing.T, got, want []string) {
 // sameServices compares all that is known of the ports of all Services, in the tracker's family.
 func (tr *trackers) sameServices(t *testing.T, s *model.Snapshot, u upstream.Tracked) {
 	var got, want []string
-	checks := (*health.Plan)(nil).Next(s.On(&model.Node{Name: "here"})).Checks
+	checks := (*health.Plan)(nil).Next(s.ForNode(&model.Node{Name: "here"})).Checks
 	for svc := range s.Services() {
 		for _, p := range svc.Ports {
 			if line, ok := portLine(svc, p, u.Family == "IPv6", checks[svc.Name].Port); ok {
@@ -282,14 +282,14 @@ func sameLocal(t *testing.T, u upstream.Tracked) {
 			s.Slices[0].Backends = append(s.Slices[0].Backends, b)
 		}
 	}
-	snapshot := model.Empty().With(func(e *model.Edit) {
+	snapshot := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for _, s := range services {
 			e.SetService(s)
 		}
 	})
 	var got, want []string
-	for name, c := range (*health.Plan)(nil).Next(snapshot.On(&model.Node{Name: "here"})).Checks {
+	for name, c := range (*health.Plan)(nil).Next(snapshot.ForNode(&model.Node{Name: "here"})).Checks {
 		if n := c.IPv4 + c.IPv6; n > 0 {
 			got = append(got, name.String()+" "+strconv.Itoa(n))
 		}

@@ -34,7 +34,8 @@ type world struct {
 const alone = "alone"
 
 func newWorld(t testing.TB) *world {
-	w := &world{t: t, node: netnstest.Namespace(t, "node"), hosts: map[netip.Addr]netns.NS{}, servers: map[string]bool{}}
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), hosts: map[netip.Addr]netns.NS{},
+		servers: map[string]bool{}}
 	for _, s := range []string{"net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1", "net.ipv4.conf.all.rp_filter=0",
 		"net.ipv4.conf.default.rp_filter=0"} {
 		netnstest.Run(t, w.node, "sysctl", "-qw", s)
@@ -73,8 +74,8 @@ func (w *world) address(ns netns.NS, a netip.Addr, dev string) {
 // attach makes a namespace behind a link of the node. The node's end has the node's own address, for "masquerade" of
 // netfilter takes the address of the link.
 func (w *world) attach(dev string) netns.NS {
-	ns := netnstest.Namespace(w.t, dev)
-	netnstest.Link(w.t, w.node, dev, nodeAddr(false)+"/32", ns, "eth0", "")
+	ns := netnstest.NewNamespace(w.t, dev)
+	netnstest.AddVethPair(w.t, w.node, dev, nodeAddr(false)+"/32", ns, "eth0", "")
 	w.run(w.node, "ip", "-6", "address", "add", nodeAddr(true)+"/128", "dev", dev, "nodad")
 	w.run(w.node, "ip", "-6", "address", "add", "fe80::1/64", "dev", dev, "nodad")
 	w.run(ns, "ip", "route", "add", nodeAddr(false), "dev", "eth0")
@@ -179,7 +180,7 @@ func (w *world) sent(f upstream.Flow) outcome {
 	seen := map[string]bool{}
 	direct, masq, lost := 0, 0, 0
 	for i := 0; i < 16*(len(seen)+1); i++ {
-		a, err := netnstest.AskBriefly(ns, protocol(f).String(), to)
+		a, err := netnstest.EchoWithShortTimeout(ns, protocol(f).String(), to)
 		switch {
 		case silent(err) && i == 0:
 			return outcome{output: "DROP"}

@@ -27,7 +27,7 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	scripttest.Scripts{Folder: "testdata", Least: 12, Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
+	scripttest.Scripts{Dir: "testdata", MinScripts: 12, Update: *update}.Run(t, func(t *testing.T) scripttest.SectionFunc {
 		var objects file.Objects
 		if err := objects.Parse("nodes.yaml", nodes); err != nil {
 			t.Fatal(err)
@@ -38,7 +38,7 @@ func TestScripts(t *testing.T) {
 				if err := objects.Parse(name, text); err != nil {
 					t.Fatal(err)
 				}
-				objects.Fill(b)
+				objects.Populate(b)
 				return "", false
 			}
 			if !b.Current().Complete {
@@ -54,11 +54,12 @@ func plan(t *testing.T, s *model.Snapshot, what string) string {
 	var got bytes.Buffer
 	var err error
 	if name, ok := strings.CutPrefix(what, "nftables "); ok {
-		n := s.NodeNamed(name)
+		n := s.NodeByName(name)
 		if n == nil {
 			t.Fatalf("there is no node %s", name)
 		}
-		err = nftables.New(s.On(n), map[model.ServiceName]bool{{Namespace: "kube-system", Name: "kube-dns"}: true}).WriteText(
+		err = nftables.NewPlan(s.ForNode(n),
+			map[model.ServiceName]bool{{Namespace: "kube-system", Name: "kube-dns"}: true}).WriteText(
 			&got)
 	} else if what == "dns" {
 		err = records(t, s, &got)

@@ -18,10 +18,10 @@ import (
 // formats are stored on disk, or pass between binaries of different releases. Release c9e19091 wrote the files in
 // testdata, with every field set. Never rewrite them.
 var formats = map[string]reflect.Type{
-	"probe-request.json": reflect.TypeFor[attempt.Order](),
-	"probe-reply.json":   reflect.TypeFor[attempt.Reply](),
+	"probe-request.json": reflect.TypeFor[attempt.ProbeRequest](),
+	"probe-reply.json":   reflect.TypeFor[attempt.ProbeResponse](),
 	"dns-config.json":    reflect.TypeFor[model.DNSConfig](),
-	"kernel-state.json":  reflect.TypeFor[explain.Held](),
+	"kernel-state.json":  reflect.TypeFor[explain.KernelState](),
 	"pools.json":         reflect.TypeFor[report.Pools](),
 }
 

@@ -22,7 +22,7 @@ import (
 func build(t *testing.T, checkout string) (dir, output string, err error) {
 	t.Helper()
 	dir = t.TempDir()
-	cmd := exec.Command(need.Program(t, "mkdocs"), "build", "--config-file", checkout+"/deploy/site/mkdocs.yml",
+	cmd := exec.Command(need.RequireBinary(t, "mkdocs"), "build", "--config-file", checkout+"/deploy/site/mkdocs.yml",
 		"--site-dir", dir)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
 	out, err := cmd.CombinedOutput()
@@ -82,7 +82,7 @@ func TestTheSite(t *testing.T) {
 		t.Fatalf("found diagrams only in %q", illustrated)
 	}
 
-	ns := netnstest.Namespace(t, "browser")
+	ns := netnstest.NewNamespace(t, "browser")
 	l, err := ns.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

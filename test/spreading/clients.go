@@ -49,7 +49,7 @@ var clientAddrs = map[bool]string{false: "172.30.0.8", true: "fd00:172:30::8"}
 // plugIn connects a namespace to a bridge, with the addresses that end in a number.
 func plugIn(t testing.TB, ns, lan netns.NS, bridge string, number int) {
 	port := fmt.Sprint("spread", number)
-	netnstest.Link(t, ns, "eth0", fmt.Sprintf("172.30.0.%d/24", number), lan, port, "")
+	netnstest.AddVethPair(t, ns, "eth0", fmt.Sprintf("172.30.0.%d/24", number), lan, port, "")
 	shell(t, lan, "ip link set %s master %s", port, bridge)
 	shell(t, ns, `ip address add fd00:172:30::%d/64 dev eth0 nodad
 		sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1`, number)
@@ -57,13 +57,13 @@ func plugIn(t testing.TB, ns, lan netns.NS, bridge string, number int) {
 
 // attach returns a namespace behind a router, which has the addresses that end in 1. Its own end in 2.
 func attach(t testing.TB, router netns.NS, name, net4, net6 string) netns.NS {
-	ns := netnstest.Namespace(t, name)
-	netnstest.Link(t, router, name, net4+"1/24", ns, "eth0", net4+"2/24")
+	ns := netnstest.NewNamespace(t, name)
+	netnstest.AddVethPair(t, router, name, net4+"1/24", ns, "eth0", net4+"2/24")
 	shell(t, router, "ip address add %s1/64 dev %s nodad", net6, name)
 	shell(t, ns, "ip address add %s2/64 dev eth0 nodad; ip route add default via %[1]s1; ip route add default via %s1",
 		net6, net4)
-	netnstest.Settle(t, ns)
-	netnstest.Settle(t, router)
+	netnstest.WaitForIPv6Addrs(t, ns)
+	netnstest.WaitForIPv6Addrs(t, router)
 	return ns
 }
 
@@ -78,7 +78,7 @@ func macOf(t testing.TB, ns netns.NS) string {
 
 // NewClient connects a Client to the bridge of a LAN.
 func NewClient(t testing.TB, lan netns.NS, bridge string) Client {
-	c := Client{NS: netnstest.Namespace(t, "client")}
+	c := Client{NS: netnstest.NewNamespace(t, "client")}
 	plugIn(t, c.NS, lan, bridge, 8)
 	c.behind = attach(t, c.NS, "behind", "192.0.2.", "2001:db8::")
 	shell(t, c.NS, `for to in 192.0.2.2 2001:db8::2; do ip route add $to dev behind mtu lock 1280; done

@@ -72,7 +72,7 @@ func (c *Cluster) Scale(t *testing.T, pods ...int) {
 
 // Annotate turns direct server return on or off.
 func (c *Cluster) Annotate(t *testing.T, on bool) {
-	c.kubectl(t, "annotate --overwrite service/web %s=%t", model.DirectAnnotation, on)
+	c.kubectl(t, "annotate --overwrite service/web %s=%t", model.DSRAnnotation, on)
 }
 
 // AwaitPods waits until exactly so many pods get new connections.

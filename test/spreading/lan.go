@@ -51,7 +51,7 @@ type Node struct {
 
 // NewLAN returns nodes without rules.
 func NewLAN(t testing.TB, nodes int) *LAN {
-	l := &LAN{t: t, bridge: netnstest.Namespace(t, "lan"), Snapshot: model.Empty()}
+	l := &LAN{t: t, bridge: netnstest.NewNamespace(t, "lan"), Snapshot: model.EmptySnapshot()}
 	shell(t, l.bridge, "ip link add lan up type bridge mcast_snooping 0")
 	c := NewClient(t, l.bridge, "lan")
 	pool := model.Pool{Name: "lan", Ranges: []model.AddrRange{
@@ -61,13 +61,13 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 		l.Clients = append(l.Clients, c)
 	}
 	var peers []model.Peer
-	l.Edit(func(e *model.Edit) {
+	l.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{pool}})
 		for i := range nodes {
 			n := l.addNode(i + 1)
 			e.SetNode(n.Node)
-			peers = append(peers, model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true, HeardAll: true})
+			peers = append(peers, model.Peer{NodeName: n.Name, SupportsDSR: true, ElectionV2: true, SeenAllPeers: true})
 		}
 	})
 	l.Snapshot = l.Snapshot.WithPeers(peers)
@@ -77,7 +77,7 @@ func NewLAN(t testing.TB, nodes int) *LAN {
 func (l *LAN) addNode(i int) *Node {
 	t, name := l.t, fmt.Sprint("node", i)
 	net4, net6 := fmt.Sprintf("10.244.%d.", i), fmt.Sprintf("fd00:244:%d::", i)
-	n := &Node{t: t, NS: netnstest.Namespace(t, name)}
+	n := &Node{t: t, NS: netnstest.NewNamespace(t, name)}
 	n.Node = &model.Node{Name: name, Ready: true, Netns: n.NS.Path(), Addrs: []netip.Addr{
 		netip.MustParseAddr(fmt.Sprint("172.30.0.", 10+i)), netip.MustParseAddr(fmt.Sprint("fd00:172:30::", 10+i)),
 	}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(net4 + "0/24"), netip.MustParsePrefix(net6 + "/64")}}
@@ -130,12 +130,12 @@ func (n *Node) start(succeeding bool) {
 	n.Joined = false
 
 	path, err := pass.New(pass.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Log: log,
-		SetSpreads: func(spreads bool) { n.Joined = spreads }})
+		SetSupportsDSR: func(spreads bool) { n.Joined = spreads }})
 	n.must(err)
 	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path,
-		Succeeding: succeeding, Warn: warn, Log: log})
+		HasPredecessor: succeeding, Warn: warn, Log: log})
 	n.must(err)
-	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, Heartbeats: true,
+	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, SendsHeartbeats: true,
 		Warn: warn, Log: log})
 	n.must(err)
 
@@ -146,7 +146,7 @@ func (n *Node) start(succeeding bool) {
 // Apply programs a snapshot.
 func (n *Node) Apply(s *model.Snapshot) {
 	n.t.Helper()
-	s = s.On(n.Node)
+	s = s.ForNode(n.Node)
 	n.must(n.Relay.Withdraw(n.t.Context(), s))
 	failed, err := n.Dataplane.Program(n.t.Context(), s)
 	_, directErr := n.Direct.Program(n.t.Context(), s)
@@ -157,13 +157,13 @@ func (n *Node) Apply(s *model.Snapshot) {
 }
 
 // Edit makes the next snapshot.
-func (l *LAN) Edit(edit func(*model.Edit)) { l.Snapshot = l.Snapshot.With(edit) }
+func (l *LAN) Edit(edit func(*model.Editor)) { l.Snapshot = l.Snapshot.Edit(edit) }
 
 // Service returns a Service with direct server return. pods has a word for each node, with a letter for each pod: r is
 // ready, t terminating, u unready, and - no endpoint.
 func (l *LAN) Service(namespace, pods string, at ...netip.AddrPort) *model.Service {
 	s := &model.Service{Name: model.ServiceName{Namespace: namespace, Name: "web"}, Type: model.TypeLoadBalancer,
-		Proxied: true, ExternalTrafficPolicy: model.Local, DirectReturn: true, Slices: []*model.BackendSlice{{}}}
+		Proxied: true, ExternalTrafficPolicy: model.Local, DSR: true, Slices: []*model.BackendSlice{{}}}
 	for family, a := range at {
 		s.LoadBalancerAddrs = append(s.LoadBalancerAddrs, a.Addr())
 		s.Frontends = append(s.Frontends, model.Frontend{Addr: a, Protocol: model.TCP, Kind: model.LoadBalancer})
@@ -184,7 +184,7 @@ func (l *LAN) Service(namespace, pods string, at ...netip.AddrPort) *model.Servi
 // is the announcing node, the client then sends to the announcing node.
 func (l *LAN) Set(s *model.Service, lagging *Node) {
 	l.t.Helper()
-	l.Edit(func(e *model.Edit) { e.SetService(s) })
+	l.Edit(func(e *model.Editor) { e.SetService(s) })
 	for _, n := range l.Nodes {
 		if n != lagging {
 			n.Apply(l.Snapshot)
@@ -199,7 +199,7 @@ func (l *LAN) Set(s *model.Service, lagging *Node) {
 
 // Announcer returns the node that announces an address; nil if none does.
 func (l *LAN) Announcer(a netip.Addr) *Node {
-	name := announce.New(l.Snapshot).Of(a).Node
+	name := announce.New(l.Snapshot).Lookup(a).Node
 	for _, n := range l.Nodes {
 		if n.Name == name {
 			return n

@@ -77,7 +77,7 @@ func TestConnectionsSurviveChangesWhileANodeLags(t *testing.T) {
 			t.Parallel()
 			l, held := NewLAN(t, 4), Hold(t)
 			plain := l.web("r r - -")
-			plain.DirectReturn = false
+			plain.DSR = false
 			l.Set(plain, nil)
 			held.Add(l.Clients[0], 20).Wait()
 			for _, pods := range []string{"r r - -", "r rrrr rr r", "t rttt tt r", "-r t--- --r u", "-t - - -rr"} {
@@ -103,17 +103,17 @@ func TestConnectionsSurviveTheAnnouncingNode(t *testing.T) {
 			shell(t, l.bridge, "ip link set spread%d %s", dead.Addrs[0].As4()[3], state)
 			l.changePeer(dead, func(p *model.Peer) { p.State = heard })
 			node := *dead.Node
-			node.Ready = heard == model.PeerFit
-			l.Edit(func(e *model.Edit) { e.SetNode(&node) })
+			node.Ready = heard == model.PeerHealthy
+			l.Edit(func(e *model.Editor) { e.SetNode(&node) })
 			l.Set(l.web("r r r"), nil)
 		}
 		held.Add(c, 30).Wait()
-		link("nomaster", model.PeerSilent)
+		link("nomaster", model.PeerDead)
 		held.End("its death", dead.Name) // its own connections are reset in the end
 
 		held = Hold(t)
 		held.Add(c, 30).Wait()
-		link("master lan", model.PeerFit)
+		link("master lan", model.PeerHealthy)
 		l.settle()
 		held.End("its return", "")
 	}
@@ -130,7 +130,7 @@ func TestConnectionsSurviveAHungAgentAndAnOutageOfItsNode(t *testing.T) {
 	for _, c := range []struct {
 		state model.PeerState
 		link  string
-	}{{model.PeerSilent, "master lan"}, {model.PeerStopped, "nomaster"}, {model.PeerSilent, "master lan"}} {
+	}{{model.PeerDead, "master lan"}, {model.PeerStopped, "nomaster"}, {model.PeerDead, "master lan"}} {
 		shell(t, l.bridge, "ip link set spread%d %s", hung.Addrs[0].As4()[3], c.link)
 		l.changePeer(hung, func(p *model.Peer) { p.State = c.state })
 		for _, pods := range []string{"r r rrrr", "r rrrr r"} {
@@ -162,7 +162,7 @@ func TestPacketTooBigFindsItsConnection(t *testing.T) {
 }
 
 func TestAStrayPacketIsResetAfterABoundedWalk(t *testing.T) {
-	const nodes = announce.MaxOrder + 1
+	const nodes = announce.MaxNodesPerBucket + 1
 	l := NewLAN(t, nodes)
 	for _, c := range l.Clients {
 		l.Set(l.web("r"), nil)
@@ -174,7 +174,7 @@ func TestAStrayPacketIsResetAfterABoundedWalk(t *testing.T) {
 			t.Errorf("%s: %v, want a reset", c.To, err)
 		}
 		packets, hops = packets+l.sent(), hops+l.passed()
-		if hops < announce.MaxOrder || hops > packets*(announce.MaxOrder+1) {
+		if hops < announce.MaxNodesPerBucket || hops > packets*(announce.MaxNodesPerBucket+1) {
 			t.Errorf("%s: %d packets were passed on %d times", c.To, packets, hops)
 		}
 	}
@@ -206,18 +206,18 @@ func TestSomeNodesGetNoShare(t *testing.T) {
 		node  func(*model.Node)
 		event string
 	}{
-		{peer: model.Peer{State: model.PeerSilent, Spreads: true}},
-		{peer: model.Peer{State: model.PeerStopped, Spreads: true}},
+		{peer: model.Peer{State: model.PeerDead, SupportsDSR: true}},
+		{peer: model.Peer{State: model.PeerStopped, SupportsDSR: true}},
 		{event: other.Name + ": its agent is too old"},
-		{model.Peer{Spreads: true}, func(n *model.Node) { n.NoLoadBalancers = true }, ""},
-		{model.Peer{Spreads: true}, func(n *model.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.1")} },
+		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.NoLoadBalancers = true }, ""},
+		{model.Peer{SupportsDSR: true}, func(n *model.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr("172.31.0.1")} },
 			other.Name + ": the node is on another subnet"},
 	} {
 		l.Snapshot, announcer.Events, c.peer.NodeName = start, nil, other.Name
 		l.changePeer(other, func(p *model.Peer) { *p = c.peer })
 		if changed := *other.Node; c.node != nil {
 			c.node(&changed)
-			l.Edit(func(e *model.Edit) { e.SetNode(&changed) })
+			l.Edit(func(e *model.Editor) { e.SetNode(&changed) })
 		}
 		l.Set(l.web("r r r"), nil)
 		l.expectPods(strings.TrimSpace(strings.Replace("node1-0 node2-0 node3-0 ", other.Name+"-0 ", "", 1)))
@@ -232,7 +232,7 @@ func TestASharedAddressAndSourceRanges(t *testing.T) {
 	blog := l.Clients[0]
 	blog.To = netip.AddrPortFrom(blog.To.Addr(), 81)
 	plain, closed := l.Service("blog", "r r", blog.To), l.web("r r")
-	plain.DirectReturn, closed.SourceRanges = false, []netip.Prefix{netip.MustParsePrefix("172.30.0.10/31")}
+	plain.DSR, closed.SourceRanges = false, []netip.Prefix{netip.MustParsePrefix("172.30.0.10/31")}
 	l.Set(plain, nil)
 	l.Set(l.web("r r"), nil)
 	l.expectPods("node1-0 node2-0")
@@ -251,7 +251,7 @@ func TestASharedAddressAndSourceRanges(t *testing.T) {
 func (l *LAN) repair(n *Node) {
 	l.t.Helper()
 	for range 100 {
-		if differs, _ := n.Direct.Observe(l.t.Context()); !differs {
+		if differs, _ := n.Direct.DetectDrift(l.t.Context()); !differs {
 			break
 		}
 		n.Apply(l.Snapshot)
@@ -289,7 +289,7 @@ func TestTheRulesAreAdoptedRepairedAndRemoved(t *testing.T) {
 	l.expectPods("node1-0 node2-0")
 
 	plain := l.web("r r")
-	plain.DirectReturn = false
+	plain.DSR = false
 	l.Set(plain, nil)
 	l.expectPlain()
 }
@@ -309,7 +309,7 @@ func (l *LAN) expectPlain() {
 // A guest runs this test without the module. Elsewhere, that is imitated.
 func TestWithoutDupTheServiceIsPlainLocal(t *testing.T) {
 	if _, err := os.Stat("/etc/modprobe.d/no-dup.conf"); err != nil {
-		t.Setenv(nfnl.LacksVariable, "dup")
+		t.Setenv(nfnl.UnsupportedExprsEnv, "dup")
 	}
 	l := NewLAN(t, 2)
 	l.Set(l.Service("shop", "r r", Addrs[0]), nil)
@@ -326,7 +326,7 @@ func TestAnAddressOnASecondLinkIsPlainLocal(t *testing.T) {
 	n := l.Nodes[0]
 	shell(t, n.NS, "ip link add eth1 up type veth peer name other; ip address add 172.30.5.1/24 dev eth1")
 	l.Set(l.Service("shop", "r", at), nil)
-	if all, _ := n.Direct.Spreads(at.Addr()); all != nil || !strings.Contains(fmt.Sprint(n.Events), "than eth0") {
+	if all, _ := n.Direct.DSRPorts(at.Addr()); all != nil || !strings.Contains(fmt.Sprint(n.Events), "than eth0") {
 		t.Errorf("spread: %v; Events: %q", all, n.Events)
 	}
 }

@@ -21,7 +21,7 @@ import (
 func (l *LAN) check(s *model.Service) {
 	for _, n := range l.Nodes {
 		n.Path.Check()
-		l.changePeer(n, func(p *model.Peer) { p.Spreads = n.Joined })
+		l.changePeer(n, func(p *model.Peer) { p.SupportsDSR = n.Joined })
 	}
 	l.Set(s, nil)
 }
@@ -51,14 +51,14 @@ func TestAFirewallThatDropsUntrackedPacketsIsReported(t *testing.T) {
 
 			for range Addrs { // the advice is for one IP family at a time
 				for _, n := range l.Nodes {
-					command := strings.Split(n.Path.Obstacles().Node, "`")[1]
+					command := strings.Split(n.Path.Obstacles().NodeWide, "`")[1]
 					shell(t, n.NS, "%s", strings.Replace(command, "tables", strings.TrimPrefix(iptables, "ip"), 1))
 				}
 				l.check(l.web("r r r"))
 			}
 			l.expectPods("node1-0 node2-0 node3-0")
 
-			l.Edit(func(e *model.Edit) { e.DeleteService(l.web("").Name) })
+			l.Edit(func(e *model.Editor) { e.DeleteService(l.web("").Name) })
 			for _, n := range l.Nodes {
 				n.Apply(l.Snapshot)
 				if n.Path.Check() || strings.Contains(shell(t, n.NS, "nft list tables"), "minato-pass") {
@@ -173,7 +173,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 		fmt.Sprintf(lower, "bond mode active-backup", belowMQ),
 	} {
 		shell(t, l.Nodes[i].NS, "%s", setup)
-		netnstest.Settle(t, l.Nodes[i].NS)
+		netnstest.WaitForIPv6Addrs(t, l.Nodes[i].NS)
 		askForTimestamps(t, l.Nodes[i])
 	}
 
@@ -193,7 +193,7 @@ func TestPassedPacketsLeaveThroughTheQueueFQ(t *testing.T) {
 
 	l.check(l.web("t r r r"))
 	for _, n := range l.Nodes {
-		if obstacle := n.Path.Obstacles().Node; obstacle != "" {
+		if obstacle := n.Path.Obstacles().NodeWide; obstacle != "" {
 			t.Fatal(n.Name, ": ", obstacle)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // plain returns the Service of web without direct server return.
 func (l *LAN) plain(pods string) *model.Service {
 	s := l.web(pods)
-	s.DirectReturn = false
+	s.DSR = false
 	return s
 }
 
@@ -66,17 +66,17 @@ func TestConnectionsSurviveStallsOfOneAnnouncerAfterTheOther(t *testing.T) {
 		step("the start", nil)
 
 		first := l.Announcer(c.To.Addr())
-		l.setState(first, model.PeerSilent)
+		l.setState(first, model.PeerDead)
 		step("the first stall", first)
 		l.setState(first, model.PeerNew)
 		step("its end", nil)
 
 		second := l.Announcer(c.To.Addr())
-		l.setState(second, model.PeerSilent)
+		l.setState(second, model.PeerDead)
 		step("the second stall", second)
-		l.setState(first, model.PeerFit)
+		l.setState(first, model.PeerHealthy)
 		step("the move back", second)
-		l.setState(second, model.PeerFit)
+		l.setState(second, model.PeerHealthy)
 		step("the end", nil)
 	}
 }
@@ -108,12 +108,12 @@ func TestConnectionsSurviveWhenARebootedNodeTakesItsAddressBack(t *testing.T) {
 	l.Set(l.plain("r r r r"), nil)
 	c := l.Clients[0]
 	rebooted := l.Announcer(c.To.Addr())
-	l.setState(rebooted, model.PeerSilent)
+	l.setState(rebooted, model.PeerDead)
 	l.Set(l.plain("r r r r"), rebooted)
 	conns := c.open(t, 10)
 
 	rebooted.start(false)
-	l.setState(rebooted, model.PeerFit)
+	l.setState(rebooted, model.PeerHealthy)
 	l.Set(l.plain("r r r r"), nil)
 	expectAlive(t, "its return", conns)
 }
@@ -137,7 +137,7 @@ func TestConnectionsSurviveAMoveThatOnlyOneNodeHasSeen(t *testing.T) {
 	conns := l.Clients[0].open(t, 5)
 	l.Set(l.plain("t t r"), nil)
 
-	l.Nodes[2].Apply(l.Snapshot.With(func(e *model.Edit) { e.SetService(l.plain("t r t")) }))
+	l.Nodes[2].Apply(l.Snapshot.Edit(func(e *model.Editor) { e.SetService(l.plain("t r t")) }))
 	l.Set(l.plain("t t r"), nil)
 	expectAlive(t, "a move to node2 and back", conns)
 }
@@ -148,14 +148,14 @@ func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 	web, db := l.Clients[0], l.Clients[0]
 	db.To = netip.AddrPortFrom(db.To.Addr(), 5432)
 	impatient := l.Service("blog", "r r", db.To)
-	impatient.DirectReturn, impatient.DrainTimeout = false, new(time.Duration)
+	impatient.DSR, impatient.DrainTimeout = false, new(time.Duration)
 	l.Set(impatient, nil)
 	l.Set(l.plain("r r"), nil)
 	toWeb, toDB := web.MustDial(t), db.MustDial(t)
 
 	dead, died := l.Announcer(web.To.Addr()), time.Now()
 	l.unplug(dead)
-	l.setState(dead, model.PeerSilent)
+	l.setState(dead, model.PeerDead)
 	l.Set(l.plain("r r"), dead)
 	web.MustDial(t)
 
@@ -167,7 +167,7 @@ func TestClientsOfADeadAnnouncerAreResetAfterTheGracePeriod(t *testing.T) {
 	}
 
 	expectReset(t, toWeb)
-	if after := time.Since(died); after < model.StallGrace {
+	if after := time.Since(died); after < model.StallGracePeriod {
 		t.Errorf("the reset has come after %s", after)
 	}
 }
@@ -178,7 +178,7 @@ func TestAConnectionThatNoNodeKnowsIsReset(t *testing.T) {
 		l := NewLAN(t, 3)
 		set := func(pods string) {
 			s := l.web(pods)
-			s.DirectReturn = direct
+			s.DSR = direct
 			l.Set(s, nil)
 		}
 		set("r")

@@ -40,9 +40,9 @@ func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
 	l := NewLAN(t, 4)
 	pools := *l.Snapshot.LoadBalancing
 	pool := pools.Pools[0]
-	pool.Advertised, pool.Advertisements = true, []model.Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
+	pool.Advertised, pool.Advertisements = true, []model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
 	pools.Pools = []model.Pool{pool}
-	l.Edit(func(e *model.Edit) {
+	l.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&pools)
 		for _, n := range l.Nodes[:2] {
 			edge := *n.Node
@@ -60,7 +60,7 @@ func TestAnEdgeNodeWithoutAPodAnnounces(t *testing.T) {
 	expectAlive(t, "a pod on an edge node", conns)
 
 	l.unplug(l.Nodes[0])
-	l.setState(l.Nodes[0], model.PeerSilent)
+	l.setState(l.Nodes[0], model.PeerDead)
 	l.Set(l.web("r - r r"), l.Nodes[0])
 	l.expectPods("node3-0 node4-0")
 	expectAlive(t, "the death of that node", conns)

@@ -112,7 +112,7 @@ func (f *faulty) start() {
 	if err != nil {
 		f.w.t.Fatal(err)
 	}
-	client, err := kube.Client(&rest.Config{Host: "http://" + f.w.apiAddr, Dial: f.w.node.DialContext})
+	client, err := kube.NewClient(&rest.Config{Host: "http://" + f.w.apiAddr, Dial: f.w.node.DialContext})
 	if err != nil {
 		f.w.t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func (f *faulty) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	errs := make([]error, 2)
-	work.Go(func() { errs[0] = kube.Run(ctx, client, builder, kube.Kinds{}) })
+	work.Go(func() { errs[0] = kube.Run(ctx, client, builder, kube.WatchOptions{}) })
 	work.Go(func() { errs[1] = loop.Run(ctx) })
 	f.stop = sync.OnceFunc(func() {
 		cancel()

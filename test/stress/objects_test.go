@@ -168,19 +168,19 @@ func (o *objects) snapshot() *model.Snapshot {
 	b.Update(func(batch *source.Batch) {
 		var all []*source.ServiceObject
 		for _, s := range o.services {
-			all = append(all, source.Service(s.DeepCopy()))
+			all = append(all, source.ConvertService(s.DeepCopy()))
 		}
 		var slices []*source.SliceObject
 		for _, s := range o.slices {
-			if so, ok := source.Slice(s.DeepCopy()); ok {
+			if so, ok := source.ConvertEndpointSlice(s.DeepCopy()); ok {
 				slices = append(slices, so)
 			}
 		}
 		batch.Services.Replace(all)
 		batch.Slices.Replace(slices)
-		batch.Nodes.Replace([]*model.Node{source.Node(o.node.DeepCopy()), source.Node(o.far.DeepCopy())})
+		batch.Nodes.Replace([]*model.Node{source.ConvertNode(o.node.DeepCopy()), source.ConvertNode(o.far.DeepCopy())})
 		batch.Namespaces.Replace([]source.Namespace{{Name: "default"}})
 	})
 	s := b.Current()
-	return s.On(s.NodeNamed("node1"))
+	return s.ForNode(s.NodeByName("node1"))
 }

@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestStress(t *testing.T) {
-	need.Asked(t, "stress")
+	need.SkipUnlessSelected(t, "stress")
 	first := *seed
 	if first == 0 {
 		first = rand.Uint64() >> 12
@@ -58,7 +58,7 @@ func round(t *testing.T, seed uint64) {
 	var n node = &faulty{w: w, seed: seed}
 	if seed%2 == 0 {
 		n = &process{w: w, dir: t.TempDir()}
-		w.settings = &model.ProxySettings{DetectLocal: model.LocalByNodeCIDR} // as its flag says
+		w.settings = &model.KubeProxySettings{DetectLocal: model.LocalByNodeCIDR} // as its flag says
 	}
 	n.start()
 	t.Cleanup(func() { n.kill() })
@@ -73,7 +73,7 @@ func round(t *testing.T, seed uint64) {
 		s := o.snapshot()
 		self := *s.Node
 		self.Proxy = w.settings
-		s = s.On(&self)
+		s = s.ForNode(&self)
 		if err := w.settled(s); err != nil {
 			t.Fatalf("step %d, after %q: %v", step, done, err)
 		}
@@ -90,10 +90,10 @@ func round(t *testing.T, seed uint64) {
 func (w *world) disturb(o *objects, n node) string {
 	switch o.IntN(4) {
 	case 0:
-		netnstest.Try(w.node, "nft", "flush", "ruleset")
+		netnstest.TryRun(w.node, "nft", "flush", "ruleset")
 		return "nft flush ruleset"
 	case 1:
-		netnstest.Try(w.node, "nft", "flush", "map", "ip", kernel.DefaultTable, []string{"svc", "slot", "ep"}[o.IntN(3)])
+		netnstest.TryRun(w.node, "nft", "flush", "map", "ip", kernel.DefaultTable, []string{"svc", "slot", "ep"}[o.IntN(3)])
 		return "nft flush map"
 	case 2:
 		n.kill()
@@ -132,7 +132,7 @@ func frontends(s *model.Snapshot, yield func(*model.Service, model.Frontend, nft
 
 // settled waits until the kernel's maps say what Select says, and hold no more than after a fresh load.
 func (w *world) settled(s *model.Snapshot) (err error) {
-	fresh := netnstest.Namespace(w.t, "fresh")
+	fresh := netnstest.NewNamespace(w.t, "fresh")
 	a := w.look(fresh)
 	ctx := context.Background()
 	if failed, err := a.Program(ctx, s); err != nil || len(failed) > 0 {
@@ -157,14 +157,14 @@ func (w *world) compare(s *model.Snapshot, fresh netns.NS) (err error) {
 	defer seen.Close()
 	frontends(s, func(svc *model.Service, f model.Frontend, k nftables.Key) {
 		verdict, to := want(s, svc, f, k)
-		k.Addr = nftables.Addrs(svc, f, s.Node)[0]
+		k.Addr = nftables.FrontendAddrs(svc, f, s.Node)[0]
 		got, ok := seen.Lookup(k)
 		slices.SortFunc(got.Endpoints, netip.AddrPort.Compare)
 		if !ok || got.Verdict != verdict || !slices.Equal(got.Endpoints, to) {
 			err = fmt.Errorf("%s: the kernel says %v %t, Select %s %v", k, got, ok, verdict, to)
 		}
-		if f, _, _ := nftables.PlanService(svc, s.Node, false).Frontend(k); !slices.Equal(got.Sources, f.Sources) {
-			err = fmt.Errorf("%s: the kernel admits %v, planned are %v", k, got.Sources, f.Sources)
+		if f, _, _ := nftables.PlanService(svc, s.Node, false).Frontend(k); !slices.Equal(got.SourceRanges, f.SourceRanges) {
+			err = fmt.Errorf("%s: the kernel admits %v, planned are %v", k, got.SourceRanges, f.SourceRanges)
 		}
 	})
 	if err != nil {
@@ -215,9 +215,9 @@ func (w *world) try(o *objects, s *model.Snapshot) {
 	}
 	verdict, endpoints := want(s, to.svc, to.f, to.k)
 	key := to.k
-	key.Addr = nftables.Addrs(to.svc, to.f, s.Node)[0]
-	if f, _, ok := nftables.PlanService(to.svc, s.Node, false).Frontend(key); ok && len(f.Sources) > 0 &&
-		!slices.ContainsFunc(f.Sources, func(p netip.Prefix) bool { return p.Contains(from) }) {
+	key.Addr = nftables.FrontendAddrs(to.svc, to.f, s.Node)[0]
+	if f, _, ok := nftables.PlanService(to.svc, s.Node, false).Frontend(key); ok && len(f.SourceRanges) > 0 &&
+		!slices.ContainsFunc(f.SourceRanges, func(p netip.Prefix) bool { return p.Contains(from) }) {
 		verdict, endpoints = model.Drop, nil
 	}
 	at := netip.AddrPortFrom(to.k.Addr, to.k.Port)
@@ -263,7 +263,7 @@ func (w *world) explained(s *model.Snapshot, what string, from, peer netip.Addr,
 func (w *world) ask(ns netns.NS, network string, at netip.AddrPort, verdict model.Verdict) (by netip.AddrPort,
 	peer netip.Addr) {
 	for again := 0; ; again++ {
-		a, err := netnstest.AskBriefly(ns, network, at.String())
+		a, err := netnstest.EchoWithShortTimeout(ns, network, at.String())
 		var timeout net.Error
 		silent := errors.Is(err, os.ErrDeadlineExceeded) || errors.As(err, &timeout) && timeout.Timeout() ||
 			verdict == model.Drop && ns == w.node && errors.Is(err, syscall.EPERM) // how a node's own datagram is dropped
@@ -282,6 +282,6 @@ func (w *world) ask(ns netns.NS, network string, at netip.AddrPort, verdict mode
 }
 
 // firstNode says that all packets from outside come to node1.
-type firstNode struct{ explain.Unseen }
+type firstNode struct{ explain.NopSource }
 
-func (firstNode) Holder(netip.Addr) (string, error) { return "node1", nil }
+func (firstNode) NodeWithAddr(netip.Addr) (string, error) { return "node1", nil }

@@ -18,7 +18,7 @@ import (
 
 // world is a node with pods, and a machine outside that has another node's pods as well.
 type world struct {
-	settings *model.ProxySettings // nil, unless minato-agent runs the node
+	settings *model.KubeProxySettings // nil, unless minato-agent runs the node
 
 	t             *testing.T
 	node, outside netns.NS
@@ -28,9 +28,9 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, node: netnstest.Namespace(t, "node"), outside: netnstest.Namespace(t, "outside"),
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), outside: netnstest.NewNamespace(t, "outside"),
 		pods: map[string]netns.NS{}, api: feed.New()}
-	netnstest.Link(t, w.node, "eth0", nodeAddr+"/24", w.outside, "eth0", outsideAddr+"/24")
+	netnstest.AddVethPair(t, w.node, "eth0", nodeAddr+"/24", w.outside, "eth0", outsideAddr+"/24")
 	w.run(w.node, "sysctl -qw net.ipv4.ip_forward=1", "ip route add default via "+outsideAddr)
 	w.run(w.outside, "ip route add default via "+nodeAddr, "ip route add 172.30.0.200/29 via "+nodeAddr)
 	for _, a := range there {
@@ -39,8 +39,8 @@ func newWorld(t *testing.T) *world {
 	}
 	for i, a := range here {
 		dev := fmt.Sprint("pod", i)
-		w.pods[a] = netnstest.Namespace(t, dev)
-		netnstest.Link(t, w.node, dev, nodeAddr+"/32", w.pods[a], "eth0", a+"/32")
+		w.pods[a] = netnstest.NewNamespace(t, dev)
+		netnstest.AddVethPair(t, w.node, dev, nodeAddr+"/32", w.pods[a], "eth0", a+"/32")
 		w.run(w.pods[a], "ip route add "+nodeAddr+" dev eth0", "ip route add default via "+nodeAddr)
 		w.run(w.node, "ip route add "+a+" dev "+dev)
 		w.serve(w.pods[a], a)
@@ -73,7 +73,7 @@ var serviceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}
 var podCIDRs = []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}
 
 func (w *world) config(ns netns.NS) kernel.Config {
-	return kernel.Config{Netns: ns, ServiceCIDRs: serviceCIDRs, AllAddrs: w.settings != nil}
+	return kernel.Config{Netns: ns, ServiceCIDRs: serviceCIDRs, NodePortsOnAllAddrs: w.settings != nil}
 }
 
 // look reads what the kernel of a namespace has, as a process does that starts.

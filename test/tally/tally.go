@@ -108,7 +108,7 @@ func (t *tally) endTest(of id, e event) {
 				return
 			}
 		}
-		if _, rest, found := strings.Cut(output, need.LeftOut); found && t.quick {
+		if _, rest, found := strings.Cut(output, need.SkipPrefix); found && t.quick {
 			message, _, _ := strings.Cut(rest, "\n")
 			t.skipped[reason{"left out", message}]++
 			return

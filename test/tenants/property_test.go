@@ -48,12 +48,12 @@ func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 			policy.DefaultCertificate = model.ObjectName{Namespace: "admin", Name: "tls"}
 		}
 		objects, builder := common, source.NewBuilder()
-		builder.Update(func(b *source.Batch) { b.Policy.IngressPolicy = policy })
+		builder.Update(func(b *source.Batch) { b.Restrictions.IngressPolicy = policy })
 		add := func(n *tenant) *model.Snapshot {
 			if err := objects.Parse(n.name, []byte(n.text.String())); err != nil {
 				t.Fatal(err, n.text.String())
 			}
-			objects.Fill(builder)
+			objects.Populate(builder)
 			return builder.Current()
 		}
 		before := route.New(add(a))
@@ -92,7 +92,7 @@ func compare(before, after *route.Plan, a, b *tenant, compared map[string]int) (
 			for _, path := range []string{"/", "/app", "/APP", "/apple", "/app/v1/x", "/app;x", "/b", "/b%2Fx"} {
 				parsed, _ := table.ParsePath(path)
 				q := table.Request{Port: port, SNI: host, Host: host, Path: parsed}
-				old, now := before.Lookup(q, table.PlainRequest), after.Lookup(q, table.PlainRequest)
+				old, now := before.Lookup(q, table.DefaultVariables), after.Lookup(q, table.DefaultVariables)
 				if old.Rule == nil || anyHost && (takesPath(parsed, b.claimOf(now), a.claimOf(old)) ||
 					takesPath(parsed, protectedBeginning(after.Port(port).Host(host), parsed, now.Rule), a.claimOf(old))) {
 					continue
@@ -118,12 +118,12 @@ func (t *tenant) takesHost(a *tenant, name string, ruling *table.Host) bool {
 // claimOf returns the rule by which the tenant has got a request. In a class that was taken over, its default backend
 // serves its rule for "/".
 func (t *tenant) claimOf(found table.Result) *table.Rule {
-	r := cmp.Or(found.Snippets, found.Rule)
+	r := cmp.Or(found.SnippetRule, found.Rule)
 	if found.Rule != nil && found.Rule.Source.Namespace != r.Source.Namespace {
 		r = found.Rule // the snippets ran for a reading that has lost
 	}
 	if r != nil && r.Default && t.root && t.class == "nginx" {
-		return &table.Rule{Source: r.Source, Written: "/"}
+		return &table.Rule{Source: r.Source, OriginalPath: "/"}
 	}
 	return r
 }
@@ -131,11 +131,12 @@ func (t *tenant) claimOf(found table.Result) *table.Rule {
 // protectedBeginning returns the protected path that has brought a request to the namespace of a stricter rule; nil if
 // there is none.
 func protectedBeginning(h *table.Host, path table.Path, stricter *table.Rule) *table.Rule {
-	if h.OwnReading == nil || stricter == nil {
+	if h.NativeVariant == nil || stricter == nil {
 		return nil
 	}
-	r := h.OwnReading.Rules.First(path.Match, table.PlainRequest)
-	if r == nil || !r.Restricts() || r.Source.Namespace != stricter.Source.Namespace || !stricter.Covers(r) {
+	r := h.NativeVariant.Rules.FirstMatch(path.Normalized, table.DefaultVariables)
+	if r == nil || !r.RestrictsAccess() || r.Source.Namespace != stricter.Source.Namespace ||
+		!stricter.AtLeastAsStrict(r) {
 		return nil
 	}
 	return r
@@ -147,11 +148,12 @@ func takesPath(path table.Path, b, a *table.Rule) bool {
 		return false
 	}
 	plain := func(r *table.Rule) int { return strings.IndexByte(r.Path+"(", '(') }
-	exact := func(r *table.Rule) bool { return r.Type == model.PathExact && r.Path == r.Written }
+	exact := func(r *table.Rule) bool { return r.Type == model.PathExact && r.Path == r.OriginalPath }
 	switch {
-	case a.Written == "" && !a.Default, a.Type == model.PathExact && !exact(a): // a snippet or a redirect has answered
+	// a snippet or a redirect has answered
+	case a.OriginalPath == "" && !a.Default, a.Type == model.PathExact && !exact(a):
 		return true
-	case !a.MatchesPath(path.Match): // a had it only by another reading
+	case !a.MatchesPath(path.Normalized): // a had it only by another reading
 		return true
 	case a.Default || b.Default:
 		return !b.Default
@@ -164,24 +166,24 @@ func takesPath(path table.Path, b, a *table.Rule) bool {
 // connection is what a client sees before its first request.
 type connection struct {
 	certificate string // its namespace
-	handshake   model.Handshake
+	handshake   model.TLSOptions
 	asks        bool
 	passthrough string
 }
 
 func connectionOf(p *route.Plan, port uint16, host string) (c connection) {
 	shown := p.Port(port).Certificate(host)
-	if l := p.Port(port).Listener(host); l != nil && l.Of != nil && l.Of.Valid {
-		shown = l.Of.Certificates[0]
+	if l := p.Port(port).Listener(host); l != nil && l.Spec != nil && l.Spec.Valid {
+		shown = l.Spec.Certificates[0]
 	}
 	if shown != nil {
 		c.certificate = shown.Names[0]
 	}
-	if r := p.Passthrough(port, host); r != nil {
-		c.passthrough = r.String() + r.ClosedBecause
+	if r := p.PassthroughRule(port, host); r != nil {
+		c.passthrough = r.String() + r.FailClosedReason
 	}
-	handshake, clients := p.Handshake(port, host)
-	c.handshake, c.asks = handshake, clients.Asks()
+	handshake, clients := p.TLSOptions(port, host)
+	c.handshake, c.asks = handshake, clients.RequestsCertificate()
 	return c
 }
 
@@ -189,12 +191,12 @@ func connectionOf(p *route.Plan, port uint16, host string) (c connection) {
 type outcome struct {
 	rule, closed string
 	policy       model.RoutePolicy
-	rewrite      model.Text
+	rewrite      model.Template
 	backends     []table.Backend
 	pools        []table.PoolUse
 	security     *model.HostTLS
 	redirected   bool
-	server       route.Located // of auth-url
+	server       route.Resolution // of auth-url
 	ownServer    bool
 }
 
@@ -203,14 +205,15 @@ func outcomeOf(p *route.Plan, found table.Result) outcome {
 	if r == nil {
 		return outcome{}
 	}
-	if r.Controller.TakenOver() && r.Type == model.PathStart { // in a class that was taken over, one path has both types
+	// in a class that was taken over, one path has both types
+	if r.Controller.IsTakenOver() && r.Type == model.PathStringPrefix {
 		r = new(*r)
 		r.Type = model.PathPrefix
 	}
-	o := outcome{rule: r.String(), closed: r.ClosedBecause, policy: *r.Policy, rewrite: r.Rewrite, backends: r.Backends,
+	o := outcome{rule: r.String(), closed: r.FailClosedReason, policy: *r.Policy, rewrite: r.Rewrite, backends: r.Backends,
 		pools: r.Pools(), security: found.Security, redirected: found.RedirectsToHTTPS()}
 	if a := r.Policy.Access; a != nil && a.External != nil {
-		o.server = p.Locate(route.External{Host: a.External.Host, Port: 80}, model.TCP, "", false)
+		o.server = p.Resolve(route.ExternalAddr{Host: a.External.Host, Port: 80}, model.TCP, "", false)
 		o.ownServer = p.HasHost("a", a.External.Host)
 	}
 	return o

@@ -50,8 +50,8 @@ var (
 		"auth-url: 'http://web.NS.svc/'", "auth-url: 'https://sso.corp.test/'", "mirror-target: 'http://y.test'",
 		"auth-tls-secret: NS/tls", "auth-tls-secret: NS/missing", "ssl-ciphers: ECDHE-RSA-AES128-GCM-SHA256",
 		"backend-protocol: HTTPS", "proxy-ssl-secret: NS/tls", "ssl-passthrough: 'true'", "server-alias: y.test",
-		"whitelist-source-range: 10.0.0.0/8", "canary: 'true', " + nginx.Prefix + "canary-weight: '50'",
-		"default-backend: web, " + nginx.Prefix + "custom-http-errors: '404'",
+		"whitelist-source-range: 10.0.0.0/8", "canary: 'true', " + nginx.AnnotationPrefix + "canary-weight: '50'",
+		"default-backend: web, " + nginx.AnnotationPrefix + "custom-http-errors: '404'",
 	}
 )
 
@@ -59,7 +59,7 @@ func (t *tenant) ingress(name string) {
 	const backend = "{service: {name: web, port: {number: 80}}}"
 	chosen := ""
 	for range t.IntN(3) {
-		a := nginx.Prefix + strings.ReplaceAll(t.one(annotations...), "NS", t.name)
+		a := nginx.AnnotationPrefix + strings.ReplaceAll(t.one(annotations...), "NS", t.name)
 		if key, _, _ := strings.Cut(a, ":"); !strings.Contains(chosen, key) {
 			chosen += a + ", "
 		}
@@ -94,7 +94,7 @@ const gatewayAPI = model.GatewayGroup + "/v1"
 // gateway writes a Gateway as minato has set it up with the target port given. Its owner has then asked for wanted.
 func (t *tenant) gateway(given, wanted uint16) {
 	t.write(gatewayAPI, "Gateway", "g", "", "spec: {gatewayClassName: minato, listeners: ["+t.listener()+"]}")
-	front := model.FrontOf(model.ObjectName{Name: "g"}).Name
+	front := model.GatewayService(model.ObjectName{Name: "g"}).Name
 	t.write("v1", "Service", front, "ownerReferences: [{apiVersion: "+gatewayAPI+", kind: Gateway, name: g, uid: "+t.name+
 		"-g, controller: true}]", fmt.Sprintf("spec: {clusterIP: None, ports: [{port: 443, targetPort: %d}]}", wanted))
 	t.write("discovery.k8s.io/v1", "EndpointSlice", front, "labels: {kubernetes.io/service-name: "+front+
@@ -138,7 +138,7 @@ func (t *tenant) meddle() {
 	}
 }
 
-const targetOfA = model.FirstTargetPort
+const targetOfA = model.FirstGatewayTargetPort
 
 // base returns the classes, and for each namespace a Service and a certificate whose first name is that namespace.
 func base(t *testing.T) string {

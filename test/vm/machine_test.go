@@ -64,7 +64,7 @@ func (m machine) take(t *testing.T, steps []step) {
 // release returns the folder of `make release`. Tests call it first, so a plain `go test` downloads and boots nothing.
 func release(t *testing.T) string {
 	t.Helper()
-	return need.Env(t, "MINATO_RELEASE", "test-vm")
+	return need.RequireEnv(t, "MINATO_RELEASE", "test-vm")
 }
 
 func released(t *testing.T, name string) string {
@@ -106,7 +106,7 @@ func (m machine) create(t *testing.T, name string) {
 
 // fetch gets a page from another computer on the LAN.
 func (m machine) fetch(address, want string) error {
-	page, err := netnstest.Try(m.LAN, "curl", "-sS", "--noproxy", "*", "--max-time", "10", "http://"+address)
+	page, err := netnstest.TryRun(m.LAN, "curl", "-sS", "--noproxy", "*", "--max-time", "10", "http://"+address)
 	if err != nil || !strings.Contains(page, want) {
 		return fmt.Errorf("%s answers %q, %v; want %q", address, page, err, want)
 	}

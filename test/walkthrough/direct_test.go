@@ -20,7 +20,7 @@ import (
 func startSpreading(t *testing.T) (*world.World, *spreading.Cluster) {
 	w := world.Start(t, world.Config{Images: []string{spreading.Image}, Up: []string{"--ip-family", "dual"}})
 	c := &spreading.Cluster{Kubectl: w.Kubectl, Write: manifestWriter(t), Bridge: "br0",
-		Switch: netns.At(filepath.Join(netns.Dir, w.Name+"-lan")),
+		Switch: netns.FromPath(filepath.Join(netns.Dir, w.Name+"-lan")),
 		Node:   func(name string) (netns.NS, string) { return w.NodeNetns(name), "p-" + name }}
 	c.Start(t)
 	return w, c

@@ -99,7 +99,7 @@ func TestOnlyADeadNodeEndsConnectionsByDefault(t *testing.T) {
 	minato("up --detach")
 	c.ExpectOpen(t, "an outage of the API, the kubelets and the agents")
 
-	lan := netns.At(filepath.Join(netns.Dir, w.Name+"-lan"))
+	lan := netns.FromPath(filepath.Join(netns.Dir, w.Name+"-lan"))
 	netnstest.Run(t, lan, "sh", "-ec",
 		"bridge link set dev p-node3 state 0; sleep 15; bridge link set dev p-node3 state 3")
 	time.Sleep(longerThanSilence - 15*time.Second)

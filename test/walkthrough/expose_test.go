@@ -233,7 +233,7 @@ func (e ways) externalName(t *testing.T) {
 			return nil
 		})
 	}
-	wantAlias("example.com", netnstest.FarAddr)
+	wantAlias("example.com", netnstest.RemoteAddr)
 	e.w.Must(t, "sh", "-c", "sed 's/externalName: example.com/externalName: example.net/' "+e.s.dir+
 		"/sample-externalname.yaml | kubectl apply -f -")
 	wantAlias("example.net", world.NetAddr)

@@ -27,11 +27,11 @@ func TestAFirewallIsReloadedAndThenDrops(t *testing.T) {
 	netnstest.Run(t, w.Host, "sh", "-ec", "nft flush ruleset; ip address del 10.96.0.10/32 dev lo")
 	world.Eventually(t, 15*time.Second, func() error {
 		for _, to := range []string{nodePort, netnstest.HostAddr + ":8080"} {
-			if _, err := netnstest.Try(w.World.Internet, "curl", "-sSm2", "--noproxy", "*", to); err != nil {
+			if _, err := netnstest.TryRun(w.Topology.Internet, "curl", "-sSm2", "--noproxy", "*", to); err != nil {
 				return err
 			}
 		}
-		_, err := netnstest.Try(pod, "dig", "+time=1", "+tries=1", "@10.96.0.10", "web.default.svc.cluster.local")
+		_, err := netnstest.TryRun(pod, "dig", "+time=1", "+tries=1", "@10.96.0.10", "web.default.svc.cluster.local")
 		return err
 	})
 

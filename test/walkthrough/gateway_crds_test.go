@@ -36,7 +36,7 @@ func TestTheCRDsOfTheGatewayAPIAreThereAndCanBeReplaced(t *testing.T) {
 	}
 
 	restart("--gateway-api")
-	standard, err := bundle.Dir("standard")
+	standard, err := bundle.ChannelDir("standard")
 	if err != nil {
 		t.Fatal(err)
 	}

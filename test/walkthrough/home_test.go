@@ -43,10 +43,10 @@ func moveTo(address string) string {
 
 // build joins the machine to the network, in place of its link to the internet.
 func (h *home) build(t *testing.T, machine netns.NS, internet netns.NS) {
-	plug := netnstest.Namespace(t, "switch")
+	plug := netnstest.NewNamespace(t, "switch")
 	netnstest.Run(t, plug, "ip", "link", "add", "br0", "type", "bridge")
 	netnstest.Run(t, plug, "ip", "link", "set", "br0", "up")
-	h.laptop, h.printer = netnstest.Namespace(t, "laptop"), netnstest.Namespace(t, "printer")
+	h.laptop, h.printer = netnstest.NewNamespace(t, "laptop"), netnstest.NewNamespace(t, "printer")
 	for i, end := range []struct {
 		ns   netns.NS
 		link string
@@ -54,7 +54,7 @@ func (h *home) build(t *testing.T, machine netns.NS, internet netns.NS) {
 	}{{internet, "home0", homeRouter}, {machine, "eth0", homeMachine}, {h.laptop, "eth0", homeLaptop}, {h.printer, "eth0",
 		homePrinter}} {
 		port := fmt.Sprintf("port%d", i)
-		netnstest.Link(t, end.ns, end.link, end.addr+"/24", plug, port, "")
+		netnstest.AddVethPair(t, end.ns, end.link, end.addr+"/24", plug, port, "")
 		netnstest.Run(t, plug, "ip", "link", "set", port, "master", "br0")
 	}
 	for _, ns := range []netns.NS{machine, h.laptop, h.printer} {
@@ -74,7 +74,7 @@ func startHome(t *testing.T, images []string, prepare func(machine netns.NS), up
 		Up:     append([]string{"--host"}, up...),
 		Images: images,
 		IPv4:   "the article's addresses are of IPv4",
-		Prepare: func(w *netnstest.World) {
+		Prepare: func(w *netnstest.Topology) {
 			h.build(t, w.Host, w.Internet)
 			if prepare != nil {
 				prepare(w.Host)
@@ -87,7 +87,7 @@ func startHome(t *testing.T, images []string, prepare func(machine netns.NS), up
 // onLaptop asks for a page from another machine at home.
 func (h *home) onLaptop(url string, flags ...string) func() world.Result {
 	return func() world.Result {
-		out, err := netnstest.Try(h.laptop, append([]string{"curl", "-sS", "-m", "3", url}, flags...)...)
+		out, err := netnstest.TryRun(h.laptop, append([]string{"curl", "-sS", "-m", "3", url}, flags...)...)
 		return world.Result{Stdout: out, Err: err}
 	}
 }
@@ -273,7 +273,7 @@ func (h *home) ingress(t *testing.T) {
 		}
 		return nil
 	})
-	if a, err := netnstest.Ask(h.laptop, "tcp", homeMachine+":80"); err != nil || a.Name != "web" {
+	if a, err := netnstest.Echo(h.laptop, "tcp", homeMachine+":80"); err != nil || a.Name != "web" {
 		t.Errorf("the other web server: %v %v", a, err)
 	}
 }
@@ -293,7 +293,7 @@ func (h *home) kubectl(t *testing.T) {
 		if slices.Contains(argv, "--name") {
 			continue // it finds its instance on this machine alone
 		}
-		out, err := netnstest.Try(h.laptop, append(argv, "--kubeconfig", copied, "get", "pods")...)
+		out, err := netnstest.TryRun(h.laptop, append(argv, "--kubeconfig", copied, "get", "pods")...)
 		if err != nil || !strings.Contains(out, h.pods[0].Name) {
 			t.Errorf("%v %s", err, out)
 		}

@@ -46,7 +46,7 @@ func answerA(addr string) string {
 }
 
 func digOnce(ns netns.NS, query, want string) error {
-	out, err := netnstest.Try(ns, append([]string{"dig", "+tries=1", "+time=10"}, strings.Fields(query)...)...)
+	out, err := netnstest.TryRun(ns, append([]string{"dig", "+tries=1", "+time=10"}, strings.Fields(query)...)...)
 	if !regexp.MustCompile(want).MatchString(out) {
 		return fmt.Errorf("dig %s does not match %q: %v\n%s", query, want, err, out)
 	}
@@ -178,7 +178,7 @@ func TestTheLANZoneSharesTheMachineWithAResolver(t *testing.T) {
 	t.Parallel()
 	h := &home{}
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "1", "--lan-access", "--lan-zone", "home.arpa"},
-		IPv4: "the guide's addresses are of IPv4", Prepare: func(w *netnstest.World) {
+		IPv4: "the guide's addresses are of IPv4", Prepare: func(w *netnstest.Topology) {
 			h.build(t, w.Host, w.Internet)
 			startDnsmasq(t, w.Host, "server=/home.arpa/192.168.3.33#5300")
 		}})

@@ -40,7 +40,7 @@ func TestProgramsOfBothCLibrariesFindNames(t *testing.T) {
 	w.Kubectl(t, "apply", "-f", manifest)
 	w.Kubectl(t, "wait", "--for=condition=Ready", "pod/asker", "--timeout=60s")
 	web, db := []string{clusterIP(t, w, "default", "web")}, []string{clusterIP(t, w, "shop", "db")}
-	outside := []string{netnstest.FarAddr}
+	outside := []string{netnstest.RemoteAddr}
 	want := map[string][]string{
 		"web": web, "web.default": web, "web.default.svc": web, "web.default.svc.cluster.local": web,
 		"web.default.svc.cluster.local.": web, "WEB": web,

@@ -288,7 +288,7 @@ func (f failing) leftOut(t *testing.T) {
 
 // partition has the bridge forward nothing from and to the node, whose link stays up.
 func (f failing) partition(t *testing.T) {
-	lan := netns.At(filepath.Join(netns.Dir, f.w.Name+"-lan"))
+	lan := netns.FromPath(filepath.Join(netns.Dir, f.w.Name+"-lan"))
 	netnstest.Run(t, lan, "bridge", "link", "set", "dev", "p-"+f.node, "state", "0")
 	f.moves(t)
 	f.shows(t, "NotReady (cut off)")

@@ -267,9 +267,9 @@ func TestRemovingANodeLosesNoData(t *testing.T) {
 	}
 	leavesNothing(t, w, "node1", func() {
 		w.Kill(t)
-		cfg, _, loadErr := inst.Load()
+		cfg, _, loadErr := inst.LoadConfig()
 		cfg, err := cfg.WithoutNode("node1")
-		if err := errors.Join(loadErr, err, inst.Save(cfg)); err != nil {
+		if err := errors.Join(loadErr, err, inst.SaveConfig(cfg)); err != nil {
 			t.Fatal(err)
 		}
 		mustVerb(t, w, "up", "--detach")

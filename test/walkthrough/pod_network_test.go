@@ -35,7 +35,7 @@ func TestB_PodNetwork(t *testing.T) {
 		Images: []string{"nginx:1.12", "redis:3.2", "alpine", "thr3a/debugger"},
 		IPv4:   "the article's nodes have addresses of IPv4; TestFamilies and TestClusterAroundTheArticles do the steps",
 		// As Docker sets it: whatever goes through the host must be let through explicitly.
-		Prepare: func(w *netnstest.World) { netnstest.Run(t, w.Host, "iptables", "-P", "FORWARD", "DROP") },
+		Prepare: func(w *netnstest.Topology) { netnstest.Run(t, w.Host, "iptables", "-P", "FORWARD", "DROP") },
 	})
 	// raspi001 is the article's master, which runs no pods: so three pods share two nodes.
 	w.Kubectl(t, "cordon", "raspi001")
@@ -162,7 +162,7 @@ func (n network) fromNode(t *testing.T) {
 
 func (n network) internet(t *testing.T) {
 	from := n.sample(t)[0]
-	for _, to := range []string{"www.example.com", netnstest.FarAddr} {
+	for _, to := range []string{"www.example.com", netnstest.RemoteAddr} {
 		out := n.w.Kubectl(t, "exec", from.Name, "-c", "redis-container", "--", "curl", "-s", "-m", "10", to)
 		wantText(t, out, "the internet greets "+netnstest.HostAddr)
 	}
@@ -235,7 +235,7 @@ func (n network) discovery(t *testing.T) {
 	for question, want := range map[string]string{
 		"+short " + name:                     ip,
 		"+short SRV _http-port._tcp." + name: "0 100 8080 " + name + ".",
-		"+short www.example.com":             netnstest.FarAddr,
+		"+short www.example.com":             netnstest.RemoteAddr,
 		"+tcp +short " + name:                ip,
 	} {
 		if got := in("dig " + question); got != want {

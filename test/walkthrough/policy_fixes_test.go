@@ -32,10 +32,11 @@ func (s guardedShop) applyFix(t *testing.T, question string) explain.PolicyRepor
 	t.Helper()
 	var r explain.Result
 	out := s.Verb(strings.Fields("explain -o json " + question)...).Stdout
-	if err := json.Unmarshal([]byte(out), &r); err != nil || r.NetworkPolicies == nil || r.NetworkPolicies.Next != "" {
+	if err := json.Unmarshal([]byte(out), &r); err != nil || r.NetworkPolicies == nil ||
+		r.NetworkPolicies.NextObstacle != "" {
 		t.Fatal(err, out)
 	}
-	createAll(t, s.World, "default", r.NetworkPolicies.Allow)
+	createAll(t, s.World, "default", r.NetworkPolicies.SuggestedYAML)
 	return *r.NetworkPolicies
 }
 
@@ -101,7 +102,7 @@ func TestExplainFindsOutagesOfPoliciesAndItsFixesAreNarrow(t *testing.T) {
 		at := "http://" + world.InURL(s.Kubectl(t, "get", "service/db", "-o",
 			"jsonpath={.status.loadBalancer.ingress[0].ip}"))
 		s.awaitAnswer(t, "--all", "[PolicyBlocksOutside]", "1 broken")
-		if fix := s.applyFix(t, "svc/db --from lan"); fix.Local != "default/db" {
+		if fix := s.applyFix(t, "svc/db --from lan"); fix.NeedsLocalPolicy != "default/db" {
 			t.Fatalf("%+v", fix)
 		}
 		s.Kubectl(t, "patch", "service/db", "-p", `{"spec": {"externalTrafficPolicy": "Local"}}`)

@@ -80,7 +80,7 @@ func TestProbe(t *testing.T) {
 		for service, want := range map[string]int{"web": 2, "wrong": 2, "local": 1, "half": 2, "bare": 1} {
 			var r explain.Result
 			out := w.Shell(dir, "minato explain --probe -o json "+service+client)
-			if json.Unmarshal([]byte(out.Stdout), &r) != nil || len(r.Backends) != want || len(r.Kernel) > 0 ||
+			if json.Unmarshal([]byte(out.Stdout), &r) != nil || len(r.Backends) != want || len(r.KernelDifferences) > 0 ||
 				service == "web" && out.Err != nil || service == "local" && !strings.Contains(out.Stdout, "127.0.0.1:8080") {
 				return fmt.Errorf("%s", out.Output())
 			}

@@ -29,16 +29,16 @@ func newLaptop(t *testing.T, images ...string) laptop {
 	t.Helper()
 	w := world.Start(t, world.Config{Up: []string{"--nodes", "2", "--publish"}, Images: images,
 		IPv4: "the published ports are of IPv4"})
-	l := laptop{w: w, ns: w.World.Internet, admin: filepath.Join(t.TempDir(), "admin")}
-	engine := portforward.New(portforward.Config{Failed: func(_ net.Addr, err error) { t.Error(err) }})
-	t.Cleanup(func() { engine.Finish(false) })
+	l := laptop{w: w, ns: w.Topology.Internet, admin: filepath.Join(t.TempDir(), "admin")}
+	engine := portforward.New(portforward.Config{OnError: func(_ net.Addr, err error) { t.Error(err) }})
+	t.Cleanup(func() { engine.Shutdown(false) })
 	for outer, inner := range map[int]int{16443: 6443, 18080: 80, 18443: 443} {
 		port, err := l.ns.Listen(t.Context(), "tcp", world.At("127.0.0.1", outer))
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { port.Close() })
-		engine.TCP(port, func(ctx context.Context) (net.Conn, error) {
+		engine.ServeTCP(port, func(ctx context.Context) (net.Conn, error) {
 			return l.ns.DialContext(ctx, "tcp", world.At(netnstest.HostAddr, inner))
 		})
 	}

@@ -107,7 +107,7 @@ func (c cluster) debugger(t *testing.T, name, node string) pod {
 }
 
 func (c cluster) unknownImage(t *testing.T) {
-	c.w.Kubectl(t, "run", "unknown", "--image="+netnstest.FarAddr+"/no/such:1")
+	c.w.Kubectl(t, "run", "unknown", "--image="+netnstest.RemoteAddr+"/no/such:1")
 	t.Cleanup(func() { c.w.Kubectl(t, "delete", "pod", "unknown", "--grace-period=1") })
 	// By a watch, so that no state is missed.
 	watch := c.w.Terminal(t, "/",

@@ -176,9 +176,9 @@ func TestAnUpgradeThatFailsLeavesARunningCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Must(t, "ln", "-sf", current, instance.ProgramLink(inst)) // as under systemd
+	w.Must(t, "ln", "-sf", current, instance.BinarySymlink(inst)) // as under systemd
 	failToReplace(t, w, former+" (deleted)")
-	w.Must(t, "test", "-L", instance.ProgramLink(inst))
+	w.Must(t, "test", "-L", instance.BinarySymlink(inst))
 
 	// The state says that the last start had an earlier Kubernetes, and the disk has no room for the backup.
 	goBack := func() { w.Must(t, "sed", "-i", `/"kubernetes":/d`, filepath.Join(w.StateDir, "instance.json")) }

@@ -123,7 +123,7 @@ func checkHealthyReport(t *testing.T, r world.Result) {
 	if r.Code() != 0 {
 		t.Errorf("exit code %d:\n%s", r.Code(), r.Stderr)
 	}
-	for _, p := range append(report.With(verify.Failed), report.With(verify.Skipped)...) {
+	for _, p := range append(report.WithVerdict(verify.Failed), report.WithVerdict(verify.Skipped)...) {
 		t.Error(p)
 	}
 	for _, want := range []string{
@@ -137,7 +137,7 @@ func checkHealthyReport(t *testing.T, r world.Result) {
 		"from outside to real load balancer, direct server return, IPv6: answered, source: client",
 		"from outside to Ingress, endpoint on node2, IPv4: answered",
 	} {
-		if !slices.ContainsFunc(report.With(verify.Passed), func(p verify.Result) bool {
+		if !slices.ContainsFunc(report.WithVerdict(verify.Passed), func(p verify.Result) bool {
 			return strings.HasPrefix(p.String(), want)
 		}) {
 			t.Errorf("no result is %q", want)

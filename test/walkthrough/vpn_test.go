@@ -38,7 +38,7 @@ func TestALaptopWithAVPN(t *testing.T) {
 	const resolver, proxy, via = "10.100.0.53", "10.100.0.7", " via " + netnstest.InternetAddr
 	w := world.Start(t, world.Config{
 		Up: []string{"--nodes", "1"}, Images: []string{"nginx"}, IPv4: "the routes are of IPv4",
-		Prepare: func(w *netnstest.World) {
+		Prepare: func(w *netnstest.Topology) {
 			netnstest.Run(t, w.Host, "sh", "-ec", "ip route add 0.0.0.0/1"+via+"; ip route add 128.0.0.0/1"+via)
 		},
 	})
@@ -77,7 +77,7 @@ func TestALaptopWithAVPN(t *testing.T) {
 		untilShows(t, w, "minato status && echo all is well", "all is well")
 	})
 	t.Run("ACompanyRouteAndItsDNSServer", func(t *testing.T) {
-		netnstest.ServeUDP(t, w.World.Internet, "resolver", resolver+":53")
+		netnstest.ServeUDP(t, w.Topology.Internet, "resolver", resolver+":53")
 		w.Must(t, "sh", "-ec", "minato down; ip route add 10.0.0.0/8"+via)
 		defer w.OnLAN("ip", "route", "delete", "10.0.0.0/8", "via", netnstest.InternetAddr)
 		r := w.Shell("/", "minato up --detach --upstream-dns "+resolver)
@@ -86,7 +86,7 @@ func TestALaptopWithAVPN(t *testing.T) {
 		}
 		w.Kubectl(t, "expose", "pod", "web", "--name", "taker", "--cluster-ip", resolver)
 		untilShows(t, w, "minato status", "default/taker has the ClusterIP "+resolver+", which is also a DNS server")
-		netnstest.MustAsk(t, w.Host, "udp", resolver+":53")
+		netnstest.MustEcho(t, w.Host, "udp", resolver+":53")
 	})
 }
 
@@ -101,7 +101,7 @@ func TestAHostNodeWithASmallServiceRangeAndAddedOnes(t *testing.T) {
 
 	addServiceCIDR(t, w, "wide", "10.201.0.0/16")
 	untilShows(t, w, "ip route", "10.201.0.0/16")
-	netnstest.Link(t, w.Host, "lan0", "10.201.3.1/24", w.World.Internet, "lan1", "10.201.3.2/24")
+	netnstest.AddVethPair(t, w.Host, "lan0", "10.201.3.1/24", w.Topology.Internet, "lan1", "10.201.3.2/24")
 	defer w.OnLAN("ip", "link", "delete", "lan0")
 	world.Eventually(t, podTime, func() error {
 		if r := w.OnLAN("curl", "-sS", "-m", "1", "10.201.3.2"); r.Err != nil {

@@ -69,12 +69,12 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	l.kubectl(t, "-n shop wait --for=condition=Programmed --timeout=1m gateway/door", "")
 	l.kubectl(t, "-n shop wait --for=jsonpath={.status.loadBalancer.ingress} --timeout=1m service/web", "")
 	// reaches waits until 40 connections have all come to these pods, and to each of them.
-	reaches := func(network, at string, pods ...string) (last netnstest.Answer) {
+	reaches := func(network, at string, pods ...string) (last netnstest.EchoReply) {
 		t.Helper()
 		world.Eventually(t, netTime, func() (err error) {
 			seen := map[string]bool{}
 			for range 40 {
-				if last, err = netnstest.AskBriefly(l.ns, network, at); err != nil {
+				if last, err = netnstest.EchoWithShortTimeout(l.ns, network, at); err != nil {
 					return err
 				}
 				seen[last.Name] = true
@@ -91,7 +91,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	web.Expect(t, netTime, `(?s)7000/sctp is left out.*http://127.0.0.1:17000\s+udp://127.0.0.1:17000`)
 	reaches("tcp", "127.0.0.1:17000", "on-node1", "on-node2")
 	reaches("udp", "127.0.0.1:17000", "on-node1", "on-node2")
-	if _, err := netnstest.Ask(l.ns, "tcp", world.At(netnstest.InternetAddr, 17000)); err == nil {
+	if _, err := netnstest.Echo(l.ns, "tcp", world.At(netnstest.InternetAddr, 17000)); err == nil {
 		t.Error("the port is open beyond the loopback")
 	}
 	local := start(dev, "service local --node node2 --port 17001:7000")
@@ -123,7 +123,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	added := make(chan world.Result, 1)
 	go func() { added <- l.w.Verb("node", "add") }()
 	for ; len(added) == 0; time.Sleep(20 * time.Millisecond) { // Verb has a time limit
-		if _, err := netnstest.Ask(l.ns, "tcp", "127.0.0.1:17000"); err != nil {
+		if _, err := netnstest.Echo(l.ns, "tcp", "127.0.0.1:17000"); err != nil {
 			t.Errorf("a connection has failed while a node was added: %v%s", err, web.Expect(t, netTime, `\n$`))
 		}
 	}
@@ -143,7 +143,7 @@ func TestAServiceGetsALocalPortThroughTheAPI(t *testing.T) {
 	closed := func(at string) {
 		t.Helper()
 		world.Eventually(t, netTime, func() error {
-			if got, err := netnstest.Ask(l.ns, "tcp", at); err == nil {
+			if got, err := netnstest.Echo(l.ns, "tcp", at); err == nil {
 				return fmt.Errorf("%s still reaches %s", at, got.Name)
 			}
 			return nil

@@ -44,7 +44,7 @@ func Default() Addresses {
 	}
 	return Addresses{
 		Host: "172.30.0.1", API: "10.96.0.1", DNS: "10.96.0.10", Type: "IPv4", Record: "A",
-		Uplink: netnstest.HostAddr, Far: netnstest.FarAddr, Service: `10\.\d+\.\d+\.\d+`, Table: "ip",
+		Uplink: netnstest.HostAddr, Far: netnstest.RemoteAddr, Service: `10\.\d+\.\d+\.\d+`, Table: "ip",
 		node: func(n int) string { return "172.30.0.1" + strconv.Itoa(n) },
 		pod:  func(n int) string { return fmt.Sprintf("10.244.%d.", n) },
 	}

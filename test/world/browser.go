@@ -43,7 +43,7 @@ func (w *World) Browse(t testing.TB, url string, flags ...string) *Browser {
 // which is skipped on a machine without one.
 func BrowseIn(t testing.TB, ns netns.NS, url string, flags ...string) *Browser {
 	t.Helper()
-	program := need.Program(t, "chromium")
+	program := need.RequireBinary(t, "chromium")
 	profile, err := os.MkdirTemp("", "minato-browser-")
 	if err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func (b *Browser) connect(ctx context.Context, profile string) error {
 		return err
 	}
 	port, _, _ := strings.Cut(string(file), "\n")
-	list, err := netnstest.Try(b.ns, "curl", "-sS", "http://127.0.0.1:"+port+"/json/list")
+	list, err := netnstest.TryRun(b.ns, "curl", "-sS", "http://127.0.0.1:"+port+"/json/list")
 	if err != nil {
 		return err
 	}

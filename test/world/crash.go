@@ -16,7 +16,7 @@ import (
 // Signal sends a signal to the instance's process, and returns the id of that process.
 func (w *World) Signal(t testing.TB, signal syscall.Signal) (pid int) {
 	t.Helper()
-	pid, err := w.instance(t).Holder()
+	pid, err := w.instance(t).LockHolder()
 	if err == nil {
 		err = syscall.Kill(pid, signal)
 	}
@@ -43,7 +43,7 @@ func (w *World) AwaitNamesOnDisk(t testing.TB, service string, nodes ...string) 
 	t.Helper()
 	entry := append([]byte{byte(len(service))}, service...)
 	for _, node := range nodes {
-		file := w.instance(t).NamesFile(node)
+		file := w.instance(t).DNSNamesFile(node)
 		Eventually(t, time.Minute, func() error {
 			if b, err := os.ReadFile(file); err != nil || !bytes.Contains(b, entry) {
 				return fmt.Errorf("the Service %s is not in %s (%v)", service, file, err)

@@ -35,7 +35,7 @@ func runtimeService(t testing.TB, socket string) (client cri.RuntimeServiceClien
 }
 
 // NodeNetns is the network namespace of a node.
-func (w *World) NodeNetns(node string) netns.NS { return netns.At(nodes.NetnsPath(w.Name, node)) }
+func (w *World) NodeNetns(node string) netns.NS { return netns.FromPath(nodes.NetnsPath(w.Name, node)) }
 
 // PodNetns is the network namespace of a pod that runs.
 func (w *World) PodNetns(t testing.TB, namespace, name string) netns.NS {
@@ -58,7 +58,7 @@ func (w *World) PodNetns(t testing.TB, namespace, name string) netns.NS {
 	if err := json.Unmarshal([]byte(status.Info["info"]), &info); err != nil || info.Pid == 0 {
 		t.Fatalf("process of pod %s/%s: %v in %s", namespace, name, err, status.Info["info"])
 	}
-	return netns.At(filepath.Join("/proc", strconv.Itoa(info.Pid), "ns", "net"))
+	return netns.FromPath(filepath.Join("/proc", strconv.Itoa(info.Pid), "ns", "net"))
 }
 
 // Sandboxes are the pods that run, as NAMESPACE/NAME, by the word of the container runtime.

@@ -38,8 +38,8 @@ func attach(t testing.TB, file string) *World {
 	}
 	minato := program(t)
 	w := &World{
-		World:    &netnstest.World{Host: netns.At(e.Host), Internet: netns.At(e.Internet)},
-		Internet: newInternet(t, netns.At(e.Internet)),
+		Topology: &netnstest.Topology{Host: netns.FromPath(e.Host), Internet: netns.FromPath(e.Internet)},
+		Internet: newInternet(t, netns.FromPath(e.Internet)),
 		Existing: e,
 		Minato:   minato,
 		dir:      t.TempDir(),

@@ -23,7 +23,7 @@ var archives struct {
 func imageFiles(t testing.TB, names ...string) map[string]string {
 	t.Helper()
 	if _, err := exec.LookPath("apt-get"); err != nil {
-		need.Missing(t, "the pods' images are built with apt-get; run `make test` on Debian or Ubuntu")
+		need.SkipUnsupported(t, "the pods' images are built with apt-get; run `make test` on Debian or Ubuntu")
 	}
 	archives.Lock()
 	defer archives.Unlock()

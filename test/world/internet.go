@@ -27,20 +27,20 @@ const (
 )
 
 // joinOverIPv6 gives the host and the internet addresses of IPv6, beside those of netnstest.
-func joinOverIPv6(t testing.TB, w *netnstest.World) {
+func joinOverIPv6(t testing.TB, w *netnstest.Topology) {
 	t.Helper()
 	netnstest.Run(t, w.Host, "ip", "address", "add", uplink6+"/64", "dev", netnstest.HostUplink)
 	netnstest.Run(t, w.Internet, "ip", "address", "add", internet6+"/64", "dev", netnstest.InternetLink)
 	netnstest.Run(t, w.Internet, "ip", "address", "add", far6+"/128", "dev", "lo")
-	netnstest.Settle(t, w.Host)
-	netnstest.Settle(t, w.Internet)
+	netnstest.WaitForIPv6Addrs(t, w.Host)
+	netnstest.WaitForIPv6Addrs(t, w.Internet)
 	netnstest.Run(t, w.Host, "ip", "route", "add", "default", "via", internet6)
 }
 
 // names are what the name server of the internet knows.
 var names = map[string]string{
-	"www.example.com.": netnstest.FarAddr,
-	"example.com.":     netnstest.FarAddr,
+	"www.example.com.": netnstest.RemoteAddr,
+	"example.com.":     netnstest.RemoteAddr,
 	"example.net.":     NetAddr,
 }
 
@@ -149,7 +149,7 @@ func (i *Internet) answer(rw dns.ResponseWriter, q *dns.Msg) {
 	case question.Qtype == dns.TypeA:
 		hdr := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}
 		m.Answer = []dns.RR{&dns.A{Hdr: hdr, A: net.ParseIP(addr)}}
-	case question.Qtype == dns.TypeAAAA && addr == netnstest.FarAddr && OverIPv6():
+	case question.Qtype == dns.TypeAAAA && addr == netnstest.RemoteAddr && OverIPv6():
 		hdr := dns.RR_Header{Name: question.Name, Rrtype: dns.TypeAAAA, Class: dns.ClassINET, Ttl: 60}
 		m.Answer = []dns.RR{&dns.AAAA{Hdr: hdr, AAAA: net.ParseIP(far6)}}
 	}

@@ -37,7 +37,7 @@ type Machine struct {
 // NewMachine returns a machine on which no instance has run yet. It ends with the test.
 func NewMachine(t testing.TB) *Machine {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	minato := program(t)
 	dir, err := os.MkdirTemp("", dirPrefix)
 	if err != nil {
@@ -121,9 +121,9 @@ func (m *Machine) Reinstall(t testing.TB) {
 // newHost gives the machine a network without the links, routes and rules of the instance.
 func (m *Machine) newHost(t testing.TB) {
 	host := netnstest.New(t)
-	m.World.World = host
+	m.World.Topology = host
 	t.Cleanup(func() { // before the host's namespace is deleted
-		if m.World.World != host {
+		if m.World.Topology != host {
 			return
 		}
 		if t.Failed() {

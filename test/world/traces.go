@@ -54,7 +54,7 @@ func (w *World) traces() (traces, error) {
 		if _, err := exec.LookPath(argv[0]); err != nil {
 			continue // nft is no part of a small system, and minato does not need it
 		}
-		out, err := netnstest.Try(w.Host, argv...)
+		out, err := netnstest.TryRun(w.Host, argv...)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w\n%s", argv[0], err, out)
 		}
@@ -144,7 +144,7 @@ var shared = []string{"/run/containerd", "/var/lib/cni", "/etc/cni", "/opt/cni"}
 // processes are those which name the instance on their command line, are in its cgroups, or use the host's network.
 func (w *World) processes() []int {
 	var host unix.Stat_t
-	hasHost := w.World != nil && unix.Stat(w.Host.Path(), &host) == nil
+	hasHost := w.Topology != nil && unix.Stat(w.Host.Path(), &host) == nil
 	var pids []int
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {

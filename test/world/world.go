@@ -20,15 +20,15 @@ import (
 
 // Config says what differs from one world to another.
 type Config struct {
-	Up      []string               // flags of `minato up`, beside those that keep it in its world
-	Images  []string               // to load
-	Prepare func(*netnstest.World) // is called before `minato up`, for example to set a firewall
-	IPv4    string                 // why the test is nothing for an instance without IPv4, if so
+	Up      []string                  // flags of `minato up`, beside those that keep it in its world
+	Images  []string                  // to load
+	Prepare func(*netnstest.Topology) // is called before `minato up`, for example to set a firewall
+	IPv4    string                    // why the test is nothing for an instance without IPv4, if so
 }
 
 // World is one instance of minato, its host, and the internet behind it. Its methods may be used by several goroutines.
 type World struct {
-	*netnstest.World
+	*netnstest.Topology
 	Internet *Internet
 	Existing *Existing // nil for an instance of `minato up`
 	Name     string    // of the instance
@@ -52,7 +52,7 @@ const dirPrefix = "minato-world-"
 // it.
 func Start(t testing.TB, c Config) *World {
 	t.Helper()
-	need.Containers(t)
+	need.RequireContainers(t)
 	if c.IPv4 != "" && OverIPv6() {
 		t.Skip("not over IPv6 alone: " + c.IPv4)
 	}
@@ -71,7 +71,7 @@ func Start(t testing.TB, c Config) *World {
 		joinOverIPv6(t, outside)
 	}
 	w := &World{
-		World:    outside,
+		Topology: outside,
 		Internet: newInternet(t, outside.Internet),
 		Name:     fmt.Sprintf("%s%d-%02d", namePrefix, os.Getpid(), serial.Add(1)),
 		Minato:   minato,
@@ -214,7 +214,7 @@ func program(t testing.TB) string {
 	t.Helper()
 	file, err := filepath.Abs(os.Getenv("MINATO_BIN"))
 	if os.Getenv("MINATO_BIN") == "" {
-		need.Asked(t, "test-all")
+		need.SkipUnlessSelected(t, "test-all")
 		file, err = build()
 	}
 	if err != nil {
@@ -233,5 +233,5 @@ var build = sync.OnceValues(func() (string, error) {
 	if out, err := exec.Command("make", "-C", root, "build").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("make build: %w\n%s", err, out)
 	}
-	return filepath.Join(root, "bin", "minato"), need.Sources("minato/cmd/...")
+	return filepath.Join(root, "bin", "minato"), need.TrackSources("minato/cmd/...")
 })

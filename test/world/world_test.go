@@ -14,7 +14,7 @@ import (
 func bare(t *testing.T) *World {
 	t.Helper()
 	outside := netnstest.New(t)
-	return &World{World: outside, Internet: newInternet(t, outside.Internet), Name: "wt-bare", Minato: "/nonexistent",
+	return &World{Topology: outside, Internet: newInternet(t, outside.Internet), Name: "wt-bare", Minato: "/nonexistent",
 		dir: t.TempDir()}
 }
 
@@ -35,11 +35,11 @@ func TestATerminalIsInteractiveAndOnTheHost(t *testing.T) {
 
 func TestTheInternetSaysWhoAsksAndRemembersIt(t *testing.T) {
 	w := bare(t)
-	out := w.Must(t, "curl", "-s", "http://"+netnstest.FarAddr+"/path")
+	out := w.Must(t, "curl", "-s", "http://"+netnstest.RemoteAddr+"/path")
 	if out != "the internet greets "+netnstest.HostAddr+"\n" {
 		t.Errorf("got %q", out)
 	}
-	want := netnstest.HostAddr + " " + netnstest.FarAddr + " /path"
+	want := netnstest.HostAddr + " " + netnstest.RemoteAddr + " /path"
 	if hits := w.Internet.Hits(); len(hits) != 1 || hits[0] != want {
 		t.Errorf("hits %q, want %q", hits, want)
 	}

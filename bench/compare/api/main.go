@@ -30,10 +30,10 @@ func run(ctx context.Context, dir, kubeconfig string) error {
 		return err
 	}
 	server, err := apiserver.Start(ctx, apiserver.Config{
-		Dir: dir, Listeners: []net.Listener{listener}, Advertise: netip.MustParseAddrPort("172.30.0.1:6443"),
+		Dir: dir, Listeners: []net.Listener{listener}, AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
 		DNSAddrs:     []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
-		NodePorts: apiserver.PortRange{First: 30000, Last: 32767},
+		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767},
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			return nil, errors.New("this API has no nodes")
 		},
@@ -42,7 +42,7 @@ func run(ctx context.Context, dir, kubeconfig string) error {
 	if err != nil {
 		return err
 	}
-	if err := server.Ready(ctx); err != nil {
+	if err := server.WaitReady(ctx); err != nil {
 		return err
 	}
 	content, err := server.Kubeconfig("bench", listener.Addr().String())

@@ -28,19 +28,19 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := kube.Client(account)
+	client, err := kube.NewClient(account)
 	if err != nil {
 		log.Fatal(err)
 	}
-	events, _ := statuswriter.RecordTo(client)
+	events, _ := statuswriter.StartEventRecorder(client)
 	snapshots := source.NewBuilder()
-	go func() { log.Fatal(kube.Run(ctx, client, snapshots, kube.Everything)) }()
-	family := kernel.Family{Pods: netip.MustParsePrefix(os.Args[2]), DNS: netip.MustParseAddr("10.96.0.10")}
-	cfg := policies.Config{Mode: netpol.Enforce, LastWrite: func(_, _ string) uint64 { return 0 },
+	go func() { log.Fatal(kube.Run(ctx, client, snapshots, kube.WatchAll)) }()
+	family := kernel.Family{PodCIDR: netip.MustParsePrefix(os.Args[2]), ClusterDNS: netip.MustParseAddr("10.96.0.10")}
+	cfg := policies.Config{Mode: netpol.Enforce, LastWriteVersion: func(_, _ string) uint64 { return 0 },
 		Nodes: []kernel.Node{{Name: "node1", Families: []kernel.Family{family}}},
 		API: statuswriter.API{Client: client, Source: snapshots, Board: new(status.Board), Log: slog.Default(),
 			Events: events}}
-	for _, p := range (&kube.Pods{Ctx: ctx, Client: client}).In("") {
+	for _, p := range (&kube.PodLookup{Ctx: ctx, Client: client}).PodsInNamespace("") {
 		cfg.Sandboxes = append(cfg.Sandboxes, model.Sandbox{ID: p.Name, Addrs: []netip.Addr{p.Addr},
 			Pod: model.ObjectName{Namespace: p.Namespace, Name: p.Name}})
 	}
@@ -48,6 +48,6 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	go func() { log.Fatal(heap.ReturnWhenIdle(ctx)) }()
+	go func() { log.Fatal(heap.ReleaseWhenIdle(ctx)) }()
 	log.Fatal(e.Run(ctx))
 }

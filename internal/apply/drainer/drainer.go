@@ -1,6 +1,6 @@
-// Package drainer ends the connections to backends that are gone, when model.Drains says so.
+// Package drainer ends the connections to backends that are gone, when model.Timers says so.
 //
-//	snapshots ─► Publish ─► model.Drains ─► Run ─┬─► conntrack (dataplane/reset)
+//	snapshots ─► Publish ─► model.Timers ─► Run ─┬─► conntrack (dataplane/reset)
 //	                                             └─► the sockets of the HTTP proxy
 //
 // A Drainer is an apply.Publisher after the proxy, so the new backends are in use before a connection ends. Run
@@ -20,29 +20,29 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Table has open connections.
-type Table interface {
+// ConnTable has open connections.
+type ConnTable interface {
 	// List calls yield for each connection through one of the Services.
 	List(services map[model.ServiceName]*model.Service, node *model.Node, yield func(model.Connection)) error
-	// End ends connections, and passes them to done once their outcome is known: failure is nil if the clients have
-	// noticed. It may call done several times, from any goroutine, and after it has returned. An error means that some
-	// connections are unchanged, so that another attempt is needed.
-	End(all []model.Connection, done func(some []model.Connection, failure error)) error
+	// CloseConnections ends connections, and passes them to done once their outcome is known: failure is nil if the
+	// clients have noticed. It may call done several times, from any goroutine, and after it has returned. An error means
+	// that some connections are unchanged, so that another attempt is needed.
+	CloseConnections(all []model.Connection, done func(some []model.Connection, failure error)) error
 }
 
-// Inherited remembers the connections that predate their Service, also after a restart of the process.
-type Inherited interface {
+// InheritedConns remembers the connections that predate their Service, also after a restart of the process.
+type InheritedConns interface {
 	Add([]model.Connection) error
 	Has(model.Connection) bool
 }
 
 // Config is what a Drainer works with.
 type Config struct {
-	Tables    []Table
-	Inherited Inherited   // nil without conntrack
-	KeepDead  bool        // see model.NewDrains
-	Paused    func() bool // reports whether the node's snapshots are held back, so that its timers may be wrong
-	Log       *slog.Logger
+	Tables            []ConnTable
+	Inherited         InheritedConns // nil without conntrack
+	KeepDeadNodeConns bool           // see model.NewTimers
+	Paused            func() bool    // reports whether the node's snapshots are held back, so that its timers may be wrong
+	Log               *slog.Logger
 }
 
 // Drainer ends the connections of one node or pod. Its methods may be called from any goroutine.
@@ -50,22 +50,22 @@ type Drainer struct {
 	cfg     Config
 	changed wake.Signal // the next timer is another one
 	ended   *prometheus.CounterVec
-	cpuTime func(func()) time.Duration // cputime.Of; tests have their own clock
+	cpuTime func(func()) time.Duration // cputime.Measure; tests have their own clock
 
 	mu       sync.Mutex
-	drains   *model.Drains
+	drains   *model.Timers
 	held     func(model.ServiceName) bool
 	round    chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
 	budget   budget
 	listing  [lanes]bool
-	sweeping map[string]bool // the namespaces whose sweep has not finished
-	history  []Ended         // the oldest first
+	sweeping map[string]bool    // the namespaces whose sweep has not finished
+	history  []ClosedConnection // the oldest first
 }
 
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
-	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Of,
-		drains: model.NewDrains(cfg.KeepDead), sweeping: map[string]bool{},
+	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Measure,
+		drains: model.NewTimers(cfg.KeepDeadNodeConns), sweeping: map[string]bool{},
 		budget: budget{namespaces: map[string]time.Time{}}}
 }
 
@@ -86,19 +86,19 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	defer d.mu.Unlock()
 	close(d.round)
 	d.round, d.held = nil, held
-	before := d.drains.Next()
+	before := d.drains.NextDeadline()
 	d.drains.Update(next, time.Now())
-	if !d.drains.Next().Equal(before) {
+	if !d.drains.NextDeadline().Equal(before) {
 		d.changed.Notify()
 	}
 	return nil
 }
 
-// Ending returns when a connection ends, if nothing changes.
-func (d *Drainer) Ending(c model.Connection) model.Ending {
+// ScheduledClose returns when a connection ends, if nothing changes.
+func (d *Drainer) ScheduledClose(c model.Connection) model.ScheduledClose {
 	c.Inherited = d.cfg.Inherited != nil && d.cfg.Inherited.Has(c)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.drains.Ending(c)
+	return d.drains.ScheduledClose(c)
 }

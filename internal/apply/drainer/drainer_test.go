@@ -41,8 +41,9 @@ type world struct {
 
 func run(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, snapshot: model.Empty()}
-		w.Drainer = New(Config{Tables: []Table{w}, Paused: w.paused.Load, Log: slog.New(slog.NewTextHandler(&w.log, nil))})
+		w := &world{t: t, snapshot: model.EmptySnapshot()}
+		w.Drainer = New(Config{Tables: []ConnTable{w}, Paused: w.paused.Load,
+			Log: slog.New(slog.NewTextHandler(&w.log, nil))})
 		w.cpuTime = w.measure
 		go w.Run(t.Context())
 		test(w)
@@ -83,7 +84,7 @@ func (w *world) List(services map[model.ServiceName]*model.Service, _ *model.Nod
 // crowded is a namespace with so many connections that they take long to end.
 const crowded = "crowded"
 
-func (w *world) End(all []model.Connection, done func([]model.Connection, error)) error {
+func (w *world) CloseConnections(all []model.Connection, done func([]model.Connection, error)) error {
 	if all[0].Service.Namespace == crowded {
 		time.Sleep(10 * time.Second)
 	}
@@ -104,7 +105,7 @@ func (w *world) program(namespace string, port uint16) (publish func()) {
 	b := model.Backend{Addr: netip.AddrPortFrom(netip.IPv4Unspecified(), port), Protocol: model.TCP, Ready: true}
 	s := &model.Service{Name: model.ServiceName{Namespace: namespace, Name: "db"}, DrainTimeout: new(time.Duration),
 		Frontends: []model.Frontend{{Protocol: model.TCP}}, Slices: []*model.BackendSlice{{Backends: []model.Backend{b}}}}
-	w.snapshot = w.snapshot.With(func(e *model.Edit) { e.SetService(s) })
+	w.snapshot = w.snapshot.Edit(func(e *model.Editor) { e.SetService(s) })
 	w.Withdraw(w.t.Context(), w.snapshot)
 	w.table.Lock()
 	defer w.table.Unlock()
@@ -131,7 +132,7 @@ func TestOneListServesAllServices(t *testing.T) {
 		if n := w.lists.Load(); n != 1 || len(w.History()) != 2 {
 			t.Errorf("%d lists have ended %v", n, w.History())
 		}
-		time.Sleep(HistoryTime)
+		time.Sleep(HistoryTTL)
 		if n := w.lists.Load(); n != 1 || len(w.History()) > 0 {
 			t.Errorf("later: %d lists, and the history %v", n, w.History())
 		}
@@ -297,7 +298,7 @@ func TestAnEndThatFailedIsNotReportedAsEnded(t *testing.T) {
 		w.expectOpen(time.Second, 2)
 		synctest.Wait()
 
-		counted := testutil.ToFloat64(w.ended.WithLabelValues(string(model.DrainTimeout)))
+		counted := testutil.ToFloat64(w.ended.WithLabelValues(string(model.CloseDrainTimeout)))
 		if counted > 0 || len(w.History()) > 0 {
 			t.Errorf("the metric is %v, and the history %v", counted, w.History())
 		}

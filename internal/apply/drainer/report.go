@@ -13,30 +13,30 @@ import (
 	"minato/internal/model"
 )
 
-// History has the last historySize connections, each for HistoryTime.
+// History has the last historySize connections, each for HistoryTTL.
 const (
 	historySize = 1000
-	HistoryTime = 5 * time.Minute
+	HistoryTTL  = 5 * time.Minute
 )
 
-// Ended is a connection that the Drainer has ended.
-type Ended struct {
+// ClosedConnection is a connection that the Drainer has ended.
+type ClosedConnection struct {
 	model.Connection
-	model.Ending
+	model.ScheduledClose
 }
 
 // record reports connections whose clients have noticed their end, in the metric, the log and the history.
-func (d *Drainer) record(connections []model.Connection, endings map[model.Connection]model.Ending) {
+func (d *Drainer) record(connections []model.Connection, endings map[model.Connection]model.ScheduledClose) {
 	type cause struct {
 		service model.ServiceName
-		reason  model.EndReason
+		reason  model.CloseReason
 	}
-	var ended []Ended
+	var ended []ClosedConnection
 	counts := map[cause]int{}
 	for _, c := range connections {
 		e := endings[c]
 		e.At = time.Now()
-		ended = append(ended, Ended{c, e})
+		ended = append(ended, ClosedConnection{c, e})
 		counts[cause{c.Service, e.Reason}]++
 	}
 
@@ -64,42 +64,44 @@ func (d *Drainer) logFailure(connections []model.Connection, failure error) {
 }
 
 // History returns the connections that were ended lately, the oldest first.
-func (d *Drainer) History() []Ended {
+func (d *Drainer) History() []ClosedConnection {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.history), func(e Ended) bool { return time.Since(e.At) > HistoryTime })
+	return slices.DeleteFunc(slices.Clone(d.history), func(e ClosedConnection) bool {
+		return time.Since(e.At) > HistoryTTL
+	})
 }
 
 // OldBackends counts the connections of a Service that stay with backends which get no new ones, or were ended lately.
-func (d *Drainer) OldBackends(service model.ServiceName) (all []model.OldBackend, err error) {
+func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBackend, err error) {
 	d.mu.Lock()
 	s, node := d.drains.Snapshot().Service(service), d.drains.Snapshot().Node
 	d.mu.Unlock()
 	if s == nil {
 		return nil, nil
 	}
-	used, old := s.BackendsInUse(node), map[netip.AddrPort]model.OldBackend{}
+	used, old := s.ActiveBackends(node), map[netip.AddrPort]model.DrainingBackend{}
 	for _, t := range d.cfg.Tables {
 		err = errors.Join(err, t.List(map[model.ServiceName]*model.Service{s.Name: s}, node, func(c model.Connection) {
 			if c.Protocol == model.TCP && used[c.BackendKey] == nil {
-				e := d.Ending(c)
-				old[c.Backend] = model.OldBackend{Addr: c.Backend, Pod: e.Pod, Open: old[c.Backend].Open + 1,
+				e := d.ScheduledClose(c)
+				old[c.Backend] = model.DrainingBackend{Addr: c.Backend, Pod: e.Pod, Open: old[c.Backend].Open + 1,
 					Reason: e.Reason, Left: max(0, time.Until(e.At))}
 			}
 		}))
 	}
 	all = slices.Collect(maps.Values(old))
-	ended := map[model.OldBackend]int{}
+	ended := map[model.DrainingBackend]int{}
 	for _, e := range d.History() {
 		if e.Service == s.Name {
-			ended[model.OldBackend{Addr: e.Backend, Pod: e.Pod, Reason: e.Reason}]++
+			ended[model.DrainingBackend{Addr: e.Backend, Pod: e.Pod, Reason: e.Reason}]++
 		}
 	}
 	for b, n := range ended {
 		b.Ended = n
 		all = append(all, b)
 	}
-	slices.SortFunc(all, func(a, b model.OldBackend) int {
+	slices.SortFunc(all, func(a, b model.DrainingBackend) int {
 		return cmp.Or(b.Open-a.Open, b.Ended-a.Ended, a.Addr.Compare(b.Addr))
 	})
 	return all, err
@@ -111,8 +113,8 @@ var drainingDesc = prometheus.NewDesc("minato_draining_backends",
 func newCounter() *prometheus.CounterVec {
 	c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_connections_ended_total",
 		Help: "Connections that minato has ended because their backend is gone."}, []string{"reason"})
-	c.WithLabelValues(string(model.DrainTimeout)) // increase() needs the zero
-	c.WithLabelValues(string(model.DeadNode))
+	c.WithLabelValues(string(model.CloseDrainTimeout)) // increase() needs the zero
+	c.WithLabelValues(string(model.CloseDeadNode))
 	return c
 }
 
@@ -126,7 +128,7 @@ func (d *Drainer) Describe(out chan<- *prometheus.Desc) {
 func (d *Drainer) Collect(out chan<- prometheus.Metric) {
 	d.ended.Collect(out)
 	d.mu.Lock()
-	n := d.drains.Draining()
+	n := d.drains.DrainingCount()
 	d.mu.Unlock()
 	out <- prometheus.MustNewConstMetric(drainingDesc, prometheus.GaugeValue, float64(n))
 }

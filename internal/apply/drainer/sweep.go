@@ -66,7 +66,7 @@ func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
 func (d *Drainer) awaitTimer(ctx context.Context) bool {
 	for {
 		d.mu.Lock()
-		next := d.drains.Next()
+		next := d.drains.NextDeadline()
 		d.mu.Unlock()
 		var expired <-chan time.Time
 		if !next.IsZero() {
@@ -93,7 +93,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 	now := time.Now()
 	s := &sweep{lane: l, cutoff: now.Add(-gather), namespaces: map[string]bool{}, node: d.drains.Snapshot().Node}
 	postponed := false
-	s.services = d.drains.Due(s.cutoff, d.held, func(namespace string) bool {
+	s.services = d.drains.DueServices(s.cutoff, d.held, func(namespace string) bool {
 		if d.sweeping[namespace] || d.budget.laneOf(namespace, now) != l || !d.budget.allows(namespace, now) {
 			postponed = true
 			return false
@@ -108,7 +108,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 		return s
 	}
 	if !postponed {
-		d.drains.Swept(nil, s.cutoff) // the timer was stopped; this finds the next one
+		d.drains.MarkSwept(nil, s.cutoff) // the timer was stopped; this finds the next one
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func (d *Drainer) list(s *sweep) {
 	for _, t := range d.cfg.Tables {
 		var found []model.Connection
 		err := t.List(s.services, s.node, func(c model.Connection) {
-			if d.Ending(c).Due(s.cutoff) {
+			if d.ScheduledClose(c).IsDue(s.cutoff) {
 				found = append(found, c)
 			} else if d.predatesService(c) {
 				s.inherited = append(s.inherited, c)
@@ -158,7 +158,7 @@ func (d *Drainer) finish(ctx context.Context, s *sweep) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
-		d.drains.Swept(s.services, s.cutoff)
+		d.drains.MarkSwept(s.services, s.cutoff)
 	}
 	for namespace := range s.namespaces {
 		delete(d.sweeping, namespace)
@@ -181,11 +181,11 @@ func (d *Drainer) awaitRound(ctx context.Context) bool {
 }
 
 // end ends the connections that are still due.
-func (d *Drainer) end(t Table, found []model.Connection, s *sweep) error {
+func (d *Drainer) end(t ConnTable, found []model.Connection, s *sweep) error {
 	var due []model.Connection
-	endings := map[model.Connection]model.Ending{}
+	endings := map[model.Connection]model.ScheduledClose{}
 	for _, c := range found {
-		if e := d.Ending(c); e.Due(s.cutoff) && s.services[c.Service] != nil {
+		if e := d.ScheduledClose(c); e.IsDue(s.cutoff) && s.services[c.Service] != nil {
 			due = append(due, c)
 			endings[c] = e
 		}
@@ -194,7 +194,7 @@ func (d *Drainer) end(t Table, found []model.Connection, s *sweep) error {
 		return nil
 	}
 
-	return t.End(due, func(some []model.Connection, failure error) {
+	return t.CloseConnections(due, func(some []model.Connection, failure error) {
 		if failure != nil {
 			d.logFailure(some, failure)
 			return

@@ -5,25 +5,26 @@ import (
 	"slices"
 )
 
-// Finding is something that a part has observed, for parts that apply no revisions: the host, certificates, the store.
-type Finding struct {
+// Observation is something that a part has observed, for parts that apply no revisions: the host, certificates, the
+// store.
+type Observation struct {
 	Part   string
 	Text   string // the cause, and then the cure
 	Broken bool   // false for a warning, with which the cluster still counts as healthy
 }
 
-// Observe replaces the findings of an observer; none means that all is well. The observer's name is only a key.
-func (b *Board) Observe(observer string, findings ...Finding) {
+// SetFindings replaces the findings of an observer; none means that all is well. The observer's name is only a key.
+func (b *Board) SetFindings(observer string, findings ...Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.findings == nil {
-		b.findings = map[string][]Finding{}
+		b.findings = map[string][]Observation{}
 	}
 	b.findings[observer] = slices.Clone(findings)
 }
 
 // Findings returns the current findings, sorted by observer.
-func (b *Board) Findings() (all []Finding) {
+func (b *Board) Findings() (all []Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, observer := range slices.Sorted(maps.Keys(b.findings)) {

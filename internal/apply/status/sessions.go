@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Session is the state of the BGP session between a node and a peer.
-type Session struct {
+// BGPSession is the state of the BGP session between a node and a peer.
+type BGPSession struct {
 	Node    string    `json:"node"`
 	Peer    string    `json:"peer"`    // the name of the BGPPeer
 	Address string    `json:"address"` // of the peer; for an unnumbered one, the interface
@@ -25,28 +25,28 @@ type Session struct {
 }
 
 // PeerLacksFamily is LacksFamily, also for agents up to cd7b7bf5, which have only a sentence for it.
-func (s Session) PeerLacksFamily() bool {
+func (s BGPSession) PeerLacksFamily() bool {
 	return s.LacksFamily || strings.Contains(s.Reason, "the peer has not enabled this family for the node")
 }
 
-// WatchSessions sets the function that returns the sessions of a node. It must not call the Board.
-func (b *Board) WatchSessions(node string, sessions func() []Session) {
+// SetBGPSessionSource sets the function that returns the sessions of a node. It must not call the Board.
+func (b *Board) SetBGPSessionSource(node string, sessions func() []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sessions == nil {
-		b.sessions = map[string]func() []Session{}
+		b.sessions = map[string]func() []BGPSession{}
 	}
 	b.sessions[node] = sessions
 }
 
-// Sessions returns the BGP sessions of all nodes, sorted by node and peer.
-func (b *Board) Sessions() (all []Session) {
+// BGPSessions returns the BGP sessions of all nodes, sorted by node and peer.
+func (b *Board) BGPSessions() (all []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, sessions := range b.sessions {
 		all = append(all, sessions()...)
 	}
-	slices.SortFunc(all, func(x, y Session) int {
+	slices.SortFunc(all, func(x, y BGPSession) int {
 		return cmp.Or(cmp.Compare(x.Node, y.Node), cmp.Compare(x.Peer, y.Peer))
 	})
 	return all

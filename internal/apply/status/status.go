@@ -35,8 +35,8 @@ type Board struct {
 	newest  uint64        // newest published revision
 	changed chan struct{} // closed and replaced by every report; nil while no Wait is running
 
-	findings map[string][]Finding        // by observer
-	sessions map[string]func() []Session // by node
+	findings map[string][]Observation       // by observer
+	sessions map[string]func() []BGPSession // by node
 }
 
 type key struct{ node, component string }
@@ -78,8 +78,8 @@ func (e *Entry) judge(newest uint64) {
 	}
 }
 
-// Note sets the Note of a component's Entry; an empty text removes it.
-func (b *Board) Note(node, component, text string) {
+// SetNote sets the Note of a component's Entry; an empty text removes it.
+func (b *Board) SetNote(node, component, text string) {
 	b.edit(node, component, func(e *Entry) { e.Note = text })
 }
 
@@ -141,17 +141,17 @@ func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	}
 }
 
-// Reached returns a condition for Wait: there are components, and each has applied the revision or a newer one.
-func Reached(revision uint64) func([]Entry) bool {
+// ReachedRevision returns a condition for Wait: there are components, and each has applied the revision or a newer one.
+func ReachedRevision(revision uint64) func([]Entry) bool {
 	return func(entries []Entry) bool {
 		behind := func(e Entry) bool { return e.Applied < revision }
 		return len(entries) > 0 && !slices.ContainsFunc(entries, behind)
 	}
 }
 
-// Attempted returns a condition for Wait: the node has been through all phases with some revision, with or without
+// NodeAttempted returns a condition for Wait: the node has been through all phases with some revision, with or without
 // errors. A Note does not count, because a component may set it in the middle of the phases.
-func Attempted(node string) func([]Entry) bool {
+func NodeAttempted(node string) func([]Entry) bool {
 	return func(entries []Entry) bool {
 		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.Seen > 0 })
 	}

@@ -73,7 +73,7 @@ func TestBoardSaysSinceWhenAComponentIsBehind(t *testing.T) {
 func TestEntriesAreSortedCopies(t *testing.T) {
 	var b Board
 	for _, k := range [][2]string{{"node2", "dns"}, {"node1", "nftables"}, {"node1", "dns"}} {
-		b.Note(k[0], k[1], "as reported")
+		b.SetNote(k[0], k[1], "as reported")
 	}
 	b.Entries()[0].Note = "changed"
 	var got []string
@@ -98,29 +98,29 @@ func TestWaitSeesEveryReport(t *testing.T) {
 			}
 		})
 	}
-	if err := b.Wait(ctx, Reached(100)); err != nil {
+	if err := b.Wait(ctx, ReachedRevision(100)); err != nil {
 		t.Fatal(err)
 	}
 	wg.Wait()
 	cancel()
-	if err := b.Wait(ctx, Reached(101)); !errors.Is(err, context.Canceled) {
+	if err := b.Wait(ctx, ReachedRevision(101)); !errors.Is(err, context.Canceled) {
 		t.Errorf("Wait gave %v", err)
 	}
 	var empty Board
-	if err := empty.Wait(ctx, Reached(0)); err == nil {
+	if err := empty.Wait(ctx, ReachedRevision(0)); err == nil {
 		t.Error("an empty board has reached nothing")
 	}
 }
 
 func TestOnlyAReportOfTheNodeItselfIsAnAttempt(t *testing.T) {
 	var b Board
-	b.Note("node1", "corefile", "a directive has no effect")
+	b.SetNote("node1", "corefile", "a directive has no effect")
 	b.Report("", "ingress status", 1, nil)
-	if Attempted("node1")(b.Entries()) {
+	if NodeAttempted("node1")(b.Entries()) {
 		t.Error("a note or the leader's report counts")
 	}
 	b.Report("node1", "nftables", 1, errors.New("no"))
-	if !Attempted("node1")(b.Entries()) {
+	if !NodeAttempted("node1")(b.Entries()) {
 		t.Error("a failed attempt does not count")
 	}
 }

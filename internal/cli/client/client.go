@@ -39,12 +39,12 @@ func newPluginRoot() *cobra.Command {
 
 // Run runs a command line and returns the exit code. program is the name by which the program was called.
 func Run(root *cobra.Command, program string, args []string) int {
-	root.SetArgs(CalledAs(program, root, args))
+	root.SetArgs(AdaptToBinaryName(program, root, args))
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return 0
 	}
-	err = AdviseOnFullDisk(err)
+	err = WithDiskFullHint(err)
 	var exit *ExitError
 	if errors.As(err, &exit) {
 		if exit.Err != nil {
@@ -59,9 +59,9 @@ func Run(root *cobra.Command, program string, args []string) int {
 // Options holds the flags that all commands have. NewRoot fills it.
 type Options struct {
 	Name, StateDir string
-	Named          func() bool // reports whether --name was given
+	NameGiven      func() bool // reports whether --name was given
 	standalone     bool        // the program is kubectl-minato, and not a link to minato
-	noticed        bool        // see NoteOthers
+	noticed        bool        // see WarnOtherInstances
 }
 
 // NewRoot returns the command line with the commands of this package, and with the program's own commands.
@@ -70,8 +70,8 @@ func NewRoot(o *Options, own ...*cobra.Command) *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.Flags().Bool("version", false, "print the version") // without cobra's -v, which kubectl uses for its log
 	root.PersistentFlags().StringVar(&o.Name, "name", instance.DefaultName, "name of the instance")
-	o.Named = func() bool { return root.PersistentFlags().Changed("name") }
-	root.PersistentFlags().Var(OneValue(&o.StateDir, "", flagfile.Path), "state-dir",
+	o.NameGiven = func() bool { return root.PersistentFlags().Changed("name") }
+	root.PersistentFlags().Var(SingleValue(&o.StateDir, "", flagfile.ExpandPath), "state-dir",
 		"directory for the state of the instance (default /var/lib/minato/NAME)")
 	root.SetFlagErrorFunc(FlagError)
 	root.AddCommand(own...)

@@ -46,9 +46,9 @@ func TestAPluginOfKubectlExplainsTheClusterOfItsContext(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		o := &Options{Name: "not-there", Named: func() bool { return tt.named }, standalone: tt.program == pluginName}
+		o := &Options{Name: "not-there", NameGiven: func() bool { return tt.named }, standalone: tt.program == pluginName}
 		c, target := &cobra.Command{}, Target{}
-		o.TargetFlags(c, &target, "ask")
+		o.AddTargetFlags(c, &target, "ask")
 		if tt.program != "minato" {
 			nameAsPlugin(c)
 		}

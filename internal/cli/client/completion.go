@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// CompletionPatience limits how long a completion waits for the running instance.
-const CompletionPatience = time.Second
+// CompletionTimeout limits how long a completion waits for the running instance.
+const CompletionTimeout = time.Second
 
 func completionCommand() *cobra.Command {
 	return &cobra.Command{
@@ -66,7 +66,7 @@ func onlyFirst(complete cobra.CompletionFunc) cobra.CompletionFunc {
 
 // nodeNames completes the names of nodes. After an error there are none, because a completion must not print errors.
 func (o *Options) nodeNames(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	ctx, cancel := context.WithTimeout(c.Context(), CompletionPatience)
+	ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 	defer cancel()
 	if client, err := o.Client(); err == nil {
 		nodes, _ := client.Nodes(ctx)
@@ -80,14 +80,14 @@ func (o *Options) nodeNames(c *cobra.Command, _ []string, _ string) (names []str
 // serviceNames completes the Services of the namespace on the command line, each with a prefix.
 func (o *Options) serviceNames(prefix string) cobra.CompletionFunc {
 	return func(c *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(c.Context(), CompletionPatience)
+		ctx, cancel := context.WithTimeout(c.Context(), CompletionTimeout)
 		defer cancel()
 		namespace := "default"
 		if f := c.Flags().Lookup("namespace"); f != nil && f.Value.String() != "" {
 			namespace = f.Value.String()
 		}
 		if client, err := o.Client(); err == nil {
-			all, _ := client.Services(ctx, namespace)
+			all, _ := client.ServiceNames(ctx, namespace)
 			for _, name := range all {
 				names = append(names, prefix+name)
 			}

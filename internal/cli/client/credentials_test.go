@@ -227,7 +227,7 @@ func hidingPlaces() []hidingPlace {
 func TestNoOutputHasAPlantedCredential(t *testing.T) { plantCredentials(t, hidingPlaces()) }
 
 func TestNoOutputAboutChartsHasAPlantedCredential(t *testing.T) {
-	t.Setenv("PATH", need.Env(t, "MINATO_HELM", "test-helm"))
+	t.Setenv("PATH", need.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	repository := httptest.NewServer(http.NotFoundHandler())
 	defer repository.Close()
@@ -309,11 +309,11 @@ func (p hidingPlace) outputs(t *testing.T, value string, flags []string) map[str
 }
 
 func plannedCluster(t *testing.T) *remote.Cluster {
-	sets, err := manifest.Together(manifest.Input{Paths: []string{objectsFile}})
+	sets, err := manifest.ReadMerged(manifest.Input{Paths: []string{objectsFile}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	cluster, err := remote.Planned(t.Context(), sets[0].Objects, nil)
+	cluster, err := remote.FromManifests(t.Context(), sets[0].Objects, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -322,13 +322,13 @@ func plannedCluster(t *testing.T) *remote.Cluster {
 
 // showRoutes returns both formats of `show routes`. They have the texts of all Events and conditions of routes.
 func showRoutes(t *testing.T, s *model.Snapshot) string {
-	view, err := show.Of("routes", show.World{Snapshot: s, Ingress: route.New(s)}, model.ServiceName{})
+	view, err := show.NewView("routes", show.World{Snapshot: s, Ingress: route.New(s)}, model.ServiceName{})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	var text strings.Builder
-	if err := view.Text(&text); err != nil {
+	if err := view.WriteText(&text); err != nil {
 		t.Fatal(err)
 	}
 	return text.String() + toJSON(t, view.Rows)

@@ -61,9 +61,9 @@ func dashboardCommand(o *Options) *cobra.Command {
 	}
 	c.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "address and port of the page; with port 0, any free port")
 	c.Flags().BoolVar(&urlOnly, "url", false, "print the URL without opening a browser")
-	c.Flags().VarP(OneValue(&namespace, "", installed.ParseNamespace), "namespace", "n",
+	c.Flags().VarP(SingleValue(&namespace, "", installed.ParseNamespace), "namespace", "n",
 		"show only this namespace (default: all that the account may read)")
-	o.TargetFlags(c, &target, "show")
+	o.AddTargetFlags(c, &target, "show")
 	return c
 }
 
@@ -85,11 +85,11 @@ func dashboardPage(ctx context.Context, t *Target, namespace string) (http.Handl
 			return nil, err
 		}
 		_, err = client.Nodes(ctx)
-		return dashboard.Only(namespace, client.Page()), err
+		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), err
 	}
-	kube.LogTo(slog.New(slog.DiscardHandler)) // the page shows an outage; client-go would log it for every watch
+	kube.SetClientLogger(slog.New(slog.DiscardHandler)) // the page shows an outage; client-go would log it for every watch
 	if client := t.remoteInstance(ctx); client != nil {
-		return dashboard.Only(namespace, client.Page()), nil
+		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), nil
 	}
 	m, err := mirror.New(ctx, t.Kubeconfig, t.Context)
 	if err != nil {
@@ -99,10 +99,10 @@ func dashboardPage(ctx context.Context, t *Target, namespace string) (http.Handl
 	if err != nil {
 		return nil, err
 	}
-	config, err := dashboard.OfCluster(ctx, dashboard.Cluster{Name: kube.ContextName(t.Kubeconfig, t.Context), Mirror: m,
-		Installed: pods, Namespace: cmp.Or(namespace, kube.UserNamespace(t.Kubeconfig, t.Context)), Only: namespace})
+	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{Name: kube.ContextName(t.Kubeconfig, t.Context), Mirror: m,
+		Installed: pods, FallbackNamespace: cmp.Or(namespace, kube.UserNamespace(t.Kubeconfig, t.Context)), NamespaceFilter: namespace})
 	if err != nil {
 		return nil, err
 	}
-	return dashboard.Only(namespace, dashboard.Handler(config)), nil
+	return dashboard.FilterNamespace(namespace, dashboard.Handler(config)), nil
 }

@@ -32,7 +32,7 @@ func diffCommand(o *Options) *cobra.Command {
 		},
 	}
 	nodeFlag(c, &node)
-	o.InstallationFlags(c, &cluster)
+	o.AddInstallationFlags(c, &cluster)
 	outputFlag(c, &output)
 	return c
 }

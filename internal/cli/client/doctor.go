@@ -10,7 +10,7 @@ import (
 )
 
 // DoctorCommand returns `doctor`. machine examines this machine; it is nil in a program that only examines clusters.
-func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Finding, error)) *cobra.Command {
+func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result, error)) *cobra.Command {
 	var output string
 	var cluster Installation
 	const onCluster = "checks minato in a cluster: its components, pods, versions, leaders,\n" +
@@ -27,10 +27,10 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Finding
 			"With --kubeconfig or --context, it " + onCluster
 		c.Example = "  sudo minato doctor\n  sudo minato doctor -o json\n" + c.Example
 	}
-	FormatFlag(c, &output, "text", "json")
-	o.InstallationFlags(c, &cluster)
-	c.RunE = CleansUp(func(c *cobra.Command, _ []string) error {
-		var found []checklist.Finding
+	AddOutputFlag(c, &output, "text", "json")
+	o.AddInstallationFlags(c, &cluster)
+	c.RunE = WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
+		var found []checklist.Result
 		var err error
 		if machine == nil || cluster.IsCluster() {
 			err = cluster.ask(func(in *installed.Cluster) (_ bool, err error) {
@@ -43,7 +43,7 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Finding
 		if err == nil {
 			err = printFindings(c.OutOrStdout(), found, output)
 		}
-		if err == nil && checklist.Worst(found) == checklist.Fail {
+		if err == nil && checklist.WorstLevel(found) == checklist.Fail {
 			return &ExitError{Code: ExitFailed}
 		}
 		return err
@@ -51,11 +51,11 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Finding
 	return c
 }
 
-func printFindings(w io.Writer, found []checklist.Finding, output string) error {
+func printFindings(w io.Writer, found []checklist.Result, output string) error {
 	if output == "json" {
 		return checklist.PrintJSON(w, found)
 	}
-	paint := Painter(w)
-	colours := map[checklist.Level]Colour{checklist.OK: Green, checklist.Warn: Yellow, checklist.Fail: Red}
+	paint := Colorizer(w)
+	colours := map[checklist.Level]Color{checklist.OK: Green, checklist.Warn: Yellow, checklist.Fail: Red}
 	return checklist.Print(w, found, func(l checklist.Level) string { return paint(colours[l], string(l)) })
 }

@@ -31,8 +31,8 @@ func UsageError(err error) error { return &ExitError{Code: ExitUsage, Err: err} 
 
 var errMakeRoom = errors.New("free some space there, then try again")
 
-// AdviseOnFullDisk adds advice to the error of a full disk, unless the error already has it.
-func AdviseOnFullDisk(err error) error {
+// WithDiskFullHint adds advice to the error of a full disk, unless the error already has it.
+func WithDiskFullHint(err error) error {
 	if errors.Is(err, syscall.ENOSPC) && !errors.Is(err, errMakeRoom) {
 		return fmt.Errorf("%w; %w", err, errMakeRoom)
 	}

@@ -94,8 +94,8 @@ func explainCommand(o *Options) *cobra.Command {
 		`namespace for names without one (default: the context's namespace, or "default")`)
 	e.probe.add(c)
 	e.screen.addFlag(c, "on a terminal, show every step in full, as in piped output")
-	o.TargetFlags(c, &e.target, "explain")
-	FormatFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub)
+	o.AddTargetFlags(c, &e.target, "explain")
+	AddOutputFlag(c, &e.output, "text", "json", "yaml", outputSARIF, outputGitHub)
 	return c
 }
 
@@ -131,7 +131,7 @@ func (e *explainFlags) scope(byDefault string) string {
 func (e *explainFlags) askCluster(c *cobra.Command) error {
 	cluster, err := remote.Open(c.Context(),
 		remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace},
-		question.Namespaces(e.query)...)
+		question.CandidateNamespaces(e.query)...)
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (e *explainFlags) askCluster(c *cobra.Command) error {
 func printAnswer[T explain.Result | check.Report | ingress.Migration](w io.Writer, output string, answer T,
 	text func(io.Writer, T) error, code int) error {
 	write := func() error { return controlsocket.Encode(w, output, answer) }
-	if output == controlsocket.Text {
+	if output == controlsocket.OutputText {
 		write = func() error { return text(w, answer) }
 	}
 	if err := write(); err != nil || code == 0 {

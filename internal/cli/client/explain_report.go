@@ -25,7 +25,7 @@ func (e *explainFlags) checkInstance(c *cobra.Command, o *Options) error {
 		return err
 	}
 	var answer bytes.Buffer
-	query := url.Values{"namespace": {e.scope(o.namespace())}, "output": {controlsocket.JSON}}
+	query := url.Values{"namespace": {e.scope(o.namespace())}, "output": {controlsocket.OutputJSON}}
 	if _, err := instance.Get(c.Context(), "/check", query, &answer); err != nil {
 		return err
 	}
@@ -44,11 +44,11 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	output, text := e.output, e.screen.report
 	switch output {
 	case outputSARIF:
-		output, text = controlsocket.Text, func(w io.Writer, r check.Report) error {
-			return printer.SARIF(w, r, version.Release)
+		output, text = controlsocket.OutputText, func(w io.Writer, r check.Report) error {
+			return printer.WriteSARIF(w, r, version.Release)
 		}
 	case outputGitHub:
-		output, text = controlsocket.Text, printer.GitHub
+		output, text = controlsocket.OutputText, printer.WriteGitHub
 	}
 	return printAnswer(c.OutOrStdout(), output, r, text, r.ExitCode(e.strict))
 }

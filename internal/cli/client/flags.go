@@ -27,8 +27,8 @@ func RepeatedValue(kind string, add func(text string) error) pflag.Value {
 	return &value{kind, "", add}
 }
 
-// OneValue stores what parse returns in field. initial is the text of the default value, and must be valid.
-func OneValue[T any](field *T, initial string, parse func(string) (T, error)) *value {
+// SingleValue stores what parse returns in field. initial is the text of the default value, and must be valid.
+func SingleValue[T any](field *T, initial string, parse func(string) (T, error)) *value {
 	set := func(text string) (err error) { *field, err = parse(text); return err }
 	_ = set(initial)
 	return &value{"string", initial, set}
@@ -41,12 +41,12 @@ func ListValue[T any](field *[]T, parse func(string) (T, error)) *value {
 		if text == "" {
 			return nil
 		}
-		return AddList(field, text, parse)
+		return AppendList(field, text, parse)
 	}}
 }
 
-// AddList adds all elements of a comma-separated list to field.
-func AddList[T any](field *[]T, text string, parse func(string) (T, error)) error {
+// AppendList adds all elements of a comma-separated list to field.
+func AppendList[T any](field *[]T, text string, parse func(string) (T, error)) error {
 	for word := range strings.SplitSeq(text, ",") {
 		element, err := parse(strings.TrimSpace(word))
 		if err != nil {
@@ -59,7 +59,7 @@ func AddList[T any](field *[]T, text string, parse func(string) (T, error)) erro
 
 // NumberValue stores a number from 0 to most in field. Unlike pflag, it does not read 010 as octal.
 func NumberValue[T int | uint16](field *T, initial, most T) *value {
-	v := OneValue(field, fmt.Sprint(initial), func(text string) (T, error) {
+	v := SingleValue(field, fmt.Sprint(initial), func(text string) (T, error) {
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
 			n, err = strconv.ParseInt(text, 0, 64)
@@ -76,10 +76,10 @@ func NumberValue[T int | uint16](field *T, initial, most T) *value {
 	return v
 }
 
-// FormatFlag adds the flag --output, which accepts these formats. The first one is the default.
-func FormatFlag(c *cobra.Command, output *string, formats ...string) {
+// AddOutputFlag adds the flag --output, which accepts these formats. The first one is the default.
+func AddOutputFlag(c *cobra.Command, output *string, formats ...string) {
 	accepted := oneOf(formats)
-	c.Flags().VarP(OneValue(output, formats[0], func(text string) (string, error) {
+	c.Flags().VarP(SingleValue(output, formats[0], func(text string) (string, error) {
 		if !slices.Contains(formats, text) {
 			return "", errors.New("must be " + accepted)
 		}
@@ -99,5 +99,5 @@ func nodeFlag(c *cobra.Command, node *string) {
 }
 
 func outputFlag(c *cobra.Command, output *string) {
-	FormatFlag(c, output, "text", "json", "yaml")
+	AddOutputFlag(c, output, "text", "json", "yaml")
 }

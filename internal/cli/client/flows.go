@@ -44,7 +44,7 @@ func flowsCommand(o *Options) *cobra.Command {
 	c.Flags().StringVar(&node, "node", "", "show only this node (default: all nodes)")
 	c.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of svc/NAME (default \"default\")")
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print connections as they open and close")
-	o.InstallationFlags(c, &cluster)
+	o.AddInstallationFlags(c, &cluster)
 	outputFlag(c, &output)
 	return c
 }

@@ -21,10 +21,10 @@ type Installation struct {
 	remote    *controlsocket.Client // set by asksPods, if the cluster is an instance
 }
 
-// InstallationFlags adds the flags of TargetFlags and --agent-namespace to c, and stores their values in i.
-func (o *Options) InstallationFlags(c *cobra.Command, i *Installation) {
-	o.TargetFlags(c, &i.Target, "ask")
-	c.Flags().Var(OneValue(&i.namespace, "", installed.ParseNamespace), "agent-namespace",
+// AddInstallationFlags adds the flags of AddTargetFlags and --agent-namespace to c, and stores their values in i.
+func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
+	o.AddTargetFlags(c, &i.Target, "ask")
+	c.Flags().Var(SingleValue(&i.namespace, "", installed.ParseNamespace), "agent-namespace",
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
@@ -55,7 +55,7 @@ func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) erro
 		return err
 	}
 	defer cluster.Close()
-	cluster.Survey = survey.Overview
+	cluster.ReadOverview = survey.ReadOverview
 	switch ok, err := f(cluster); {
 	case errors.Is(err, installed.ErrNotInstalled):
 		return fmt.Errorf("%w, so `%s` has no pods to ask; `explain`, `dashboard`, `verify` and `migrate` work without "+

@@ -23,14 +23,14 @@ func (o *Options) Instance() (instance.Instance, error) {
 	if err != nil {
 		return i, UsageError(err)
 	}
-	if !o.Named() {
-		o.NoteOthers(os.Stderr)
+	if !o.NameGiven() {
+		o.WarnOtherInstances(os.Stderr)
 	}
 	return i, nil
 }
 
-// NoteOthers prints, once, which instance a command without --name uses if other instances run too.
-func (o *Options) NoteOthers(w io.Writer) {
+// WarnOtherInstances prints, once, which instance a command without --name uses if other instances run too.
+func (o *Options) WarnOtherInstances(w io.Writer) {
 	if others := o.others(); len(others) > 0 && !o.noticed {
 		fmt.Fprintf(w, "minato: using instance %s; choose another with --name (running: %s)\n", o.Name,
 			strings.Join(others, ", "))
@@ -40,8 +40,8 @@ func (o *Options) NoteOthers(w io.Writer) {
 
 // others lists the other running instances.
 func (o *Options) others() (names []string) {
-	for _, name := range instance.Names() {
-		if i, err := instance.New(name, ""); name != o.Name && err == nil && Running(i) {
+	for _, name := range instance.ListNames() {
+		if i, err := instance.New(name, ""); name != o.Name && err == nil && IsRunning(i) {
 			names = append(names, name)
 		}
 	}
@@ -104,8 +104,8 @@ func copyAnswer(ctx context.Context, c *controlsocket.Client, path string, q url
 	return nil
 }
 
-// Running reports whether a process serves the instance's control socket.
-func Running(inst instance.Instance) bool {
+// IsRunning reports whether a process serves the instance's control socket.
+func IsRunning(inst instance.Instance) bool {
 	c, err := net.Dial("unix", inst.ControlSocket())
 	if err == nil {
 		c.Close()
@@ -116,7 +116,7 @@ func Running(inst instance.Instance) bool {
 // sayWayIn names the command that works outside a container, where the addresses of an instance lead nowhere.
 func (o *Options) sayWayIn(c *cobra.Command, command ...string) {
 	inst, _ := o.Instance() // the caller has asked it already
-	if cfg, _, err := inst.Load(); err == nil && cfg.Publish {
+	if cfg, _, err := inst.LoadConfig(); err == nil && cfg.Publish {
 		fmt.Fprintf(c.ErrOrStderr(), "minato: outside a container, such an address may have no route; there, run "+
 			"`kubectl minato %s`\n", strings.Join(command, " "))
 	}

@@ -57,7 +57,7 @@ func (m *manifestFlags) findHelm(c *cobra.Command) (err error) {
 	}):
 		return UsageError(errors.New("--helm-download takes hosts, as in --helm-download=charts.example.com,*.example.org"))
 	}
-	m.Helm, err = helm.New(c.Context(), "v"+version.String(), m.chartHosts, c.ErrOrStderr())
+	m.Helm, err = helm.NewRenderer(c.Context(), "v"+version.String(), m.chartHosts, c.ErrOrStderr())
 	return err
 }
 
@@ -87,7 +87,7 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 }
 
 func (m *manifestFlags) input(c *cobra.Command, namespace string) manifest.Input {
-	m.Stdin, m.Flat, m.Namespace = c.InOrStdin(), !m.recursive, namespace
+	m.Stdin, m.NonRecursive, m.Namespace = c.InOrStdin(), !m.recursive, namespace
 	return m.Input
 }
 
@@ -96,5 +96,5 @@ func manifestErrors(all []string) error {
 	if len(all) == 0 {
 		return nil
 	}
-	return errors.New("the manifests have errors:\n  " + layout.Escape(strings.Join(plural.Alike(all), "\n  ")))
+	return errors.New("the manifests have errors:\n  " + layout.Escape(strings.Join(plural.CollapseSimilar(all), "\n  ")))
 }

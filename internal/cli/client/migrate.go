@@ -64,7 +64,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 		"let namespaces share hosts in all classes (default: only in classes where they already do)")
 	c.Flags().Var(&value{"stringSlice", "", f.policy.AddTakeOverConfigMaps}, "take-over-configmap",
 		"ConfigMap of ingress-nginx, as [CLASS=]NAMESPACE/NAME or none (default: auto-detect)")
-	o.TargetFlags(c, &f.target, "check")
+	o.AddTargetFlags(c, &f.target, "check")
 	outputFlag(c, &f.output)
 	return c
 }
@@ -81,7 +81,7 @@ func (f *migrateIngressFlags) read(c *cobra.Command) (ingress.Migration, error) 
 	case f.namespace != "":
 		misuse = "-n needs -f; in a cluster, the Ingresses of all namespaces are checked"
 	default:
-		api, err := kube.UserClient(f.target.Kubeconfig, f.target.Context)
+		api, err := kube.NewUserClient(f.target.Kubeconfig, f.target.Context)
 		if err != nil {
 			return ingress.Migration{}, err
 		}
@@ -96,7 +96,7 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 		return err
 	}
 	// An object with an error is missing from the results, so the error decides the exit code.
-	if err = manifestErrors(m.Errors); err == nil && f.strict && !m.Lossless() {
+	if err = manifestErrors(m.Errors); err == nil && f.strict && !m.IsLossless() {
 		err = &ExitError{exitLossy, errors.New("something differs from ingress-nginx, or fails closed")}
 	}
 	switch {

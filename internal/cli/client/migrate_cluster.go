@@ -42,7 +42,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 		Example: "  minato migrate cluster\n  minato migrate cluster --switch proxy,dns\n" +
 			"  minato migrate cluster --switch ingress\n  minato migrate cluster --revert proxy,dns",
 		Args: cobra.NoArgs,
-		RunE: CleansUp(func(c *cobra.Command, _ []string) error {
+		RunE: WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 			if err := m.checkFlags(c); err != nil {
 				return UsageError(err)
 			}
@@ -55,13 +55,13 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 	f.Var(movedComponents(&m.reverted), "revert",
 		"roll these components back to kube-proxy, CoreDNS, MetalLB and ingress-nginx: proxy, dns, loadbalancer, ingress")
 	f.StringSliceVar(&m.Classes, "class", nil, "migrate only these IngressClasses (default: all that minato takes over)")
-	f.StringVar(&m.Node, "node", "", "migrate this node first (default: a worker)")
+	f.StringVar(&m.FirstNode, "node", "", "migrate this node first (default: a worker)")
 	f.StringVar(&m.Image, "image", "",
 		"image of minato-agent for the printed steps and the temporary pods (default: the installed one)")
 	f.BoolVar(&m.values, "values", false, "print only the Helm values for this cluster; the exit code ignores findings")
 	f.BoolVar(&m.Force, "force", false, "migrate despite blocking findings, or probes that already fail")
 	f.BoolVar(&m.skipVerify, "skip-verify", false, "migrate without running probes")
-	f.Var(OneValue(&m.Timeout, "5m", func(text string) (time.Duration, error) {
+	f.Var(SingleValue(&m.Timeout, "5m", func(text string) (time.Duration, error) {
 		if d, err := time.ParseDuration(text); err == nil && d > 0 {
 			return d, nil
 		}
@@ -72,7 +72,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 			cobra.FixedCompletions([]string{"proxy,dns", "proxy", "dns", "loadbalancer", "ingress"},
 				cobra.ShellCompDirectiveNoFileComp))
 	}
-	o.TargetFlags(c, &m.target, "use")
+	o.AddTargetFlags(c, &m.target, "use")
 	outputFlag(c, &m.output)
 	return c
 }
@@ -81,7 +81,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 // variable does not report success.
 func movedComponents(field *[]survey.Component) *value {
 	return &value{"stringSlice", "", func(text string) error {
-		return AddList(field, text, func(word string) (survey.Component, error) {
+		return AppendList(field, text, func(word string) (survey.Component, error) {
 			switch c := survey.Component(word); c {
 			case survey.Proxy, survey.DNS, survey.LoadBalancer, survey.Ingress:
 				return c, nil
@@ -129,7 +129,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		return err
 	}
 	api.QPS, api.Burst, api.Timeout = 100, 200, 30*time.Second // ten nodes are moved at a time
-	if m.Client, err = kube.CommandClient(api); err != nil {
+	if m.Client, err = kube.NewCommandClient(api); err != nil {
 		return err
 	}
 	if m.Progress = progress; !m.skipVerify {
@@ -138,13 +138,13 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 			return err
 		}
 		defer agents.Close()
-		m.Agents, m.Ask = agents, move.ThroughAPI(api, m.Client)
+		m.Agents, m.ProbeHTTP = agents, move.NewPortForwardProber(api, m.Client)
 		m.StartProbes = func(ctx context.Context, image string, nodes []string) (move.Prober, error) {
 			return verify.Start(ctx, verify.Config{REST: api, Image: image, Nodes: nodes})
 		}
 	}
 	if m.Direction != "" {
-		if err := move.Run(ctx, m.Config); err != nil || m.output == controlsocket.Text {
+		if err := move.Run(ctx, m.Config); err != nil || m.output == controlsocket.OutputText {
 			return err
 		}
 	}
@@ -154,11 +154,11 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	}
 	cluster.Image = m.install
 	report := survey.Check(cluster)
-	report.Steps.UseLike(m.target.Kubeconfig, m.target.Context, m.plugin)
+	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.plugin)
 	if m.values {
-		return m.printValues(out, report.Values, cluster.Unread)
+		return m.printValues(out, report.Values, cluster.ReadErrors)
 	}
-	if m.output == controlsocket.Text {
+	if m.output == controlsocket.OutputText {
 		err = report.WriteText(out)
 	} else {
 		err = controlsocket.Encode(out, m.output, report)
@@ -174,7 +174,7 @@ func (m *clusterMigration) printValues(out io.Writer, values survey.Values, unre
 	if len(unread) > 0 {
 		return fmt.Errorf("the values could be wrong: %w", errors.Join(unread...))
 	}
-	if m.output != controlsocket.Text {
+	if m.output != controlsocket.OutputText {
 		return controlsocket.Encode(out, m.output, values)
 	}
 	_, err := fmt.Fprint(out, values)

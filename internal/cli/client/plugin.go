@@ -14,8 +14,8 @@ const (
 	completesName = "kubectl_complete-minato"
 )
 
-// CalledAs adapts the help texts and the arguments to the name by which the program was called.
-func CalledAs(program string, root *cobra.Command, args []string) []string {
+// AdaptToBinaryName adapts the help texts and the arguments to the name by which the program was called.
+func AdaptToBinaryName(program string, root *cobra.Command, args []string) []string {
 	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
 	case pluginName:
 		nameAsPlugin(root)

@@ -69,11 +69,11 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 	if !p.on {
 		return nil
 	}
-	return CleansUp(func(c *cobra.Command, _ []string) error {
+	return WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		cfg := incluster.Config{Kubeconfig: t.Kubeconfig, Context: t.Context,
-			Namespace: cmp.Or(q.Namespace, cluster.Namespace), Image: p.image, Say: announce(c)}
+			Namespace: cmp.Or(q.Namespace, cluster.Namespace), Image: p.image, Notify: announce(c)}
 		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
-			cfg.OwnImage = pods.Image(c.Context())
+			cfg.AgentImage = pods.Image(c.Context())
 		}
 		return incluster.Probe(c.Context(), cfg, r, func(to string) (explain.Result, error) {
 			q.To = to

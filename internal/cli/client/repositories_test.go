@@ -21,12 +21,12 @@ func TestRepositories(t *testing.T) { runScripts(t, "testdata/repositories") }
 
 // TestCharts is TestRepositories with the real Helm.
 func TestCharts(t *testing.T) {
-	t.Setenv("PATH", need.Env(t, "MINATO_HELM", "test-helm"))
+	t.Setenv("PATH", need.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	runScripts(t, "testdata/charts")
 }
 
 func runScripts(t *testing.T, folder string) {
-	scripttest.Scripts{Folder: folder, Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
+	scripttest.Scripts{Dir: folder, Update: *update}.Run(t, func(t *testing.T) scripttest.SectionFunc {
 		t.Chdir(t.TempDir())
 		return func(name string, text []byte) (string, bool) {
 			if args, isCommand := strings.CutPrefix(name, "$ "); isCommand {

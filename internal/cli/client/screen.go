@@ -26,12 +26,12 @@ func (s *screen) addFlag(c *cobra.Command, usage string) {
 // open measures the terminal of c, if text goes to one. It then replaces the output of c by a writer that colours the
 // lines. That writer also escapes control characters, because an instance of an older release does not.
 func (s *screen) open(c *cobra.Command, output string) {
-	if output != controlsocket.Text {
+	if output != controlsocket.OutputText {
 		return
 	}
 	out := c.OutOrStdout()
-	if s.Width = columns(out); s.Terminal() {
-		c.SetOut(paintLines(out, Painter(out)))
+	if s.Width = columns(out); s.IsTerminal() {
+		c.SetOut(paintLines(out, Colorizer(out)))
 	}
 }
 
@@ -41,17 +41,21 @@ func (s *screen) addTo(q url.Values) {
 	q.Set("verbose", strconv.FormatBool(s.Verbose))
 }
 
-func (s *screen) result(w io.Writer, r explain.Result) error { return printer.Result(w, r, s.Layout) }
-func (s *screen) report(w io.Writer, r check.Report) error   { return printer.Report(w, r, s.Layout) }
+func (s *screen) result(w io.Writer, r explain.Result) error {
+	return printer.WriteResult(w, r, s.Layout)
+}
+func (s *screen) report(w io.Writer, r check.Report) error {
+	return printer.WriteReport(w, r, s.Layout)
+}
 
 // paintLines returns a writer that colours the important labels, and the column STATE of tables.
-func paintLines(w io.Writer, paint func(Colour, string) string) io.Writer {
+func paintLines(w io.Writer, paint func(Color, string) string) io.Writer {
 	return &linePainter{w: w, paint: paint, column: -1}
 }
 
 type linePainter struct {
 	w      io.Writer
-	paint  func(Colour, string) string
+	paint  func(Color, string) string
 	rest   []byte // an incomplete line
 	column int    // position of the column STATE; -1 outside a table
 }
@@ -92,7 +96,7 @@ func (p *linePainter) line(text string) string {
 // label colours the label of a line, if it is one that a reader looks for.
 func (p *linePainter) label(text string) string {
 	label, _, labelled := strings.Cut(text, "  ")
-	c, ok := map[string]Colour{"verdict": Bold, "cause": Red, "fix": Green, "try": Green, "healthy": Green,
+	c, ok := map[string]Color{"verdict": Bold, "cause": Red, "fix": Green, "try": Green, "healthy": Green,
 		"unhealthy": Red, "problem": Red, "broken": Red, "error": Red, "warning": Yellow, "doubtful": Yellow}[label]
 	if !labelled || !ok {
 		return text

@@ -60,7 +60,7 @@ func serviceCommand(o *Options) *cobra.Command {
 	c.Flags().Var(ListValue(&f.ports, parseLocalPort), "port",
 		"with port forwarding, the local port for a Service port (or its first), as `LOCAL[:PORT]` (default: any)")
 	c.Flags().StringVar(&f.to.Node, "node", "", "with port forwarding, connect to the NodePort of this node")
-	o.TargetFlags(c, &f.Target, "connect to")
+	o.AddTargetFlags(c, &f.Target, "connect to")
 	return c
 }
 
@@ -75,7 +75,7 @@ func serviceName(arg string) (string, error) {
 		case "service", "svc":
 			return name, nil
 		case "gateway":
-			return model.FrontOf(model.ObjectName{Name: name}).Name, nil
+			return model.GatewayService(model.ObjectName{Name: name}).Name, nil
 		}
 	}
 	return "", fmt.Errorf("cannot read %q; write NAME or gateway/NAME, and give a namespace with -n", arg)
@@ -87,7 +87,7 @@ func (f *serviceFlags) printAddresses(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	urls, err := socket.Service(c.Context(), f.to.Namespace, f.to.Service)
+	urls, err := socket.ServiceURLs(c.Context(), f.to.Namespace, f.to.Service)
 	if err != nil {
 		return err
 	}
@@ -126,9 +126,9 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	if err != nil {
 		return UsageError(err)
 	}
-	forwarder := portforward.New(portforward.Config{Sessions: tunnel.UDPClients,
-		Failed: func(_ net.Addr, err error) { say(err.Error()) }})
-	defer forwarder.Finish(false)
+	forwarder := portforward.New(portforward.Config{MaxSessions: tunnel.MaxUDPClients,
+		OnError: func(_ net.Addr, err error) { say(err.Error()) }})
+	defer forwarder.Shutdown(false)
 	var urls []string
 	for _, p := range ports {
 		to := f.to
@@ -200,7 +200,9 @@ func assignPorts(ports []tunnel.Port, chosen []localPort) (map[uint16]uint16, er
 }
 
 // listenLocally serves a port, 0 for any. It is at the loopback only, because its clients use this user's right.
-func listenLocally(f *portforward.Forwarder, protocol string, port uint16, dial portforward.Dial) (net.Addr, io.Closer,
+func listenLocally(
+	f *portforward.Forwarder, protocol string, port uint16, dial portforward.DialFunc,
+) (net.Addr, io.Closer,
 	error) {
 	at := fmt.Sprintf("127.0.0.1:%d", port)
 	if protocol == "udp" {
@@ -208,12 +210,12 @@ func listenLocally(f *portforward.Forwarder, protocol string, port uint16, dial 
 		if err != nil {
 			return nil, nil, err
 		}
-		return conn.LocalAddr(), f.UDP(conn, dial), nil
+		return conn.LocalAddr(), f.ServeUDP(conn, dial), nil
 	}
 	l, err := net.Listen("tcp", at)
 	if err != nil {
 		return nil, nil, err
 	}
-	f.TCP(l, dial)
+	f.ServeTCP(l, dial)
 	return l.Addr(), l, nil
 }

@@ -57,7 +57,7 @@ func showCommand(o *Options) *cobra.Command {
 	}
 	nodeFlag(c, &node)
 	c.Flags().StringVar(&pod, "pod", "", "in a cluster, the minato pod to query, such as one of another IngressClass")
-	o.InstallationFlags(c, &cluster)
+	o.AddInstallationFlags(c, &cluster)
 	outputFlag(c, &output)
 	return c
 }

@@ -16,12 +16,15 @@ var (
 	errTerminated  = &ExitError{128 + int(syscall.SIGTERM), errors.New("terminated")}
 )
 
-// BySignal reports whether an exit code is that of a command which CleansUp has ended.
-func BySignal(code int) bool { return code == ErrInterrupted.Code || code == errTerminated.Code }
+// IsSignalExitCode reports whether an exit code is that of a command which WithGracefulInterrupt has ended.
+func IsSignalExitCode(code int) bool {
+	return code == ErrInterrupted.Code || code == errTerminated.Code
+}
 
-// CleansUp wraps commands that must not stop halfway. The first SIGINT or SIGTERM only ends their context, a second one
-// ends the program. All other commands, including kubectl, are ended by the signal or handle it themselves.
-func CleansUp(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+// WithGracefulInterrupt wraps commands that must not stop halfway. The first SIGINT or SIGTERM only ends their context,
+// a second one ends the program. All other commands, including kubectl, are ended by the signal or handle it
+// themselves.
+func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithCancelCause(c.Context())
 		defer cancel(nil)

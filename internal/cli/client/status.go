@@ -49,7 +49,7 @@ func statusCommand(o *Options) *cobra.Command {
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running, and print the status again after every change")
 	c.Flags().StringVar(&node, "node", "", "in a cluster, query only the pods on this node")
 	screen.addFlag(c, "on a terminal, show the full tables, as in piped output")
-	o.InstallationFlags(c, &cluster)
+	o.AddInstallationFlags(c, &cluster)
 	outputFlag(c, &output)
 	return c
 }

@@ -22,10 +22,10 @@ type Target struct {
 	command *cobra.Command
 }
 
-// TargetFlags adds --kubeconfig and --context to c, and stores their values in t. verb begins their help.
-func (o *Options) TargetFlags(c *cobra.Command, t *Target, verb string) {
+// AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. verb begins their help.
+func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
 	t.options, t.command = o, c
-	c.Flags().Var(OneValue(&t.Kubeconfig, "", flagfile.FilePath), "kubeconfig",
+	c.Flags().Var(SingleValue(&t.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
 		verb+" the cluster of this kubeconfig file")
 	c.Flags().StringVar(&t.Context, "context", "", verb+" the cluster of this kubeconfig context")
 }
@@ -37,7 +37,7 @@ func (t *Target) IsCluster() bool {
 		return true
 	}
 	o := t.options
-	if t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] == "" || o.Named() {
+	if t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] == "" || o.NameGiven() {
 		return false
 	}
 	i, err := instance.New(o.Name, o.StateDir)
@@ -59,7 +59,7 @@ func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	client := controlsocket.ThroughAPI(api, transport)
+	client := controlsocket.NewAPIClient(api, transport)
 	if nodes, err := client.Nodes(ctx); err != nil || len(nodes) == 0 {
 		return nil
 	}
@@ -82,5 +82,6 @@ func (o *Options) namespace() string {
 	if err != nil {
 		return "default" // the request to the instance reports it
 	}
-	return cmp.Or(kube.NamespaceOn("", i.KubeContext()), kube.NamespaceOn(i.Kubeconfig(), i.KubeContext()), "default")
+	return cmp.Or(kube.ContextNamespace("", i.KubeContext()), kube.ContextNamespace(i.KubeconfigPath(), i.KubeContext()),
+		"default")
 }

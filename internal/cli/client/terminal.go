@@ -8,16 +8,16 @@ import (
 	"golang.org/x/term"
 )
 
-// Colour is an SGR parameter (ECMA-48 §8.3.117).
-type Colour string
+// Color is an SGR parameter (ECMA-48 §8.3.117).
+type Color string
 
 const (
-	Red    Colour = "31"
-	Green  Colour = "32"
-	Yellow Colour = "33"
-	Cyan   Colour = "36"
-	Bold   Colour = "1"
-	Dim    Colour = "2"
+	Red    Color = "31"
+	Green  Color = "32"
+	Yellow Color = "33"
+	Cyan   Color = "36"
+	Bold   Color = "1"
+	Dim    Color = "2"
 )
 
 // IsTerminal reports whether w is a terminal.
@@ -38,11 +38,11 @@ func columns(w io.Writer) int {
 	return width
 }
 
-// Painter returns a function that colours text. It does nothing if w is not a terminal, or if the user has disabled
+// Colorizer returns a function that colours text. It does nothing if w is not a terminal, or if the user has disabled
 // colours (https://no-color.org).
-func Painter(w io.Writer) func(c Colour, text string) string {
+func Colorizer(w io.Writer) func(c Color, text string) string {
 	if os.Getenv("NO_COLOR") != "" || os.Getenv("TERM") == "dumb" || !IsTerminal(w) {
-		return func(_ Colour, text string) string { return text }
+		return func(_ Color, text string) string { return text }
 	}
-	return func(c Colour, text string) string { return fmt.Sprintf("\x1b[%sm%s\x1b[0m", c, text) }
+	return func(c Color, text string) string { return fmt.Sprintf("\x1b[%sm%s\x1b[0m", c, text) }
 }

@@ -18,7 +18,7 @@ func verifyCommand(o *Options) *cobra.Command {
 	var output string
 	var target Target
 	var all bool
-	cfg := verify.Config{DirectReturn: true}
+	cfg := verify.Config{DSR: true}
 	c := &cobra.Command{
 		Use:   "verify",
 		Short: "Check the Services and the DNS of any cluster with real connections",
@@ -29,16 +29,16 @@ func verifyCommand(o *Options) *cobra.Command {
 			"Exit code 0: no probe failed; 1: a probe failed, or the probes could not run.",
 		Example: "  minato verify --context production\n  minato verify --image registry.example.com/minato-agent:1 -o json",
 		Args:    cobra.NoArgs,
-		RunE: CleansUp(func(c *cobra.Command, _ []string) (err error) {
+		RunE: WithGracefulInterrupt(func(c *cobra.Command, _ []string) (err error) {
 			if cfg.LoadBalancers == verify.LoadBalancersNo && cfg.LoadBalancerClass != "" {
 				return UsageError(errors.New("--load-balancer-class needs load balancers; remove --load-balancers=no"))
 			}
-			if (o.Named() || o.StateDir != "") && target.Kubeconfig == "" && target.Context == "" {
+			if (o.NameGiven() || o.StateDir != "") && target.Kubeconfig == "" && target.Context == "" {
 				i, err := o.Instance()
 				if err != nil {
 					return err
 				}
-				target.Kubeconfig = i.Kubeconfig()
+				target.Kubeconfig = i.KubeconfigPath()
 			}
 			if cfg.REST, err = kube.UserConfig(target.Kubeconfig, target.Context); err != nil {
 				return err
@@ -61,21 +61,22 @@ func verifyCommand(o *Options) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&cfg.Image, "image", "", "image of minato-agent for the pods (default: that of the installed agent)")
 	f.Var(ListValue(&cfg.Nodes, parseVerifyNode), "node", "probe from these nodes (default: two that are Ready)")
-	f.Var(OneValue(&cfg.LoadBalancers, string(verify.LoadBalancersAuto), parseLoadBalancers), "load-balancers",
+	f.Var(SingleValue(&cfg.LoadBalancers, string(verify.LoadBalancersAuto), parseLoadBalancers), "load-balancers",
 		"create two real load balancers: yes, no, or auto for a cluster that has an address pool and is not in a cloud")
 	f.StringVar(&cfg.LoadBalancerClass, "load-balancer-class", "", "create two real load balancers of this class")
 	f.StringVar(&cfg.IngressClass, "ingress-class", "", "also probe an Ingress of this class")
 	f.BoolVar(&cfg.MasqueradeAll, "masquerade-all", false,
 		"expect a proxy that runs with --masquerade-all (default: as in the ConfigMap of kube-proxy)")
-	f.Var(OneValue(&cfg.Settle, "20s", parseSettle), "settle", "how long probes are retried before they count as failed")
+	f.Var(SingleValue(&cfg.SettleTimeout, "20s", parseSettle), "settle",
+		"how long probes are retried before they count as failed")
 	f.BoolVar(&all, "all", false, "print a row for each probe")
-	o.TargetFlags(c, &target, "check")
+	o.AddTargetFlags(c, &target, "check")
 	outputFlag(c, &output)
 	return c
 }
 
 func writeReport(w io.Writer, r verify.Report, output string, all bool) error {
-	if output == controlsocket.Text {
+	if output == controlsocket.OutputText {
 		return r.WriteText(w, all)
 	}
 	return controlsocket.Encode(w, output, r)
@@ -88,9 +89,10 @@ func parseVerifyNode(name string) (string, error) {
 	return name, nil
 }
 
-func parseLoadBalancers(text string) (verify.LoadBalancers, error) {
-	choice := verify.LoadBalancers(text)
-	if !slices.Contains([]verify.LoadBalancers{verify.LoadBalancersAuto, verify.LoadBalancersYes, verify.LoadBalancersNo},
+func parseLoadBalancers(text string) (verify.LoadBalancerMode, error) {
+	choice := verify.LoadBalancerMode(text)
+	if !slices.Contains([]verify.LoadBalancerMode{verify.LoadBalancersAuto, verify.LoadBalancersYes,
+		verify.LoadBalancersNo},
 		choice) {
 		return "", errors.New("give yes, no or auto")
 	}

@@ -20,7 +20,7 @@ func versionCommand() *cobra.Command {
 // version returns the line that `version` and --version print. Only minato contains a Kubernetes.
 func (o *Options) version() string {
 	if o.standalone {
-		return version.Line(pluginName)
+		return version.String(pluginName)
 	}
 	return fmt.Sprintf("minato %s (Kubernetes %s, %s)", version.Release, kubeversion.Version, runtime.Version())
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // Finding is the result of one check.
-type Finding = checklist.Finding
+type Finding = checklist.Result
 
 // The levels of a Finding. Fail means that no instance can run.
 const (
@@ -28,21 +28,21 @@ const (
 	Fail = checklist.Fail
 )
 
-// Want describes the instance that is to run.
-type Want struct {
-	StateDir string // need not exist yet
-	AsRoot   string // optional: the command that repeats the checks as root
-	APIPort  uint16
-	Running  bool // the instance is already running, so its own ports and files are no problem
+// Options describes the instance that is to run.
+type Options struct {
+	StateDir    string // need not exist yet
+	RootCommand string // optional: the command that repeats the checks as root
+	APIPort     uint16
+	Running     bool // the instance is already running, so its own ports and files are no problem
 
-	Host bool // this machine itself is the node
+	HostIsNode bool // this machine itself is the node
 }
 
 // check examines one thing. An error becomes a warning that the check was not possible.
 type check struct {
 	name  string
 	quick bool // cheap enough for every start
-	look  func(context.Context, System, Want) (Finding, error)
+	look  func(context.Context, System, Options) (Finding, error)
 }
 
 var checks = []check{
@@ -59,29 +59,31 @@ var checks = []check{
 	{"forwarding", true, forwarding},
 	{"ranges", false, ranges},
 	{"firewall", false, firewalls},
-	{"saved rules", false, SavedTables},
+	{"saved rules", false, CheckSavedTables},
 	{"port 10250", true, portKubelet},
 	{"port 80", false, portHTTP},
 	{"API port", false, portAPI},
 }
 
 // Run makes all checks. The basic ones come first.
-func Run(ctx context.Context, sys System, want Want) []Finding {
+func Run(ctx context.Context, sys System, want Options) []Finding {
 	return run(ctx, sys, want, func(check) bool { return true })
 }
 
-// Quick makes the cheap checks, for every start. There, only findings with level Fail matter.
-func Quick(ctx context.Context, sys System, want Want) []Finding {
+// RunQuick makes the cheap checks, for every start. There, only findings with level Fail matter.
+func RunQuick(ctx context.Context, sys System, want Options) []Finding {
 	return run(ctx, sys, want, func(c check) bool { return c.quick })
 }
 
-// Kernel fails if the kernel is too old, or denies what minato needs. Anything else would then fail with errors that do
-// not name this cause.
-func Kernel(ctx context.Context) error {
-	return Err(run(ctx, Host{}, Want{}, func(c check) bool { return c.name == "kernel" || c.name == "privileges" }))
+// CheckKernel fails if the kernel is too old, or denies what minato needs. Anything else would then fail with errors
+// that do not name this cause.
+func CheckKernel(ctx context.Context) error {
+	return FatalError(run(ctx, Host{}, Options{}, func(c check) bool {
+		return c.name == "kernel" || c.name == "privileges"
+	}))
 }
 
-func run(ctx context.Context, sys System, want Want, which func(check) bool) []Finding {
+func run(ctx context.Context, sys System, want Options, which func(check) bool) []Finding {
 	var all []Finding
 	for _, c := range checks {
 		if !which(c) {
@@ -89,8 +91,8 @@ func run(ctx context.Context, sys System, want Want, which func(check) bool) []F
 		}
 		f, err := c.look(ctx, sys, want)
 		if err != nil {
-			f = Finding{Level: Warn, Found: "cannot be checked: " + err.Error(),
-				Do: "run it as root: " + cmp.Or(want.AsRoot, "sudo minato doctor")}
+			f = Finding{Level: Warn, Message: "cannot be checked: " + err.Error(),
+				Fix: "run it as root: " + cmp.Or(want.RootCommand, "sudo minato doctor")}
 		}
 		f.Check = c.name
 		all = append(all, f)
@@ -98,13 +100,13 @@ func run(ctx context.Context, sys System, want Want, which func(check) bool) []F
 	return all
 }
 
-// Err describes the problems that prevent a start, one per line, each with the suggested fix. It returns nil if there
-// are none.
-func Err(all []Finding) error {
+// FatalError describes the problems that prevent a start, one per line, each with the suggested fix. It returns nil if
+// there are none.
+func FatalError(all []Finding) error {
 	var lines []string
 	for _, f := range all {
 		if f.Level == Fail {
-			lines = append(lines, f.Check+": "+f.Found+"; "+f.Do)
+			lines = append(lines, f.Check+": "+f.Message+"; "+f.Fix)
 		}
 	}
 	if len(lines) == 0 {
@@ -114,13 +116,13 @@ func Err(all []Finding) error {
 }
 
 func ok(format string, a ...any) (Finding, error) {
-	return Finding{Level: OK, Found: fmt.Sprintf(format, a...)}, nil
+	return Finding{Level: OK, Message: fmt.Sprintf(format, a...)}, nil
 }
 
 func warn(do, format string, a ...any) (Finding, error) {
-	return Finding{Level: Warn, Found: fmt.Sprintf(format, a...), Do: do}, nil
+	return Finding{Level: Warn, Message: fmt.Sprintf(format, a...), Fix: do}, nil
 }
 
 func fail(do, format string, a ...any) (Finding, error) {
-	return Finding{Level: Fail, Found: fmt.Sprintf(format, a...), Do: do}, nil
+	return Finding{Level: Fail, Message: fmt.Sprintf(format, a...), Fix: do}, nil
 }

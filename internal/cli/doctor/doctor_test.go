@@ -27,7 +27,7 @@ type fake struct {
 	programs  map[string]string // their output for --version
 	features  []Feature
 	links     []Feature
-	firewall  nodes.Firewall
+	firewall  nodes.PreflightResult
 	lookErr   error
 	listen    map[string]error
 	free      uint64
@@ -55,9 +55,9 @@ func healthy() *fake {
 			"runc":                    "runc version 1.1.5+ds1\ncommit: x\n",
 			"containerd-shim-runc-v2": "",
 		},
-		features: []Feature{{Name: "maps"}, {Name: "numgen", Module: "nft_numgen", Option: "NFT_NUMGEN"},
-			{Name: "SCTP", Module: "sctp", Option: "IP_SCTP", Without: "pods cannot use it"}},
-		links:     []Feature{{Name: "bridge", Module: "bridge", Option: "BRIDGE"}, {Name: "veth"}},
+		features: []Feature{{Name: "maps"}, {Name: "numgen", Module: "nft_numgen", KernelOption: "NFT_NUMGEN"},
+			{Name: "SCTP", Module: "sctp", KernelOption: "IP_SCTP", Impact: "pods cannot use it"}},
+		links:     []Feature{{Name: "bridge", Module: "bridge", KernelOption: "BRIDGE"}, {Name: "veth"}},
 		listen:    map[string]error{},
 		free:      100 << 30,
 		openFiles: 1 << 20,
@@ -83,16 +83,16 @@ func (f *fake) LookPath(program string) (string, error) {
 func (f *fake) Output(_ context.Context, program string, _ ...string) (string, error) {
 	return f.programs[program], nil
 }
-func (f *fake) Features() []Feature               { return f.features }
-func (f *fake) Links() []Feature                  { return f.links }
-func (f *fake) Look() (nodes.Firewall, error)     { return f.firewall, f.lookErr }
-func (f *fake) Listen(address string) error       { return f.listen["tcp "+address] }
-func (f *fake) RootOwns(string) bool              { return !f.foreign }
-func (f *fake) Owner(uint16) string               { return "dnsmasq (process 7)" }
-func (f *fake) Free(string) (uint64, bool, error) { return f.free, f.readOnly, nil }
-func (f *fake) OpenFiles() (uint64, error)        { return f.openFiles, nil }
-func (f *fake) Synchronized() (bool, error)       { return !f.unsynced, nil }
-func (f *fake) Now() time.Time                    { return f.now }
+func (f *fake) ProbeServiceFeatures() []Feature                 { return f.features }
+func (f *fake) ProbeNodeFeatures() []Feature                    { return f.links }
+func (f *fake) InspectFirewall() (nodes.PreflightResult, error) { return f.firewall, f.lookErr }
+func (f *fake) TryListen(address string) error                  { return f.listen["tcp "+address] }
+func (f *fake) IsOwnedByRoot(string) bool                       { return !f.foreign }
+func (f *fake) PortOwner(uint16) string                         { return "dnsmasq (process 7)" }
+func (f *fake) FreeSpace(string) (uint64, bool, error)          { return f.free, f.readOnly, nil }
+func (f *fake) MaxOpenFiles() (uint64, error)                   { return f.openFiles, nil }
+func (f *fake) IsClockSynchronized() (bool, error)              { return !f.unsynced, nil }
+func (f *fake) Now() time.Time                                  { return f.now }
 
 func (f *fake) rootless() *fake {
 	const mapped = "0 1000 1\n1 100000 65536\n"
@@ -100,15 +100,15 @@ func (f *fake) rootless() *fake {
 	return f
 }
 
-var want = Want{StateDir: "/var/lib/minato/minato", APIPort: 6443}
+var want = Options{StateDir: "/var/lib/minato/minato", APIPort: 6443}
 
 // rangeInUse is the error of package nodes for an address range that is already in use.
-var rangeInUse = &nodes.RangeError{Wanted: netip.MustParsePrefix("10.96.0.0/12"), User: "link wg0 (10.100.0.2/24)",
+var rangeInUse = &nodes.RangeError{Range: netip.MustParsePrefix("10.96.0.0/12"), UsedBy: "link wg0 (10.100.0.2/24)",
 	Flag: "--service-cidr"}
 
 func TestNothingToSayOfAHealthyMachine(t *testing.T) {
 	for _, f := range Run(t.Context(), healthy(), want) {
-		if f.Level != OK || f.Do != "" || f.Found == "" {
+		if f.Level != OK || f.Fix != "" || f.Message == "" {
 			t.Errorf("%+v", f)
 		}
 	}
@@ -203,7 +203,7 @@ func TestFindings(t *testing.T) {
 			f.firewall.Notices = []nodes.Notice{{Problem: "firewalld rejects.", Command: "firewall-cmd --zone=trusted"}}
 		},
 			"firewall", Warn, "firewalld rejects", "firewall-cmd"},
-		{"Docker", func(f *fake) { f.firewall.Opened = []string{"Docker"} }, "firewall", OK,
+		{"Docker", func(f *fake) { f.firewall.OpenedFirewalls = []string{"Docker"} }, "firewall", OK,
 			"Docker; minato up allows the nodes", ""},
 		{"another Kubernetes", func(f *fake) { f.listen["tcp 127.0.0.1:6443"] = unix.EADDRINUSE }, "API port", Warn,
 			"6443 is used by", "--api-port"},
@@ -216,10 +216,10 @@ func TestFindings(t *testing.T) {
 				case f.Check != test.check && f.Level == OK || f.Check == "firewall" && test.check == "ranges":
 				case f.Check != test.check:
 					t.Errorf("another check: %+v", f)
-				case f.Level != test.level || !strings.Contains(f.Found, test.found) || !strings.Contains(f.Do, test.do) ||
-					(f.Do == "") != (f.Level == OK):
+				case f.Level != test.level || !strings.Contains(f.Message, test.found) || !strings.Contains(f.Fix, test.do) ||
+					(f.Fix == "") != (f.Level == OK):
 					t.Errorf("%+v, want %s %q => %q", f, test.level, test.found, test.do)
-				case strings.Contains(f.Do, "\n") || strings.Contains(f.Found, "\n"):
+				case strings.Contains(f.Fix, "\n") || strings.Contains(f.Message, "\n"):
 					t.Errorf("more than one line: %+v", f)
 				}
 			}
@@ -232,12 +232,12 @@ func TestModprobeIsAdvisedOnlyForAMissingModule(t *testing.T) {
 		Feature
 		modprobe bool
 	}{
-		{Feature{Name: "an absent module", Module: "nft_ct", Option: "NFT_CT", Err: unix.ENOENT}, true},
-		{Feature{Name: "a module that refuses", Module: "nft_ct", Option: "NFT_CT", Err: unix.EINVAL}, false},
+		{Feature{Name: "an absent module", Module: "nft_ct", KernelOption: "NFT_CT", Err: unix.ENOENT}, true},
+		{Feature{Name: "a module that refuses", Module: "nft_ct", KernelOption: "NFT_CT", Err: unix.EINVAL}, false},
 		{Feature{Name: "rules that are too new", Err: unix.EOPNOTSUPP}, false},
 	} {
 		f, err := judge(healthy(), []Feature{test.Feature})
-		if err != nil || f.Level != Fail || strings.Contains(f.Do, "modprobe") != test.modprobe {
+		if err != nil || f.Level != Fail || strings.Contains(f.Fix, "modprobe") != test.modprobe {
 			t.Errorf("%s: %+v, %v", test.Name, f, err)
 		}
 	}
@@ -248,7 +248,7 @@ func TestTheRunningInstancesOwnPortIsNoObstacle(t *testing.T) {
 	machine.listen["tcp 127.0.0.1:6443"] = unix.EADDRINUSE
 	running := want
 	running.Running = true
-	if worst := checklist.Worst(Run(t.Context(), machine, running)); worst != OK {
+	if worst := checklist.WorstLevel(Run(t.Context(), machine, running)); worst != OK {
 		t.Error(worst)
 	}
 }
@@ -256,12 +256,12 @@ func TestTheRunningInstancesOwnPortIsNoObstacle(t *testing.T) {
 func TestWhatFailsIsSaidWithItsRemedy(t *testing.T) {
 	machine := healthy()
 	machine.readOnly = true
-	err := Err(Run(t.Context(), machine, want))
+	err := FatalError(Run(t.Context(), machine, want))
 	if err == nil || !strings.Contains(err.Error(), "is on a read-only file system; mount it writable, or choose") {
 		t.Error(err)
 	}
 	machine.readOnly, machine.unsynced = false, true
-	if err := Err(Run(t.Context(), machine, want)); err != nil {
+	if err := FatalError(Run(t.Context(), machine, want)); err != nil {
 		t.Errorf("a warning stops the start: %v", err)
 	}
 }
@@ -280,8 +280,8 @@ func TestJSON(t *testing.T) {
 
 // The other tests run on this machine too, so its kernel must have all features.
 func TestTheRealKernel(t *testing.T) {
-	need.Privileges(t)
-	for _, f := range append(Host{}.Features(), Host{}.Links()...) {
+	need.RequirePrivileges(t)
+	for _, f := range append(Host{}.ProbeServiceFeatures(), Host{}.ProbeNodeFeatures()...) {
 		if f.Err != nil && f.Name != "SCTP" {
 			t.Errorf("%s: %v", f.Name, f.Err)
 		}
@@ -290,16 +290,16 @@ func TestTheRealKernel(t *testing.T) {
 
 func TestAMachineThatIsTheNode(t *testing.T) {
 	node := want
-	node.Host = true
+	node.HostIsNode = true
 	for port, level := range map[string]checklist.Level{"tcp :10250": Fail, "tcp :80": OK, "tcp :443": OK} {
 		sys := healthy()
 		sys.listen[port] = unix.EADDRINUSE
-		if got := checklist.Worst(Run(t.Context(), sys, node)); got != level {
+		if got := checklist.WorstLevel(Run(t.Context(), sys, node)); got != level {
 			t.Errorf("%s is used: %s, want %s", port, got, level)
 		}
 		running := node
 		running.Running = true
-		if got := checklist.Worst(Run(t.Context(), sys, running)); got != OK {
+		if got := checklist.WorstLevel(Run(t.Context(), sys, running)); got != OK {
 			t.Errorf("%s is used while it runs: %s", port, got)
 		}
 	}
@@ -307,7 +307,7 @@ func TestAMachineThatIsTheNode(t *testing.T) {
 
 func TestASavedFirewallKeepsOnlyTheUsersRules(t *testing.T) {
 	const head, tail = "table ip filter {\n\tchain FORWARD {\n", "\t\tdrop\n\t}\n"
-	save := exec.Command("sh", "-c", "nft() { cat; }; "+SaveFirewall)
+	save := exec.Command("sh", "-c", "nft() { cat; }; "+SaveFirewallCommand)
 	save.Stdin = strings.NewReader("table ip6 minato-lab {\n\tchain a {\n\t}\n}\n" + head +
 		"\t\taccept comment \"minato lab\"\n\t\tjump MINATO-FORWARD\n" + tail +
 		"\tchain MINATO-FORWARD {\n\t\taccept\n\t}\n}\n")

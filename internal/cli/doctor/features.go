@@ -18,16 +18,20 @@ import (
 
 // Feature is a kernel feature with the result of trying it.
 type Feature struct {
-	Name    string
-	Module  string // the kernel module that has it, if any
-	Option  string // that builds the module, without CONFIG_
-	Without string // the consequence if it is missing; empty if no instance can run then
-	Cure    string // for a feature without a module
-	Err     error
+	Name         string
+	Module       string // the kernel module that has it, if any
+	KernelOption string // that builds the module, without CONFIG_
+	Impact       string // the consequence if it is missing; empty if no instance can run then
+	Fix          string // for a feature without a module
+	Err          error
 }
 
-func features(_ context.Context, s System, _ Want) (Finding, error) { return judge(s, s.Features()) }
-func links(_ context.Context, s System, _ Want) (Finding, error)    { return judge(s, s.Links()) }
+func features(_ context.Context, s System, _ Options) (Finding, error) {
+	return judge(s, s.ProbeServiceFeatures())
+}
+func links(_ context.Context, s System, _ Options) (Finding, error) {
+	return judge(s, s.ProbeNodeFeatures())
+}
 
 // judge fails if a needed feature is missing, and warns of the other missing ones.
 func judge(s System, tried []Feature) (Finding, error) {
@@ -37,7 +41,7 @@ func judge(s System, tried []Feature) (Finding, error) {
 		switch {
 		case f.Err == nil:
 			works = append(works, f.Name)
-		case f.Without != "":
+		case f.Impact != "":
 			optional = append(optional, f)
 		case errors.Is(f.Err, unix.EPERM):
 			return Finding{}, f.Err
@@ -57,8 +61,8 @@ func judge(s System, tried []Feature) (Finding, error) {
 func describe(missing []Feature) string {
 	var names []string
 	for _, f := range missing {
-		if f.Without != "" {
-			f.Name += " (" + f.Without + ")"
+		if f.Impact != "" {
+			f.Name += " (" + f.Impact + ")"
 		}
 		names = append(names, f.Name)
 	}
@@ -70,10 +74,10 @@ func cure(s System, missing []Feature) string {
 	var modules, options, unbuilt, advice []string
 	config := kernelConfig(s)
 	for _, f := range missing {
-		switch option := "CONFIG_" + f.Option; {
-		case f.Cure != "":
-			return f.Cure
-		case !nfnl.Absent(f.Err) || f.Module == "":
+		switch option := "CONFIG_" + f.KernelOption; {
+		case f.Fix != "":
+			return f.Fix
+		case !nfnl.IsUnsupported(f.Err) || f.Module == "":
 		case config != "" && !strings.Contains(config, "\n"+option+"="):
 			unbuilt = append(unbuilt, option)
 		default:

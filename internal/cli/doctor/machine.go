@@ -18,8 +18,8 @@ import (
 	"minato/internal/sys/version"
 )
 
-// LeastDisk is the free disk space, in bytes, that an instance needs to start.
-const LeastDisk = 256 << 20
+// MinFreeDiskBytes is the free disk space, in bytes, that an instance needs to start.
+const MinFreeDiskBytes = 256 << 20
 
 // The minimum for an instance to run, and the recommended values.
 const (
@@ -30,20 +30,20 @@ const (
 	goodFiles               = 16384
 )
 
-func linux(_ context.Context, s System, _ Want) (Finding, error) {
+func linux(_ context.Context, s System, _ Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/sys/kernel/osrelease")
 	if err != nil {
 		return Finding{}, err
 	}
 	release := strings.TrimSpace(string(b))
-	if version.Older(release, version.MinimumKernel) {
+	if version.IsOlder(release, version.MinimumKernel) {
 		return fail("boot Linux "+version.MinimumKernel+" or newer", "Linux %s", release)
 	}
 	return ok("Linux %s", release)
 }
 
 // privileges looks at the limits that also hold for root, so it gives the same answer to every user.
-func privileges(_ context.Context, s System, _ Want) (Finding, error) {
+func privileges(_ context.Context, s System, _ Options) (Finding, error) {
 	const privileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
 	if err != nil {
@@ -78,7 +78,7 @@ func privileges(_ context.Context, s System, _ Want) (Finding, error) {
 	return ok("root may change networks, mounts and cgroups")
 }
 
-func containerd(ctx context.Context, s System, _ Want) (Finding, error) {
+func containerd(ctx context.Context, s System, _ Options) (Finding, error) {
 	const install = "install containerd and runc: apt-get install containerd runc"
 	for _, program := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
 		if _, err := s.LookPath(program); err != nil {
@@ -93,7 +93,7 @@ func containerd(ctx context.Context, s System, _ Want) (Finding, error) {
 	if len(words) < 3 {
 		return warn(install, "containerd --version prints %q", strings.TrimSpace(text))
 	}
-	if version.Older(words[2], leastContainerd) {
+	if version.IsOlder(words[2], leastContainerd) {
 		return fail("install containerd "+leastContainerd+" or newer", "containerd %s", words[2])
 	}
 	runc := "runc"
@@ -107,14 +107,14 @@ const enableMemory = "add cgroup_enable=memory to the kernel's command line and 
 	"/boot/firmware/cmdline.txt)"
 
 // cgroups supports both layouts: version 2 lists the available controllers, version 1 all that the kernel knows.
-func cgroups(_ context.Context, s System, _ Want) (Finding, error) {
+func cgroups(_ context.Context, s System, _ Options) (Finding, error) {
 	layout := "version 2"
 	b, err := s.ReadFile("/sys/fs/cgroup/cgroup.controllers")
 	controllers := strings.Fields(string(b))
 	switch {
 	case isRootless(s) && err == nil:
 		return rootlessCgroups(s, controllers)
-	case isRootless(s) && !s.RootOwns("/sys/fs/cgroup/cpu"):
+	case isRootless(s) && !s.IsOwnedByRoot("/sys/fs/cgroup/cpu"):
 		return fail(useVersion2, "version 1, which rootless containers cannot use")
 	case err != nil:
 		layout = "version 1"
@@ -133,7 +133,7 @@ func cgroups(_ context.Context, s System, _ Want) (Finding, error) {
 	return fail(enableMemory, "%s, without the memory controller: containers need it", layout)
 }
 
-func memory(_ context.Context, s System, w Want) (Finding, error) {
+func memory(_ context.Context, s System, w Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/meminfo")
 	if err != nil {
 		return Finding{}, err
@@ -167,8 +167,8 @@ func size(bytes uint64) string {
 	return fmt.Sprintf("%d MiB", bytes>>20)
 }
 
-func disk(_ context.Context, s System, w Want) (Finding, error) {
-	free, readOnly, err := s.Free(w.StateDir)
+func disk(_ context.Context, s System, w Options) (Finding, error) {
+	free, readOnly, err := s.FreeSpace(w.StateDir)
 	if err != nil {
 		return Finding{}, err
 	}
@@ -176,9 +176,9 @@ func disk(_ context.Context, s System, w Want) (Finding, error) {
 	case readOnly:
 		return fail("mount it writable, or choose another directory with --state-dir", "%s is on a read-only file system",
 			w.StateDir)
-	case free < LeastDisk:
+	case free < MinFreeDiskBytes:
 		return fail("free some space, or choose another directory with --state-dir",
-			"%s free for %s, but at least %s is needed", size(free), w.StateDir, size(LeastDisk))
+			"%s free for %s, but at least %s is needed", size(free), w.StateDir, size(MinFreeDiskBytes))
 	case free < goodDisk:
 		return warn("free some space for images, or choose another directory with --state-dir", "%s free for %s", size(free),
 			w.StateDir)
@@ -186,7 +186,7 @@ func disk(_ context.Context, s System, w Want) (Finding, error) {
 	return ok("%s free for %s", size(free), w.StateDir)
 }
 
-func limits(_ context.Context, s System, _ Want) (Finding, error) {
+func limits(_ context.Context, s System, _ Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/sys/fs/inotify/max_user_instances")
 	if err != nil {
 		return Finding{}, err
@@ -195,7 +195,7 @@ func limits(_ context.Context, s System, _ Want) (Finding, error) {
 	if err != nil {
 		return Finding{}, err
 	}
-	files, err := s.OpenFiles()
+	files, err := s.MaxOpenFiles()
 	if err != nil {
 		return Finding{}, err
 	}
@@ -211,7 +211,7 @@ func limits(_ context.Context, s System, _ Want) (Finding, error) {
 
 // clock compares the time with the instance's CA certificate, if it exists. On a board without a battery, the clock may
 // start in the past. The cluster runs then, but the certificates of registries are not yet valid.
-func clock(_ context.Context, s System, w Want) (Finding, error) {
+func clock(_ context.Context, s System, w Options) (Finding, error) {
 	now := s.Now()
 	const set = "image pulls and older copies of the kubeconfig can fail; " +
 		"set the clock: timedatectl set-ntp true, or date -s"
@@ -226,7 +226,7 @@ func clock(_ context.Context, s System, w Want) (Finding, error) {
 	if now.Year() < 2025 {
 		return warn(set, "%s is in the past", now.UTC().Format(time.DateTime))
 	}
-	synchronized, err := s.Synchronized()
+	synchronized, err := s.IsClockSynchronized()
 	if err != nil {
 		return Finding{}, err
 	}

@@ -26,7 +26,7 @@ type module struct {
 }
 
 func (m module) tried(err error) Feature {
-	return Feature{Name: "module " + m.name, Module: m.name, Option: m.option, Without: m.without, Err: err}
+	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.option, Impact: m.without, Err: err}
 }
 
 var nfTables = module{name: "nf_tables", option: "NF_TABLES", chain: "filter"}
@@ -44,10 +44,11 @@ func modules(f nfnl.Family) []module {
 		{"nft_counter", "NFT_COUNTER", "filter", []nfnl.Expr{nfnl.Counter()}, ""}, // part of nf_tables from Linux 5.17 on
 		{"nft_ct", "NFT_CT", "filter", []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}, ""},
 		{"nft_numgen", "NFT_NUMGEN", "filter", []nfnl.Expr{nfnl.Random(2, r)}, ""},
-		{"nft_reject_" + ip, "NFT_REJECT", "filter", []nfnl.Expr{nfnl.RejectPort(f)}, ""},
+		{"nft_reject_" + ip, "NFT_REJECT", "filter", []nfnl.Expr{nfnl.RejectPortUnreachable(f)}, ""},
 		{"nft_dup_" + ip, "NFT_DUP_" + strings.ToUpper(ip), "filter", []nfnl.Expr{addr, nfnl.Duplicate(r)},
 			"connections break when a LoadBalancer IP moves to another node, and direct server return is unavailable"},
-		{"nft_compat", "NFT_COMPAT", "filter", []nfnl.Expr{xtables.State(xtables.UnderWay).Expr()}, iptables},
+		{"nft_compat", "NFT_COMPAT", "filter", []nfnl.Expr{xtables.MatchState(xtables.StateEstablishedRelated).Expr()},
+			iptables},
 		{"nft_chain_nat", "NFT_NAT", "nat", nil, ""},
 		{"nft_nat", "NFT_NAT", "nat", []nfnl.Expr{addr, nfnl.SNAT(f, r)}, ""},
 		{"nft_masq", "NFT_MASQ", "nat", []nfnl.Expr{nfnl.Masquerade()}, ""},
@@ -57,7 +58,7 @@ func modules(f nfnl.Family) []module {
 // tryModules commits one rule for each kernel module, and returns the modules that are missing.
 func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range modules(f) {
-		if m.name == "nft_numgen" && c.Lacks(f, m.rule...) {
+		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
 			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash serves as well
 		}
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chain, Hook: nfnl.Input}
@@ -93,12 +94,12 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 				tried = append(tried, m)
 			}
 		}
-		table := rules.Table{Family: f, Name: "services", Clients: 1, AllAddrs: true}.For(c)
+		table := rules.Table{Family: f, Name: "services", MaxAffinityClients: 1, NodePortsOnAllAddrs: true}.AdaptToKernel(c)
 		noNumgen, noFib = noNumgen || table.NoNumgen, noFib || table.NoFib
 		table.Install(b)
-		table.AddSamples(b)
+		table.AddSampleClasses(b)
 	}
-	if slices.ContainsFunc(tried, func(f Feature) bool { return f.Without == "" }) {
+	if slices.ContainsFunc(tried, func(f Feature) bool { return f.Impact == "" }) {
 		return tried
 	}
 	if noNumgen {
@@ -113,7 +114,11 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 func tryResets(c *nfnl.Conn, families []*rules.Family) Feature {
 	b := nfnl.NewBatch()
 	for _, f := range families {
-		reset.Install(b, f.ID)
+		reset.InstallTable(b, f.ID)
 	}
-	return Feature{Name: "TCP resets", Without: reset.Without, Err: cmp.Or(c.Commit(b), reset.CanProbe(netns.NS{}))}
+	return Feature{
+		Name:   "TCP resets",
+		Impact: reset.UnavailableImpact,
+		Err:    cmp.Or(c.Commit(b), reset.CheckProbePermissions(netns.NS{})),
+	}
 }

@@ -15,7 +15,7 @@ import (
 	"minato/internal/cluster/nodes"
 )
 
-func forwarding(_ context.Context, s System, _ Want) (Finding, error) {
+func forwarding(_ context.Context, s System, _ Options) (Finding, error) {
 	b, err := s.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err != nil {
 		return Finding{}, err
@@ -36,28 +36,28 @@ func forwarding(_ context.Context, s System, _ Want) (Finding, error) {
 	return ok("net.ipv4.ip_forward is off; minato up turns it on, and minato down turns it off again")
 }
 
-func ranges(_ context.Context, s System, _ Want) (Finding, error) {
-	seen, err := s.Look()
+func ranges(_ context.Context, s System, _ Options) (Finding, error) {
+	seen, err := s.InspectFirewall()
 	var used *nodes.RangeError
 	switch {
-	case errors.As(err, &used) && used.Established:
-		return fail("take that interface down first", "%s is in use by %s", used.Wanted, used.User)
-	case len(seen.Hidden) > 0:
+	case errors.As(err, &used) && used.RangesFixed:
+		return fail("take that interface down first", "%s is in use by %s", used.Range, used.UsedBy)
+	case len(seen.Overlaps) > 0:
 		var all []string
-		for _, f := range seen.Hidden {
+		for _, f := range seen.Overlaps {
 			all = append(all, f.Text)
 		}
 		return warn("nothing, unless you need those machines", "%s", strings.Join(all, "; "))
 	case errors.As(err, &used):
-		return fail("choose another range with "+used.Flag, "%s is in use by %s", used.Wanted, used.User)
+		return fail("choose another range with "+used.Flag, "%s is in use by %s", used.Range, used.UsedBy)
 	case err != nil:
 		return Finding{}, err
 	}
 	return ok("free, or used by this instance")
 }
 
-func firewalls(_ context.Context, s System, _ Want) (Finding, error) {
-	f, err := s.Look()
+func firewalls(_ context.Context, s System, _ Options) (Finding, error) {
+	f, err := s.InspectFirewall()
 	switch {
 	case errors.Is(err, nodes.ErrRangeInUse):
 		return warn("choose another address range first", "not checked")
@@ -65,37 +65,38 @@ func firewalls(_ context.Context, s System, _ Want) (Finding, error) {
 		return Finding{}, err
 	case len(f.Notices) > 0:
 		return warn(f.Notices[0].Command, "%s", f.Notices[0].Problem)
-	case len(f.Opened) > 0:
-		return ok("%s; minato up allows the nodes, and minato delete removes the exception", strings.Join(f.Opened, ", "))
+	case len(f.OpenedFirewalls) > 0:
+		return ok("%s; minato up allows the nodes, and minato delete removes the exception",
+			strings.Join(f.OpenedFirewalls, ", "))
 	}
 	return ok("none that drops forwarded packets")
 }
 
 // portKubelet detects the kubelet of another cluster, even if that cluster has no firewall rules yet.
-func portKubelet(_ context.Context, s System, w Want) (Finding, error) {
-	if !w.Host || w.Running {
+func portKubelet(_ context.Context, s System, w Options) (Finding, error) {
+	if !w.HostIsNode || w.Running {
 		return ok("owned by the cluster's nodes")
 	}
-	err := s.Listen(":10250")
+	err := s.TryListen(":10250")
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
 		return fail("stop the other Kubernetes on this machine (k3s: k3s-killall.sh, kubeadm: kubeadm reset), or omit --host",
-			"used by %s, probably the kubelet of another cluster", s.Owner(10250))
+			"used by %s, probably the kubelet of another cluster", s.PortOwner(10250))
 	case err != nil:
 		return Finding{}, err
 	}
 	return ok("free")
 }
 
-func portHTTP(_ context.Context, s System, w Want) (Finding, error) {
-	if !w.Host || w.Running {
+func portHTTP(_ context.Context, s System, w Options) (Finding, error) {
+	if !w.HostIsNode || w.Running {
 		return ok("owned by the cluster's nodes")
 	}
 	for _, port := range []uint16{80, 443} {
-		err := s.Listen(":" + strconv.Itoa(int(port)))
+		err := s.TryListen(":" + strconv.Itoa(int(port)))
 		switch {
 		case errors.Is(err, unix.EADDRINUSE):
-			return ok("%d is used by %s, so Ingresses are served only at an address of --lb-range", port, s.Owner(port))
+			return ok("%d is used by %s, so Ingresses are served only at an address of --lb-range", port, s.PortOwner(port))
 		case err != nil:
 			return Finding{}, err
 		}
@@ -103,15 +104,15 @@ func portHTTP(_ context.Context, s System, w Want) (Finding, error) {
 	return ok("free, and 443 too")
 }
 
-func portAPI(_ context.Context, s System, w Want) (Finding, error) {
+func portAPI(_ context.Context, s System, w Options) (Finding, error) {
 	if w.Running {
 		return ok("%d, used by the running instance", w.APIPort)
 	}
-	err := s.Listen(net.JoinHostPort("127.0.0.1", strconv.Itoa(int(w.APIPort))))
+	err := s.TryListen(net.JoinHostPort("127.0.0.1", strconv.Itoa(int(w.APIPort))))
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
 		return warn("minato will use the next free port; to choose one, use --api-port", "%d is used by %s", w.APIPort,
-			s.Owner(w.APIPort))
+			s.PortOwner(w.APIPort))
 	case err != nil:
 		return Finding{}, err
 	}

@@ -15,20 +15,20 @@ import (
 
 // inThrowAway runs f in a temporary network namespace. That needs no file, so it works on a full disk.
 func inThrowAway(f func() []Feature) (tried []Feature) {
-	if err := netns.InNew(func() error { tried = f(); return nil }); err != nil {
+	if err := netns.DoInNewNamespace(func() error { tried = f(); return nil }); err != nil {
 		return []Feature{{Name: "network namespaces", Err: err}}
 	}
 	return tried
 }
 
-// Features tries the rules for Services in a temporary network namespace, and SCTP.
-func (h Host) Features() []Feature {
+// ProbeServiceFeatures tries the rules for Services in a temporary network namespace, and SCTP.
+func (h Host) ProbeServiceFeatures() []Feature {
 	return inThrowAway(func() []Feature {
 		families := []*rules.Family{rules.IPv4}
 		if h.IPv6 {
 			if !netns.HasIPv6() {
 				return []Feature{{Name: "IPv6", Err: unix.EAFNOSUPPORT,
-					Cure: "boot without ipv6.disable=1, or create the cluster with --ip-family ipv4"}}
+					Fix: "boot without ipv6.disable=1, or create the cluster with --ip-family ipv4"}}
 			}
 			families = append(families, rules.IPv6)
 		}
@@ -37,8 +37,8 @@ func (h Host) Features() []Feature {
 			return []Feature{nfTables.tried(err)}
 		}
 		defer c.Close()
-		return append(tryRules(c, families), Feature{Name: "SCTP", Module: "sctp", Option: "IP_SCTP",
-			Without: "pods cannot use it", Err: trySocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP)})
+		return append(tryRules(c, families), Feature{Name: "SCTP", Module: "sctp", KernelOption: "IP_SCTP",
+			Impact: "pods cannot use it", Err: trySocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP)})
 	})
 }
 
@@ -50,8 +50,8 @@ func trySocket(family, kind, protocol int) error {
 	return err
 }
 
-// Links tries the kernel features that nodes need.
-func (h Host) Links() []Feature {
+// ProbeNodeFeatures tries the kernel features that nodes need.
+func (h Host) ProbeNodeFeatures() []Feature {
 	return inThrowAway(func() (tried []Feature) {
 		nl, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 		if err != nil {
@@ -61,16 +61,16 @@ func (h Host) Links() []Feature {
 		bridge, one := netlink.NewLinkAttrs(), netlink.NewLinkAttrs()
 		bridge.Name, one.Name = "br", "one"
 		if !h.IsNode {
-			tried = append(tried, Feature{Name: "bridge", Module: "bridge", Option: "BRIDGE",
+			tried = append(tried, Feature{Name: "bridge", Module: "bridge", KernelOption: "BRIDGE",
 				Err: nl.LinkAdd(&netlink.Bridge{LinkAttrs: bridge})})
 		}
 		return append(tried,
-			Feature{Name: "veth", Module: "veth", Option: "VETH",
+			Feature{Name: "veth", Module: "veth", KernelOption: "VETH",
 				Err: nl.LinkAdd(&netlink.Veth{LinkAttrs: one, PeerName: "two"})},
-			Feature{Name: "packet sockets", Module: "af_packet", Option: "PACKET",
+			Feature{Name: "packet sockets", Module: "af_packet", KernelOption: "PACKET",
 				Err: trySocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0)},
-			Feature{Name: "overlayfs", Module: "overlay", Option: "OVERLAY_FS", Err: tryFilesystem("overlay"),
-				Without: "each container gets a slow copy of its image"})
+			Feature{Name: "overlayfs", Module: "overlay", KernelOption: "OVERLAY_FS", Err: tryFilesystem("overlay"),
+				Impact: "each container gets a slow copy of its image"})
 	})
 }
 

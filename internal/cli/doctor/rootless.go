@@ -25,20 +25,20 @@ func ids(s System, file string) idmap.Map {
 	return idmap.Parse(text)
 }
 
-func isRootless(s System) bool { return ids(s, idmap.Users).Partial() }
+func isRootless(s System) bool { return ids(s, idmap.UIDMapFile).IsPartial() }
 
 // rootlessIDs checks that the host has given the user enough subordinate ids.
 func rootlessIDs(s System) (Finding, error) {
-	missing := min(ids(s, idmap.Users).FirstMissing(), ids(s, idmap.Groups).FirstMissing())
-	if missing <= images.PauseID {
-		return fail(addIDs, "rootless, with IDs up to %d; pods need IDs up to %d", missing-1, images.PauseID)
+	missing := min(ids(s, idmap.UIDMapFile).FirstMissing(), ids(s, idmap.GIDMapFile).FirstMissing())
+	if missing <= images.PauseUID {
+		return fail(addIDs, "rootless, with IDs up to %d; pods need IDs up to %d", missing-1, images.PauseUID)
 	}
 	return ok("rootless, with IDs up to %d", missing-1)
 }
 
 // rootlessCgroups checks that the host's systemd has delegated a cgroup of version 2, with the controllers of pods.
 func rootlessCgroups(s System, controllers []string) (Finding, error) {
-	if !s.RootOwns("/sys/fs/cgroup/cgroup.subtree_control") {
+	if !s.IsOwnedByRoot("/sys/fs/cgroup/cgroup.subtree_control") {
 		return fail(useSystemd, "this rootless container has no cgroup of its own")
 	}
 	missing := slices.DeleteFunc([]string{"cpu", "memory"}, func(c string) bool { return slices.Contains(controllers, c) })

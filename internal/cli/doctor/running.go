@@ -13,9 +13,9 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// Observed returns what the instance behind a control socket has observed and cannot repair, for the parts that
+// InstanceFindings returns what the instance behind a control socket has observed and cannot repair, for the parts that
 // depend on the machine.
-func Observed(ctx context.Context, socket string) (all []Finding) {
+func InstanceFindings(ctx context.Context, socket string) (all []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var answer bytes.Buffer
@@ -34,10 +34,10 @@ func Observed(ctx context.Context, socket string) (all []Finding) {
 		err = json.Unmarshal(answer.Bytes(), &status)
 	}
 	if err != nil {
-		return []Finding{{Check: "host", Level: Warn, Found: "cannot be checked: " + err.Error(), Do: "see minato status"}}
+		return []Finding{{Check: "host", Level: Warn, Message: "cannot be checked: " + err.Error(), Fix: "see minato status"}}
 	}
 	for i, p := range append(status.Problems, status.Warnings...) {
-		f := Finding{Check: p.Part, Level: Warn, Found: p.Error, Do: "fix the cause, then check minato status"}
+		f := Finding{Check: p.Part, Level: Warn, Message: p.Error, Fix: "fix the cause, then check minato status"}
 		if i < len(status.Problems) {
 			f.Level = Fail
 		}

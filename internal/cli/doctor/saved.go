@@ -17,12 +17,12 @@ var (
 	included = regexp.MustCompile(`(?m)^\s*include\s+"([^"]+)"`)
 )
 
-// SaveFirewall writes the ruleset without minato's tables, and without its rules in those of iptables.
-const SaveFirewall = `nft list ruleset | sed -E '/^table ip6? minato(-.*)? \{/,/^\}/d' | ` +
+// SaveFirewallCommand writes the ruleset without minato's tables, and without its rules in those of iptables.
+const SaveFirewallCommand = `nft list ruleset | sed -E '/^table ip6? minato(-.*)? \{/,/^\}/d' | ` +
 	`sed -E '/chain MINATO-/,/^\t\}/d; /jump MINATO-|comment "minato /d'`
 
-// SavedTables looks for minato's tables in the files that systems load at boot.
-func SavedTables(_ context.Context, s System, _ Want) (Finding, error) {
+// CheckSavedTables looks for minato's tables in the files that systems load at boot.
+func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 	const mostFiles = 1000
 	var found []string
 	files := []string{"/etc/nftables.conf", "/etc/sysconfig/nftables.conf", "/etc/nftables.nft"}
@@ -50,6 +50,6 @@ func SavedTables(_ context.Context, s System, _ Want) (Finding, error) {
 	if len(found) == 0 {
 		return ok("the saved firewall has no table of minato")
 	}
-	return warn("delete these tables from the file, or save it again from: "+SaveFirewall,
+	return warn("delete these tables from the file, or save it again from: "+SaveFirewallCommand,
 		"%s; with some tables of minato, the machine boots without its firewall", strings.Join(found, "; "))
 }

@@ -21,17 +21,17 @@ import (
 // System is the machine under examination. Host is the real one.
 type System interface {
 	ReadFile(path string) ([]byte, error)
-	RootOwns(path string) bool
+	IsOwnedByRoot(path string) bool
 	LookPath(program string) (string, error)
 	Output(ctx context.Context, program string, args ...string) (string, error)
-	Features() []Feature           // tries the nf_tables features that Services need
-	Links() []Feature              // tries the kernel features that nodes need
-	Look() (nodes.Firewall, error) // address ranges in use, and firewalls
-	Listen(address string) error   // opens a TCP port and closes it again
-	Owner(port uint16) string
-	Free(dir string) (bytes uint64, readOnly bool, err error)
-	OpenFiles() (hard uint64, err error)
-	Synchronized() (bool, error)
+	ProbeServiceFeatures() []Feature                 // tries the nf_tables features that Services need
+	ProbeNodeFeatures() []Feature                    // tries the kernel features that nodes need
+	InspectFirewall() (nodes.PreflightResult, error) // address ranges in use, and firewalls
+	TryListen(address string) error                  // opens a TCP port and closes it again
+	PortOwner(port uint16) string
+	FreeSpace(dir string) (bytes uint64, readOnly bool, err error)
+	MaxOpenFiles() (hard uint64, err error)
+	IsClockSynchronized() (bool, error)
 	Now() time.Time
 }
 
@@ -45,8 +45,8 @@ type Host struct {
 // ReadFile is os.ReadFile.
 func (Host) ReadFile(path string) ([]byte, error) { return os.ReadFile(path) }
 
-// RootOwns reports whether a file belongs to root of this user namespace.
-func (Host) RootOwns(path string) bool {
+// IsOwnedByRoot reports whether a file belongs to root of this user namespace.
+func (Host) IsOwnedByRoot(path string) bool {
 	var s unix.Stat_t
 	return unix.Stat(path, &s) == nil && s.Uid == 0
 }
@@ -60,11 +60,11 @@ func (Host) Output(ctx context.Context, program string, args ...string) (string,
 	return string(out), err
 }
 
-// Look reads the host's address ranges and firewalls.
-func (h Host) Look() (nodes.Firewall, error) { return nodes.Look(h.Network) }
+// InspectFirewall reads the host's address ranges and firewalls.
+func (h Host) InspectFirewall() (nodes.PreflightResult, error) { return nodes.Preflight(h.Network) }
 
-// Listen opens a TCP port and closes it at once.
-func (Host) Listen(address string) error {
+// TryListen opens a TCP port and closes it at once.
+func (Host) TryListen(address string) error {
 	l, err := net.Listen("tcp", address)
 	if err == nil {
 		l.Close()
@@ -72,8 +72,8 @@ func (Host) Listen(address string) error {
 	return err
 }
 
-// Owner names the program that listens on a TCP port, if the permissions allow it.
-func (Host) Owner(port uint16) string {
+// PortOwner names the program that listens on a TCP port, if the permissions allow it.
+func (Host) PortOwner(port uint16) string {
 	wanted := map[string]bool{}
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		b, _ := os.ReadFile(table) // without IPv6, the second one is missing
@@ -95,8 +95,9 @@ func (Host) Owner(port uint16) string {
 	return "another process"
 }
 
-// Free returns the free space on the file system of dir. If dir does not exist, its nearest existing parent counts.
-func (Host) Free(dir string) (bytes uint64, readOnly bool, err error) {
+// FreeSpace returns the free space on the file system of dir. If dir does not exist, its nearest existing parent
+// counts.
+func (Host) FreeSpace(dir string) (bytes uint64, readOnly bool, err error) {
 	var s unix.Statfs_t
 	for {
 		err = unix.Statfs(dir, &s)
@@ -108,15 +109,15 @@ func (Host) Free(dir string) (bytes uint64, readOnly bool, err error) {
 	return s.Bavail * uint64(s.Bsize), s.Flags&unix.ST_RDONLY != 0, err
 }
 
-// OpenFiles returns the maximum number of files that a process may open.
-func (Host) OpenFiles() (uint64, error) {
+// MaxOpenFiles returns the maximum number of files that a process may open.
+func (Host) MaxOpenFiles() (uint64, error) {
 	var r unix.Rlimit
 	err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r)
 	return r.Max, err
 }
 
-// Synchronized reports whether the clock is synchronized, for example by NTP.
-func (Host) Synchronized() (bool, error) {
+// IsClockSynchronized reports whether the clock is synchronized, for example by NTP.
+func (Host) IsClockSynchronized() (bool, error) {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)
 	const timeError = 5 // TIME_ERROR of adjtimex(2): not synchronized

@@ -10,18 +10,18 @@ import (
 
 // Check is a condition that the cluster must meet. Its methods are pure functions.
 type Check interface {
-	// Ask returns a shell command whose output shows whether the condition is met. namespace is that of the lesson.
-	Ask(namespace string) string
-	// Want describes the condition.
-	Want(Lang) string
-	// Judge describes how the answer differs from the condition. It returns an empty text if the condition is met.
-	Judge(Lang, Answer) string
+	// Command returns a shell command whose output shows whether the condition is met. namespace is that of the lesson.
+	Command(namespace string) string
+	// Describe describes the condition.
+	Describe(Lang) string
+	// Mismatch describes how the answer differs from the condition. It returns an empty text if the condition is met.
+	Mismatch(Lang, CommandResult) string
 }
 
-// Answer holds the output of a command and its exit code.
-type Answer struct {
-	Out, Err string
-	Code     int
+// CommandResult holds the output of a command and its exit code.
+type CommandResult struct {
+	Stdout, Stderr string
+	ExitCode       int
 }
 
 // ParseCheck parses a check in the format of the lessons:
@@ -95,8 +95,8 @@ func parsePrints(rest string) (Check, error) {
 // plain matches words that the shell takes as they are.
 var plain = regexp.MustCompile(`^[\w./:=,+@%-]+$`)
 
-// Quote joins words to a shell command.
-func Quote(words ...string) string {
+// ShellJoin joins words to a shell command.
+func ShellJoin(words ...string) string {
 	quoted := slices.Clone(words)
 	for i, w := range words {
 		if !plain.MatchString(w) {
@@ -108,11 +108,11 @@ func Quote(words ...string) string {
 
 // kubectl returns a command for kubectl in a namespace.
 func kubectl(namespace string, args ...string) string {
-	return Quote(append([]string{"kubectl", "-n", namespace}, args...)...)
+	return ShellJoin(append([]string{"kubectl", "-n", namespace}, args...)...)
 }
 
 // failed describes why a command failed that should have printed a result.
-func failed(l Lang, a Answer) string {
-	text := strings.TrimSpace(a.Err)
-	return l.Say("the command failed: %s", "問い合わせに失敗しました: %s", text[strings.LastIndexByte(text, '\n')+1:])
+func failed(l Lang, a CommandResult) string {
+	text := strings.TrimSpace(a.Stderr)
+	return l.Sprintf("the command failed: %s", "問い合わせに失敗しました: %s", text[strings.LastIndexByte(text, '\n')+1:])
 }

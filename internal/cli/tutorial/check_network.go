@@ -14,23 +14,23 @@ type explained struct {
 	n                   int // number of backends; -1: any number
 }
 
-func (c explained) Ask(namespace string) string {
+func (c explained) Command(namespace string) string {
 	argv := []string{"minato", "explain", c.dest, "-n", namespace, "-o", "json"}
 	if c.from != "-" {
 		argv = append(argv, "--from", c.from)
 	}
-	return Quote(argv...)
+	return ShellJoin(argv...)
 }
 
-func (c explained) Want(l Lang) string {
+func (c explained) Describe(l Lang) string {
 	if c.n < 0 {
-		return l.Say("`minato explain %s` says %s", "`minato explain %s` の結論が %s", c.dest, c.verdict)
+		return l.Sprintf("`minato explain %s` says %s", "`minato explain %s` の結論が %s", c.dest, c.verdict)
 	}
-	return l.Say("`minato explain %s` says %s, to %d backends", "`minato explain %s` の結論が %s で、行き先が %d 個", c.dest,
+	return l.Sprintf("`minato explain %s` says %s, to %d backends", "`minato explain %s` の結論が %s で、行き先が %d 個", c.dest,
 		c.verdict, c.n)
 }
 
-func (c explained) Judge(l Lang, a Answer) string {
+func (c explained) Mismatch(l Lang, a CommandResult) string {
 	var r struct {
 		Verdict  string `json:"verdict"`
 		Reason   string `json:"reason"`
@@ -44,7 +44,7 @@ func (c explained) Judge(l Lang, a Answer) string {
 		} `json:"http"`
 		Kernel []string `json:"kernel"`
 	}
-	if err := json.Unmarshal([]byte(a.Out), &r); err != nil {
+	if err := json.Unmarshal([]byte(a.Stdout), &r); err != nil {
 		return failed(l, a)
 	}
 	backends := r.Backends
@@ -53,13 +53,13 @@ func (c explained) Judge(l Lang, a Answer) string {
 	}
 	switch {
 	case len(r.Kernel) > 0:
-		return l.Say("the kernel of the node is not up to date yet: %s", "ノードのカーネルにまだ反映されていません: %s", r.Kernel[0])
+		return l.Sprintf("the kernel of the node is not up to date yet: %s", "ノードのカーネルにまだ反映されていません: %s", r.Kernel[0])
 	case r.Verdict != c.verdict && r.Reason != "":
 		return r.Verdict + ": " + r.Reason
 	case r.Verdict != c.verdict:
 		return r.Verdict
 	case c.n >= 0 && len(backends) != c.n:
-		return l.Say("%s, to %d", "%s で、行き先は %d 個", r.Verdict, len(backends))
+		return l.Sprintf("%s, to %d", "%s で、行き先は %d 個", r.Verdict, len(backends))
 	}
 	return ""
 }
@@ -70,27 +70,27 @@ type answers struct {
 	n         int
 }
 
-// Ask sends enough requests that a fair choice misses one of the n pods only about once in ten thousand times.
-func (c answers) Ask(namespace string) string { return get(namespace, c.from, c.url, 12*c.n-8) }
+// Command sends enough requests that a fair choice misses one of the n pods only about once in ten thousand times.
+func (c answers) Command(namespace string) string { return get(namespace, c.from, c.url, 12*c.n-8) }
 
-func (c answers) Want(l Lang) string {
+func (c answers) Describe(l Lang) string {
 	if c.n == 1 {
-		return l.Say("%s always gives the same answer", "%s がいつも同じ答えを返す", c.url)
+		return l.Sprintf("%s always gives the same answer", "%s がいつも同じ答えを返す", c.url)
 	}
-	return l.Say("%[2]d different pods answer at %[1]s", "%s に %d 個の Pod が代わる代わる答える", c.url, c.n)
+	return l.Sprintf("%[2]d different pods answer at %[1]s", "%s に %d 個の Pod が代わる代わる答える", c.url, c.n)
 }
 
-func (c answers) Judge(l Lang, a Answer) string {
+func (c answers) Mismatch(l Lang, a CommandResult) string {
 	kinds, missed := distinct(a)
 	switch {
-	case len(kinds) == 0 && a.Err != "":
+	case len(kinds) == 0 && a.Stderr != "":
 		return failed(l, a)
 	case len(kinds) == 0:
-		return l.Say("no answer", "応答がありません")
+		return l.Sprintf("no answer", "応答がありません")
 	case missed > 0:
-		return l.Say("%d requests were not answered", "%d 回のリクエストに応答がありませんでした", missed)
+		return l.Sprintf("%d requests were not answered", "%d 回のリクエストに応答がありませんでした", missed)
 	case len(kinds) != c.n:
-		return l.Say("%d different answers: %s", "%d 種類の答え: %s", len(kinds), strings.Join(kinds, ", "))
+		return l.Sprintf("%d different answers: %s", "%d 種類の答え: %s", len(kinds), strings.Join(kinds, ", "))
 	}
 	return ""
 }
@@ -98,13 +98,13 @@ func (c answers) Judge(l Lang, a Answer) string {
 // silent checks that a URL does not respond.
 type silent struct{ from, url string }
 
-func (c silent) Ask(namespace string) string { return get(namespace, c.from, c.url, 1) }
-func (c silent) Want(l Lang) string {
-	return l.Say("%s does not answer", "%s が応答しない", c.url)
+func (c silent) Command(namespace string) string { return get(namespace, c.from, c.url, 1) }
+func (c silent) Describe(l Lang) string {
+	return l.Sprintf("%s does not answer", "%s が応答しない", c.url)
 }
-func (c silent) Judge(l Lang, a Answer) string {
+func (c silent) Mismatch(l Lang, a CommandResult) string {
 	if kinds, _ := distinct(a); len(kinds) > 0 {
-		return l.Say("it answers: %s", "応答があります: %s", kinds[0])
+		return l.Sprintf("it answers: %s", "応答があります: %s", kinds[0])
 	}
 	return ""
 }
@@ -129,8 +129,8 @@ func get(namespace, from, url string, times int) string {
 }
 
 // distinct returns the different first lines of the responses, and the number of failed requests.
-func distinct(a Answer) (kinds []string, missed int) {
-	bodies := strings.Split(a.Out, separator)
+func distinct(a CommandResult) (kinds []string, missed int) {
+	bodies := strings.Split(a.Stdout, separator)
 	for _, body := range bodies[:len(bodies)-1] {
 		first, _, _ := strings.Cut(strings.TrimSpace(body), "\n")
 		if first == "" {
@@ -149,16 +149,16 @@ type names struct {
 	n          int
 }
 
-func (c names) Ask(namespace string) string {
+func (c names) Command(namespace string) string {
 	return kubectl(namespace, "exec", c.from, "--", "dig", "+search", "+short", "+tries=1", "+time=2", c.name, "A",
 		c.name, "AAAA")
 }
 
-func (c names) Want(l Lang) string {
+func (c names) Describe(l Lang) string {
 	if c.n == 0 {
-		return l.Say("the name %s is not found", "名前 %s が見つからない", c.name)
+		return l.Sprintf("the name %s is not found", "名前 %s が見つからない", c.name)
 	}
-	return l.Say("the name %s has %d addresses", "名前 %s を引くとアドレスが %d 個", c.name, c.n)
+	return l.Sprintf("the name %s has %d addresses", "名前 %s を引くとアドレスが %d 個", c.name, c.n)
 }
 
 // noReply is the exit code of dig if no server responds. The last name that dig tries is the one without a search
@@ -166,12 +166,12 @@ func (c names) Want(l Lang) string {
 // name still counts as not found.
 const noReply = 9
 
-func (c names) Judge(l Lang, a Answer) string {
-	if a.Code != 0 && (a.Code != noReply || c.n != 0) {
+func (c names) Mismatch(l Lang, a CommandResult) string {
+	if a.ExitCode != 0 && (a.ExitCode != noReply || c.n != 0) {
 		return failed(l, a)
 	}
 	var addrs []string
-	for line := range strings.Lines(a.Out) {
+	for line := range strings.Lines(a.Stdout) {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasSuffix(line, ".") && !strings.HasPrefix(line, ";") {
 			addrs = append(addrs, line)
 		}
@@ -180,9 +180,9 @@ func (c names) Judge(l Lang, a Answer) string {
 	case len(addrs) == c.n:
 		return ""
 	case len(addrs) == 0:
-		return l.Say("the name is not found", "名前が見つかりません")
+		return l.Sprintf("the name is not found", "名前が見つかりません")
 	}
-	return l.Say("%d: %s", "%d 個: %s", len(addrs), strings.Join(addrs, ", "))
+	return l.Sprintf("%d: %s", "%d 個: %s", len(addrs), strings.Join(addrs, ", "))
 }
 
 // prints checks the output of a command.
@@ -191,17 +191,17 @@ type prints struct {
 	command string
 }
 
-func (c prints) Ask(string) string { return c.command }
-func (c prints) Want(l Lang) string {
-	return l.Say("`%s` prints %s", "`%s` の出力に %s がある", c.command, c.pattern)
+func (c prints) Command(string) string { return c.command }
+func (c prints) Describe(l Lang) string {
+	return l.Sprintf("`%s` prints %s", "`%s` の出力に %s がある", c.command, c.pattern)
 }
-func (c prints) Judge(l Lang, a Answer) string {
-	switch out := strings.TrimSpace(a.Out + a.Err); {
+func (c prints) Mismatch(l Lang, a CommandResult) string {
+	switch out := strings.TrimSpace(a.Stdout + a.Stderr); {
 	case c.pattern.MatchString(out):
 		return ""
 	case out == "":
-		return l.Say("it prints nothing", "何も出力されません")
+		return l.Sprintf("it prints nothing", "何も出力されません")
 	default:
-		return l.Say("it prints\n%s", "出力は次のとおりです\n%s", out)
+		return l.Sprintf("it prints\n%s", "出力は次のとおりです\n%s", out)
 	}
 }

@@ -14,17 +14,17 @@ type pods struct {
 	n        int
 }
 
-func (c pods) Ask(namespace string) string {
+func (c pods) Command(namespace string) string {
 	return kubectl(namespace, "get", "pods", "-l", c.selector, "-o", "json")
 }
 
-func (c pods) Want(l Lang) string {
-	return l.Say("%d ready pods with the label %s", "ラベル %[2]s の Pod が %[1]d 個 Ready", c.n, c.selector)
+func (c pods) Describe(l Lang) string {
+	return l.Sprintf("%d ready pods with the label %s", "ラベル %[2]s の Pod が %[1]d 個 Ready", c.n, c.selector)
 }
 
-func (c pods) Judge(l Lang, a Answer) string {
-	all, err := kube.PodStates(a.Out)
-	if a.Code != 0 || err != nil {
+func (c pods) Mismatch(l Lang, a CommandResult) string {
+	all, err := kube.ParsePodStates(a.Stdout)
+	if a.ExitCode != 0 || err != nil {
 		return failed(l, a)
 	}
 	ready := 0
@@ -39,12 +39,12 @@ func (c pods) Judge(l Lang, a Answer) string {
 	if ready == c.n && len(not) == 0 {
 		return ""
 	}
-	found := l.Say("%d ready", "%d 個が Ready", ready)
+	found := l.Sprintf("%d ready", "%d 個が Ready", ready)
 	if len(not) > 0 {
-		found += l.Say("; not ready: %s", "、まだなのは %s", strings.Join(not, ", "))
+		found += l.Sprintf("; not ready: %s", "、まだなのは %s", strings.Join(not, ", "))
 	}
-	if slices.ContainsFunc(all, kube.PodState.LacksImage) {
-		found += l.Say(
+	if slices.ContainsFunc(all, kube.PodState.IsImagePullError) {
+		found += l.Sprintf(
 			". The image cannot be pulled. Without access to a registry,\nload it with `minato image load FILE.tar` (`make images` builds the images of the lessons)",
 			"。イメージを取得できません。\nレジストリに届かないときは `minato image load FILE.tar` で読み込めます\n(ここで使うイメージは `make images` で作れます)")
 	}
@@ -54,24 +54,24 @@ func (c pods) Judge(l Lang, a Answer) string {
 // field checks the value of an object's field.
 type field struct{ object, path, value string }
 
-func (c field) Ask(namespace string) string {
+func (c field) Command(namespace string) string {
 	return kubectl(namespace, "get", c.object, "--ignore-not-found", "-o", "jsonpath={"+c.path+"}")
 }
 
-func (c field) Want(l Lang) string {
-	return l.Say("%s of %s is %s", "%[2]s の %[1]s が %[3]s", c.path, c.object, c.value)
+func (c field) Describe(l Lang) string {
+	return l.Sprintf("%s of %s is %s", "%[2]s の %[1]s が %[3]s", c.path, c.object, c.value)
 }
 
-func (c field) Judge(l Lang, a Answer) string {
-	switch got := strings.TrimSpace(a.Out); {
-	case a.Code != 0:
+func (c field) Mismatch(l Lang, a CommandResult) string {
+	switch got := strings.TrimSpace(a.Stdout); {
+	case a.ExitCode != 0:
 		return failed(l, a)
 	case got == c.value:
 		return ""
 	case got == "":
-		return l.Say("it does not exist", "見つかりません")
+		return l.Sprintf("it does not exist", "見つかりません")
 	default:
-		return l.Say("it is %s", "%s になっています", got)
+		return l.Sprintf("it is %s", "%s になっています", got)
 	}
 }
 
@@ -81,15 +81,15 @@ type endpoints struct {
 	n       int
 }
 
-func (c endpoints) Ask(namespace string) string {
+func (c endpoints) Command(namespace string) string {
 	return kubectl(namespace, "get", "endpointslices", "-l", "kubernetes.io/service-name="+c.service, "-o", "json")
 }
 
-func (c endpoints) Want(l Lang) string {
-	return l.Say("Service %s has %d ready endpoints", "Service %s の Ready なエンドポイントが %d 個", c.service, c.n)
+func (c endpoints) Describe(l Lang) string {
+	return l.Sprintf("Service %s has %d ready endpoints", "Service %s の Ready なエンドポイントが %d 個", c.service, c.n)
 }
 
-func (c endpoints) Judge(l Lang, a Answer) string {
+func (c endpoints) Mismatch(l Lang, a CommandResult) string {
 	var list struct {
 		Items []struct {
 			Endpoints []struct {
@@ -100,7 +100,7 @@ func (c endpoints) Judge(l Lang, a Answer) string {
 			} `json:"endpoints"`
 		} `json:"items"`
 	}
-	if a.Code != 0 || json.Unmarshal([]byte(a.Out), &list) != nil {
+	if a.ExitCode != 0 || json.Unmarshal([]byte(a.Stdout), &list) != nil {
 		return failed(l, a)
 	}
 	var ready []string
@@ -115,8 +115,8 @@ func (c endpoints) Judge(l Lang, a Answer) string {
 	case len(ready) == c.n:
 		return ""
 	case len(ready) == 0:
-		return l.Say("there are none: the selector matches no ready pod, or the Service does not exist",
+		return l.Sprintf("there are none: the selector matches no ready pod, or the Service does not exist",
 			"ひとつもありません。セレクターに合う Ready な Pod がないか、Service そのものがありません")
 	}
-	return l.Say("%d: %s", "%d 個: %s", len(ready), strings.Join(ready, ", "))
+	return l.Sprintf("%d: %s", "%d 個: %s", len(ready), strings.Join(ready, ", "))
 }

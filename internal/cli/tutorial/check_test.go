@@ -20,52 +20,57 @@ func TestChecksSayWhatIsDifferent(t *testing.T) {
 	sep := separator
 	for _, c := range []struct {
 		check  string
-		answer Answer
+		answer CommandResult
 		en, ja string
 	}{
-		{"pods app=x 1", Answer{Out: items(readyPod)}, "", ""},
-		{"pods app=x 2", Answer{Out: items(readyPod, pullingPod)},
+		{"pods app=x 1", CommandResult{Stdout: items(readyPod)}, "", ""},
+		{"pods app=x 2", CommandResult{Stdout: items(readyPod, pullingPod)},
 			"1 ready; not ready: b (ImagePullBackOff). The image cannot be pulled",
 			"1 個が Ready、まだなのは b (ImagePullBackOff)。イメージを取得できません"},
-		{"pods app=x 1", Answer{Out: items(homeless)}, "c (Unschedulable)", "c (Unschedulable)"},
-		{"pods app=x 1", Answer{Out: items(readyPod, endingPod)}, "d (Terminating)", "d (Terminating)"},
-		{"pods app=x 1", Answer{Out: items(readyPod, readyPod)}, "2 ready", "2 個が Ready"},
-		{"pods app=x 1", Answer{Code: 1, Err: "E1\nthe server is gone\n"}, "the command failed: the server is gone",
+		{"pods app=x 1", CommandResult{Stdout: items(homeless)}, "c (Unschedulable)", "c (Unschedulable)"},
+		{"pods app=x 1", CommandResult{Stdout: items(readyPod, endingPod)}, "d (Terminating)", "d (Terminating)"},
+		{"pods app=x 1", CommandResult{Stdout: items(readyPod, readyPod)}, "2 ready", "2 個が Ready"},
+		{"pods app=x 1", CommandResult{ExitCode: 1, Stderr: "E1\nthe server is gone\n"},
+			"the command failed: the server is gone",
 			"問い合わせに失敗しました"},
-		{"field svc/x .spec.type NodePort", Answer{Out: "NodePort"}, "", ""},
-		{"field svc/x .spec.type NodePort", Answer{Out: "ClusterIP"}, "it is ClusterIP", "ClusterIP になっています"},
-		{"field svc/x .spec.type NodePort", Answer{}, "it does not exist", "見つかりません"},
+		{"field svc/x .spec.type NodePort", CommandResult{Stdout: "NodePort"}, "", ""},
+		{"field svc/x .spec.type NodePort", CommandResult{Stdout: "ClusterIP"}, "it is ClusterIP", "ClusterIP になっています"},
+		{"field svc/x .spec.type NodePort", CommandResult{}, "it does not exist", "見つかりません"},
 		{"endpoints x 2",
-			Answer{Out: items(
+			CommandResult{Stdout: items(
 				`{"endpoints":[{"addresses":["10.0.0.1"],"conditions":{"ready":true}},{"addresses":["10.0.0.2"],"conditions":{"ready":false}}]}`)}, "1: 10.0.0.1", "1 個: 10.0.0.1"},
-		{"endpoints x 1", Answer{Out: items(`{"endpoints":[{"addresses":["10.0.0.1"]}]}`)}, "", ""},
-		{"endpoints x 1", Answer{Out: items()}, "selector matches no ready pod", "セレクターに合う"},
-		{"explain x:80 - delivered 1", Answer{Out: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}]}`}, "", ""},
-		{"explain x:80 - delivered 2", Answer{Out: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}]}`},
+		{"endpoints x 1", CommandResult{Stdout: items(`{"endpoints":[{"addresses":["10.0.0.1"]}]}`)}, "", ""},
+		{"endpoints x 1", CommandResult{Stdout: items()}, "selector matches no ready pod", "セレクターに合う"},
+		{"explain x:80 - delivered 1",
+			CommandResult{Stdout: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}]}`}, "", ""},
+		{"explain x:80 - delivered 2",
+			CommandResult{Stdout: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}]}`},
 			"delivered, to 1", "行き先は 1 個"},
 		{"explain x:80 - delivered 1",
-			Answer{Out: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}],"kernel":["slot 1 is missing"]}`},
+			CommandResult{Stdout: `{"verdict":"delivered","backends":[{"address":"10.0.0.1:80"}],"kernel":["slot 1 is missing"]}`},
 			"not up to date yet: slot 1", "反映されていません"},
 		{"explain http://x/ lan delivered 1",
-			Answer{Out: `{"verdict":"delivered","backends":[{},{}],"http":{"backends":[{"address":"10.0.0.1:80"}]}}`}, "", ""},
-		{"explain x:80 lan dropped", Answer{Code: 3, Out: `{"verdict":"refused","reason":"no backend"}`},
+			CommandResult{Stdout: `{"verdict":"delivered","backends":[{},{}],"http":{"backends":[{"address":"10.0.0.1:80"}]}}`},
+			"", ""},
+		{"explain x:80 lan dropped", CommandResult{ExitCode: 3, Stdout: `{"verdict":"refused","reason":"no backend"}`},
 			"refused: no backend", "refused: no backend"},
-		{"explain x:80 lan dropped", Answer{Code: 4, Out: `{"verdict":"dropped","reason":"policy"}`}, "", ""},
-		{"answers lan http://x 2", Answer{Out: "a\n" + sep + "b\n" + sep + "a" + sep}, "", ""},
-		{"answers lan http://x 2", Answer{Out: "a" + sep + "a" + sep}, "1 different answers: a", "1 種類の答え: a"},
-		{"answers lan http://x 2", Answer{Out: "a" + sep + "b" + sep + sep}, "1 requests were not answered", "1 回のリクエスト"},
-		{"answers lan http://x 1", Answer{}, "no answer", "応答がありません"},
-		{"silent lan http://x", Answer{Out: sep}, "", ""},
-		{"silent lan http://x", Answer{Out: "a" + sep}, "it answers: a", "応答があります: a"},
-		{"names deploy/d x 1", Answer{Out: "alias.example.\n10.0.0.1\n"}, "", ""},
-		{"names deploy/d x 0", Answer{Out: ";; nothing\n"}, "", ""},
-		{"names deploy/d x 0", Answer{Code: 9, Out: ";; no servers could be reached\n"}, "", ""},
-		{"names deploy/d x 0", Answer{Code: 9, Out: "10.0.0.1\n"}, "1: 10.0.0.1", "1 個: 10.0.0.1"},
-		{"names deploy/d x 1", Answer{Code: 9, Err: "no servers could be reached"}, "no servers", "no servers"},
-		{"names deploy/d x 2", Answer{Out: "10.0.0.1\n"}, "1: 10.0.0.1", "1 個: 10.0.0.1"},
-		{"names deploy/d x 2", Answer{}, "not found", "見つかりません"},
-		{"prints ^1\\d$ $ echo 12", Answer{Out: "12\n"}, "", ""},
-		{"prints ^1\\d$ $ echo 12", Answer{Out: "21"}, "it prints\n21", "21"},
+		{"explain x:80 lan dropped", CommandResult{ExitCode: 4, Stdout: `{"verdict":"dropped","reason":"policy"}`}, "", ""},
+		{"answers lan http://x 2", CommandResult{Stdout: "a\n" + sep + "b\n" + sep + "a" + sep}, "", ""},
+		{"answers lan http://x 2", CommandResult{Stdout: "a" + sep + "a" + sep}, "1 different answers: a", "1 種類の答え: a"},
+		{"answers lan http://x 2", CommandResult{Stdout: "a" + sep + "b" + sep + sep},
+			"1 requests were not answered", "1 回のリクエスト"},
+		{"answers lan http://x 1", CommandResult{}, "no answer", "応答がありません"},
+		{"silent lan http://x", CommandResult{Stdout: sep}, "", ""},
+		{"silent lan http://x", CommandResult{Stdout: "a" + sep}, "it answers: a", "応答があります: a"},
+		{"names deploy/d x 1", CommandResult{Stdout: "alias.example.\n10.0.0.1\n"}, "", ""},
+		{"names deploy/d x 0", CommandResult{Stdout: ";; nothing\n"}, "", ""},
+		{"names deploy/d x 0", CommandResult{ExitCode: 9, Stdout: ";; no servers could be reached\n"}, "", ""},
+		{"names deploy/d x 0", CommandResult{ExitCode: 9, Stdout: "10.0.0.1\n"}, "1: 10.0.0.1", "1 個: 10.0.0.1"},
+		{"names deploy/d x 1", CommandResult{ExitCode: 9, Stderr: "no servers could be reached"}, "no servers", "no servers"},
+		{"names deploy/d x 2", CommandResult{Stdout: "10.0.0.1\n"}, "1: 10.0.0.1", "1 個: 10.0.0.1"},
+		{"names deploy/d x 2", CommandResult{}, "not found", "見つかりません"},
+		{"prints ^1\\d$ $ echo 12", CommandResult{Stdout: "12\n"}, "", ""},
+		{"prints ^1\\d$ $ echo 12", CommandResult{Stdout: "21"}, "it prints\n21", "21"},
 	} {
 		check, err := ParseCheck(c.check)
 		if err != nil {
@@ -73,11 +78,11 @@ func TestChecksSayWhatIsDifferent(t *testing.T) {
 			continue
 		}
 		for lang, want := range map[Lang]string{English: c.en, Japanese: c.ja} {
-			got := check.Judge(lang, c.answer)
+			got := check.Mismatch(lang, c.answer)
 			if want == "" && got != "" || !strings.Contains(got, want) {
 				t.Errorf("%s, %+v: %q, want %q", c.check, c.answer, got, want)
 			}
-			if text := check.Want(lang); text == "" || strings.Contains(text, "%!") {
+			if text := check.Describe(lang); text == "" || strings.Contains(text, "%!") {
 				t.Errorf("%s wants %q", c.check, text)
 			}
 		}
@@ -96,7 +101,7 @@ func TestChecksAskInTheNamespaceOfTheLesson(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := check.Ask("ns"); got != want {
+		if got := check.Command("ns"); got != want {
 			t.Errorf("%s asks\n%s, want\n%s", line, got, want)
 		}
 	}
@@ -104,7 +109,7 @@ func TestChecksAskInTheNamespaceOfTheLesson(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := via.Ask("ns"); !strings.Contains(got, "http://x/blog/ --connect-to ::10.0.0.1:;") {
+	if got := via.Command("ns"); !strings.Contains(got, "http://x/blog/ --connect-to ::10.0.0.1:;") {
 		t.Errorf("asks %s", got)
 	}
 }
@@ -116,7 +121,7 @@ func TestRequestsEndWithTheFirstThatFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	for code, want := range map[string]int{"0": 4, "28": 1} {
-		out, err := exec.Command("sh", "-c", "curl() { echo pod; return "+code+"; }; "+check.Ask("ns")).Output()
+		out, err := exec.Command("sh", "-c", "curl() { echo pod; return "+code+"; }; "+check.Command("ns")).Output()
 		if got := strings.Count(string(out), separator); err != nil || got != want {
 			t.Errorf("curl ends with %s: %d requests, want %d (%v)", code, got, want, err)
 		}

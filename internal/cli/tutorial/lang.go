@@ -26,9 +26,9 @@ func ParseLang(text string) (Lang, error) {
 	return "", fmt.Errorf("unknown language %q; use en or ja", text)
 }
 
-// LocaleLang returns the language for a locale such as ja_JP.UTF-8. It is English for all locales that are not
+// LangFromLocale returns the language for a locale such as ja_JP.UTF-8. It is English for all locales that are not
 // Japanese.
-func LocaleLang(locale string) Lang {
+func LangFromLocale(locale string) Lang {
 	if lang, _, _ := strings.Cut(locale, "_"); strings.EqualFold(lang, "ja") ||
 		strings.HasPrefix(strings.ToLower(lang), "ja.") {
 		return Japanese
@@ -36,8 +36,8 @@ func LocaleLang(locale string) Lang {
 	return English
 }
 
-// Say formats the text in the chosen language. The Japanese text may use the arguments in another order (%[2]s).
-func (l Lang) Say(en, ja string, args ...any) string {
+// Sprintf formats the text in the chosen language. The Japanese text may use the arguments in another order (%[2]s).
+func (l Lang) Sprintf(en, ja string, args ...any) string {
 	if l == Japanese {
 		en = ja
 	}

@@ -10,38 +10,38 @@ import (
 
 // Lesson is one subject, taught in steps. It uses its own namespace, which has the lesson's name.
 type Lesson struct {
-	Name, Title, Teaches string
+	Name, Title, Summary string
 	Minutes              int      // typical time for a newcomer
-	Nodes                int      // minimum number of nodes
-	Programs             []string // programs that the host must have
+	MinNodes             int      // minimum number of nodes
+	RequiredBinaries     []string // programs that the host must have
 	Images               []string
-	Folder               string        // name of a folder in examples/
+	ExampleDir           string        // name of a folder in examples/
 	Files                []string      // files of that folder that the commands apply
-	Adapt                []Replacement // changes to these files, to fit the cluster's nodes
-	Values               []Value
-	Clean                []string // commands that undo changes outside the namespace
+	Replacements         []Replacement // changes to these files, to fit the cluster's nodes
+	Placeholders         []Placeholder
+	CleanupCommands      []string // commands that undo changes outside the namespace
 	Steps                []Step
 }
 
 // Replacement replaces a text in the files by another one.
 type Replacement struct{ Old, New string }
 
-// Value is a placeholder. Its value is the output of a command, which runs when a step first needs the value.
-type Value struct{ Name, Command string }
+// Placeholder is a placeholder. Its value is the output of a command, which runs when a step first needs the value.
+type Placeholder struct{ Name, Command string }
 
 // Step is one step of a lesson.
 type Step struct {
-	ID, Title string
-	Intro     string // the task, and its purpose
-	Commands  []Command
-	Expected  []Expectation
-	Outcome   string // the result, explained after the commands
+	ID, Title    string
+	Intro        string // the task, and its purpose
+	Commands     []Command
+	Expectations []Expectation
+	Outcome      string // the result, explained after the commands
 }
 
 // Command is a shell command of one or more lines.
 type Command struct {
-	Line  string
-	Fails bool // the command is supposed to fail, to show its error
+	Line          string
+	ExpectFailure bool // the command is supposed to fail, to show its error
 }
 
 // Expectation is a condition that must be true after a step's commands, with a hint in case it is not.
@@ -98,8 +98,8 @@ func NodeValues(nodes []Node) map[string]string {
 	return values
 }
 
-// Fill replaces placeholders by their values. Placeholders without a value remain.
-func Fill(text string, values map[string]string) string {
+// Expand replaces placeholders by their values. Placeholders without a value remain.
+func Expand(text string, values map[string]string) string {
 	return placeholder.ReplaceAllStringFunc(text, func(p string) string {
 		if v, ok := values[p[1:len(p)-1]]; ok {
 			return v
@@ -108,27 +108,27 @@ func Fill(text string, values map[string]string) string {
 	})
 }
 
-// Unfilled replaces the remaining placeholders by their names in capitals, as in ADDRESS:8080.
-func Unfilled(text string) string {
+// UppercasePlaceholders replaces the remaining placeholders by their names in capitals, as in ADDRESS:8080.
+func UppercasePlaceholders(text string) string {
 	return placeholder.ReplaceAllStringFunc(text, func(p string) string { return strings.ToUpper(p[1 : len(p)-1]) })
 }
 
-// Fill returns the step with all known placeholders replaced.
-func (s Step) Fill(values map[string]string) Step {
-	s.Title, s.Intro, s.Outcome = Fill(s.Title, values), Fill(s.Intro, values), Fill(s.Outcome, values)
-	s.Commands, s.Expected = slices.Clone(s.Commands), slices.Clone(s.Expected)
+// Expand returns the step with all known placeholders replaced.
+func (s Step) Expand(values map[string]string) Step {
+	s.Title, s.Intro, s.Outcome = Expand(s.Title, values), Expand(s.Intro, values), Expand(s.Outcome, values)
+	s.Commands, s.Expectations = slices.Clone(s.Commands), slices.Clone(s.Expectations)
 	for i := range s.Commands {
-		s.Commands[i].Line = Fill(s.Commands[i].Line, values)
+		s.Commands[i].Line = Expand(s.Commands[i].Line, values)
 	}
-	for i := range s.Expected {
-		s.Expected[i] = Expectation{Fill(s.Expected[i].Line, values), Fill(s.Expected[i].Hint, values)}
+	for i := range s.Expectations {
+		s.Expectations[i] = Expectation{Expand(s.Expectations[i].Line, values), Expand(s.Expectations[i].Hint, values)}
 	}
 	return s
 }
 
-// Needs lists the lesson's values that a text refers to.
-func (l Lesson) Needs(text string) (needed []Value) {
-	for _, v := range l.Values {
+// ReferencedPlaceholders lists the lesson's values that a text refers to.
+func (l Lesson) ReferencedPlaceholders(text string) (needed []Placeholder) {
+	for _, v := range l.Placeholders {
 		if strings.Contains(text, "{"+v.Name+"}") {
 			needed = append(needed, v)
 		}
@@ -145,30 +145,30 @@ func (s Step) text() string {
 	for _, c := range s.Commands {
 		b.WriteString(c.Line + "\n")
 	}
-	for _, e := range s.Expected {
+	for _, e := range s.Expectations {
 		b.WriteString(e.Line + "\n" + e.Hint + "\n")
 	}
 	return b.String()
 }
 
-// Before returns the text that is shown before the commands run. After returns the whole text. They are separate
+// TextBeforeRun returns the text that is shown before the commands run. After returns the whole text. They are separate
 // because the commands may create values that only the later text needs.
-func (s Step) Before() string {
+func (s Step) TextBeforeRun() string {
 	return Step{Title: s.Title, Intro: s.Intro, Commands: s.Commands}.text()
 }
 
-// After is all text of a step.
-func (s Step) After() string { return s.text() }
+// FullText is all text of a step.
+func (s Step) FullText() string { return s.text() }
 
-// Resume returns the index of the step at which to continue. done is the last finished step, -1 if there is none.
+// ResumeIndex returns the index of the step at which to continue. done is the last finished step, -1 if there is none.
 // Usually the next step follows. But if the result of a finished step no longer holds, the lesson goes back to that
 // step or an earlier one. holds reports whether the result of a step still holds; it is not called for steps without
 // expectations.
-func Resume(steps []Step, done int, holds func(Step) bool) int {
+func ResumeIndex(steps []Step, done int, holds func(Step) bool) int {
 	done = min(done, len(steps)-1)
 	for i := done; i >= 0; i-- {
 		switch {
-		case len(steps[i].Expected) == 0:
+		case len(steps[i].Expectations) == 0:
 		case holds(steps[i]):
 			return done + 1
 		default:

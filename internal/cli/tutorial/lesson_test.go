@@ -23,13 +23,13 @@ func lessons(t *testing.T, lang Lang) []Lesson {
 
 // done returns the commands and checks of a lesson without its texts.
 func done(l Lesson) Lesson {
-	l.Title, l.Teaches = "", ""
+	l.Title, l.Summary = "", ""
 	l.Steps = slices.Clone(l.Steps)
 	for i, s := range l.Steps {
 		s.Title, s.Intro, s.Outcome = "", "", ""
-		s.Expected = slices.Clone(s.Expected)
-		for j := range s.Expected {
-			s.Expected[j].Hint = ""
+		s.Expectations = slices.Clone(s.Expectations)
+		for j := range s.Expectations {
+			s.Expectations[j].Hint = ""
 		}
 		l.Steps[i] = s
 	}
@@ -52,8 +52,8 @@ func TestEveryTextIsTranslated(t *testing.T) {
 		for j, s := range l.Steps {
 			other := en[i].Steps[j]
 			pairs := [][2]string{{other.Intro, s.Intro}, {other.Outcome, s.Outcome}}
-			for k, e := range s.Expected {
-				pairs = append(pairs, [2]string{other.Expected[k].Hint, e.Hint})
+			for k, e := range s.Expectations {
+				pairs = append(pairs, [2]string{other.Expectations[k].Hint, e.Hint})
 			}
 			for _, p := range pairs {
 				if (p[0] == "") != (p[1] == "") || p[1] != "" && !kana.MatchString(p[1]) || kana.MatchString(p[0]) {
@@ -81,7 +81,7 @@ func TestTextFitsEightyColumnsWithAddressesInIt(t *testing.T) {
 	for _, lang := range Langs() {
 		for _, l := range lessons(t, lang) {
 			for _, s := range l.Steps {
-				s = s.Fill(values)
+				s = s.Expand(values)
 				for line := range strings.Lines(s.Intro + "\n" + s.Outcome) {
 					if n := columns(strings.TrimRight(line, "\n")); n > 80 {
 						t.Errorf("%s, lesson %s, step %s: %d columns: %s", lang, l.Name, s.ID, n, line)
@@ -95,24 +95,24 @@ func TestTextFitsEightyColumnsWithAddressesInIt(t *testing.T) {
 func TestEveryPlaceholderHasAValue(t *testing.T) {
 	for _, lang := range Langs() {
 		for _, l := range lessons(t, lang) {
-			values := NodeValues(make([]Node, l.Nodes))
-			for _, v := range l.Values {
+			values := NodeValues(make([]Node, l.MinNodes))
+			for _, v := range l.Placeholders {
 				values[v.Name] = "x"
 			}
 			known := values
-			for i := range l.Nodes {
+			for i := range l.MinNodes {
 				n := string(rune('1' + i))
 				known["node"+n], known["addr"+n] = "x", "x"
 			}
-			text := strings.Join(l.Clean, "\n")
-			for _, a := range l.Adapt {
+			text := strings.Join(l.CleanupCommands, "\n")
+			for _, a := range l.Replacements {
 				text += a.New
 			}
 			for _, s := range l.Steps {
-				text += s.After()
+				text += s.FullText()
 			}
-			if left := placeholder.FindString(Fill(text, known)); left != "" {
-				t.Errorf("%s, lesson %s: %s stands for nothing on %d nodes", lang, l.Name, left, l.Nodes)
+			if left := placeholder.FindString(Expand(text, known)); left != "" {
+				t.Errorf("%s, lesson %s: %s stands for nothing on %d nodes", lang, l.Name, left, l.MinNodes)
 			}
 		}
 	}
@@ -125,13 +125,13 @@ func TestLessonsKeepToTheirNamespace(t *testing.T) {
 			t.Errorf("lesson %s has %d steps, %d minutes, images %v", l.Name, len(l.Steps), l.Minutes, l.Images)
 		}
 		for _, s := range l.Steps {
-			if len(s.Expected) == 0 {
+			if len(s.Expectations) == 0 {
 				t.Errorf("lesson %s, step %s expects nothing: any cluster would do", l.Name, s.ID)
 			}
 			for _, c := range s.Commands {
 				for _, m := range kubectl.FindAllStringSubmatch(c.Line, -1) {
 					// Changes to nodes are allowed if the lesson's clean commands undo them.
-					if m[1] != "-n "+l.Name && !(m[1] == "label node" && len(l.Clean) > 0) {
+					if m[1] != "-n "+l.Name && !(m[1] == "label node" && len(l.CleanupCommands) > 0) {
 						t.Errorf("lesson %s, step %s: %s", l.Name, s.ID, c.Line)
 					}
 				}
@@ -144,7 +144,7 @@ func TestFilesOfLessonsAreExamples(t *testing.T) {
 	for _, l := range lessons(t, English) {
 		all := ""
 		for _, f := range l.Files {
-			text, err := examples.Files.ReadFile(l.Folder + "/" + f)
+			text, err := examples.Files.ReadFile(l.ExampleDir + "/" + f)
 			if err != nil {
 				t.Errorf("lesson %s: %v", l.Name, err)
 			}
@@ -153,13 +153,13 @@ func TestFilesOfLessonsAreExamples(t *testing.T) {
 			}
 			all += string(text)
 		}
-		for _, a := range l.Adapt {
+		for _, a := range l.Replacements {
 			if !strings.Contains(all, a.Old) {
 				t.Errorf("lesson %s adapts %s, which no file has", l.Name, a.Old)
 			}
 		}
 		for _, s := range l.Steps {
-			for _, m := range regexp.MustCompile(`-f (\S+)`).FindAllStringSubmatch(s.After(), -1) {
+			for _, m := range regexp.MustCompile(`-f (\S+)`).FindAllStringSubmatch(s.FullText(), -1) {
 				if !slices.Contains(l.Files, m[1]) {
 					t.Errorf("lesson %s, step %s: there is no file %s", l.Name, s.ID, m[1])
 				}
@@ -194,15 +194,16 @@ func TestAStepIsReadInItsParts(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Step{ID: "a", Title: "Title", Intro: "what\n\n  picture", Outcome: "seen",
-		Commands: []Command{{Line: "one\ntwo"}, {Line: "three {ip}", Fails: true}},
-		Expected: []Expectation{{"pods a=b 3", "hint\nmore"}}}
+		Commands:     []Command{{Line: "one\ntwo"}, {Line: "three {ip}", ExpectFailure: true}},
+		Expectations: []Expectation{{"pods a=b 3", "hint\nmore"}}}
 	if diff := cmp.Diff([]Step{want}, l.Steps); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if got := l.Needs(want.Before()); len(got) != 1 || got[0] != (Value{"ip", "echo {node1}"}) {
+	if got := l.ReferencedPlaceholders(want.TextBeforeRun()); len(got) != 1 ||
+		got[0] != (Placeholder{"ip", "echo {node1}"}) {
 		t.Errorf("values of the step: %v", got)
 	}
-	if got := Unfilled("curl {ip}:80 ${x}"); got != "curl IP:80 $X" && !utf8.ValidString(got) {
+	if got := UppercasePlaceholders("curl {ip}:80 ${x}"); got != "curl IP:80 $X" && !utf8.ValidString(got) {
 		t.Error(got)
 	}
 }
@@ -210,15 +211,15 @@ func TestAStepIsReadInItsParts(t *testing.T) {
 func TestLocaleLang(t *testing.T) {
 	for locale, want := range map[string]Lang{"": English, "C.UTF-8": English, "ja_JP.UTF-8": Japanese, "ja": Japanese,
 		"ja.utf8": Japanese, "jam_JM": English, "de_DE": English} {
-		if got := LocaleLang(locale); got != want {
+		if got := LangFromLocale(locale); got != want {
 			t.Errorf("%q: %s, want %s", locale, got, want)
 		}
 	}
 }
 
 func TestResume(t *testing.T) {
-	steps := []Step{{ID: "a", Expected: []Expectation{{}}}, {ID: "look"}, {ID: "b", Expected: []Expectation{{}}},
-		{ID: "c", Expected: []Expectation{{}}}}
+	steps := []Step{{ID: "a", Expectations: []Expectation{{}}}, {ID: "look"}, {ID: "b", Expectations: []Expectation{{}}},
+		{ID: "c", Expectations: []Expectation{{}}}}
 	for _, c := range []struct {
 		name  string
 		done  int
@@ -232,7 +233,7 @@ func TestResume(t *testing.T) {
 		{"all is gone", 3, "", 0},
 		{"an earlier step holds no longer, as it should be", 3, "c", 4},
 	} {
-		if got := Resume(steps, c.done, func(s Step) bool { return strings.Contains(c.holds, s.ID) }); got != c.want {
+		if got := ResumeIndex(steps, c.done, func(s Step) bool { return strings.Contains(c.holds, s.ID) }); got != c.want {
 			t.Errorf("%s: step %d, want %d", c.name, got, c.want)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // Parse parses a lesson. The head of the archive has one "key: value" per line. Each file is a step, named by its ID.
 func Parse(name string, text []byte) (Lesson, error) {
-	l := Lesson{Name: name, Nodes: 1}
+	l := Lesson{Name: name, MinNodes: 1}
 	archive := txtar.Parse(text)
 	for line := range strings.Lines(string(archive.Comment)) {
 		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
@@ -25,7 +25,7 @@ func Parse(name string, text []byte) (Lesson, error) {
 			return l, fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	if l.Title == "" || l.Teaches == "" || l.Minutes == 0 || len(archive.Files) == 0 {
+	if l.Title == "" || l.Summary == "" || l.Minutes == 0 || len(archive.Files) == 0 {
 		return l, errors.New("title, teaches, minutes or steps are missing")
 	}
 	for _, f := range archive.Files {
@@ -43,32 +43,32 @@ func (l *Lesson) set(key, value string) (err error) {
 	case "title":
 		l.Title = value
 	case "teaches":
-		l.Teaches = value
+		l.Summary = value
 	case "minutes":
 		l.Minutes, err = strconv.Atoi(value)
 	case "nodes":
-		l.Nodes, err = strconv.Atoi(value)
+		l.MinNodes, err = strconv.Atoi(value)
 	case "programs":
-		l.Programs = strings.Fields(value)
+		l.RequiredBinaries = strings.Fields(value)
 	case "images":
 		l.Images = strings.Fields(value)
 	case "examples":
 		words := strings.Fields(value)
-		l.Folder, l.Files = words[0], words[1:]
+		l.ExampleDir, l.Files = words[0], words[1:]
 	case "adapt":
 		words := strings.Fields(value)
 		if len(words) != 2 {
 			return errors.New("write OLD NEW")
 		}
-		l.Adapt = append(l.Adapt, Replacement{words[0], words[1]})
+		l.Replacements = append(l.Replacements, Replacement{words[0], words[1]})
 	case "value":
 		name, command, ok := strings.Cut(value, " $ ")
 		if !ok {
 			return errors.New("write NAME $ COMMAND")
 		}
-		l.Values = append(l.Values, Value{name, command})
+		l.Placeholders = append(l.Placeholders, Placeholder{name, command})
 	case "clean":
-		l.Clean = append(l.Clean, value)
+		l.CleanupCommands = append(l.CleanupCommands, value)
 	default:
 		return errors.New("unknown key")
 	}
@@ -85,16 +85,16 @@ func parseStep(id, text string) (Step, error) {
 		case mark == "#" && s.Title == "":
 			s.Title = rest
 		case mark == "$" || mark == "$!":
-			s.Commands = append(s.Commands, Command{Line: rest, Fails: mark == "$!"})
-		case mark == ">" && len(s.Commands) > 0 && len(s.Expected) == 0:
+			s.Commands = append(s.Commands, Command{Line: rest, ExpectFailure: mark == "$!"})
+		case mark == ">" && len(s.Commands) > 0 && len(s.Expectations) == 0:
 			s.Commands[len(s.Commands)-1].Line += "\n" + rest
 		case mark == "?":
 			if _, err := ParseCheck(rest); err != nil {
 				return s, err
 			}
-			s.Expected = append(s.Expected, Expectation{Line: rest})
-		case mark == "!" && len(s.Expected) > 0:
-			hint := &s.Expected[len(s.Expected)-1].Hint
+			s.Expectations = append(s.Expectations, Expectation{Line: rest})
+		case mark == "!" && len(s.Expectations) > 0:
+			hint := &s.Expectations[len(s.Expectations)-1].Hint
 			*hint = strings.TrimPrefix(*hint+"\n"+rest, "\n")
 		case len(s.Commands) == 0:
 			intro = append(intro, line)

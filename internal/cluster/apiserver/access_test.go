@@ -27,9 +27,9 @@ import (
 // bearer returns a client that has only a token, which may be empty.
 func bearer(t *testing.T, s *apiserver.Server, token string) kubernetes.Interface {
 	t.Helper()
-	cfg := rest.AnonymousClientConfig(s.Privileged())
+	cfg := rest.AnonymousClientConfig(s.PrivilegedConfig())
 	cfg.BearerToken = token
-	return apiservertest.ClientFor(t, cfg)
+	return apiservertest.ClientForConfig(t, cfg)
 }
 
 func TestWhoMayListPods(t *testing.T) {
@@ -62,7 +62,7 @@ func ofConfig(t *testing.T, config func(string) (*rest.Config, error)) kubernete
 	if err != nil {
 		t.Fatal(err)
 	}
-	return apiservertest.ClientFor(t, cfg)
+	return apiservertest.ClientForConfig(t, cfg)
 }
 
 func requestToken(t *testing.T, client kubernetes.Interface, account string) string {
@@ -144,7 +144,7 @@ func TestTokensStayValidOverARestart(t *testing.T) {
 
 func TestKubeconfigIsOfAnAdministrator(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	host := s.Privileged().Host[len("https://"):]
+	host := s.PrivilegedConfig().Host[len("https://"):]
 	data, err := s.Kubeconfig("minato", host)
 	if err != nil {
 		t.Fatal(err)
@@ -153,14 +153,15 @@ func TestKubeconfigIsOfAnAdministrator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := apiservertest.ClientFor(t, cfg).CoreV1().Secrets("").List(t.Context(), metav1.ListOptions{}); err != nil {
+	if _, err := apiservertest.ClientForConfig(t, cfg).CoreV1().Secrets("").List(t.Context(),
+		metav1.ListOptions{}); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestKubeletCertificateIsForTheNodesNameAndAddress(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	cert, err := s.KubeletServing("node1", netip.MustParseAddr("172.30.0.11"))
+	cert, err := s.IssueKubeletCert("node1", netip.MustParseAddr("172.30.0.11"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,9 +27,9 @@ import (
 // warned returns a client with all permissions, and a recorder of the warnings that it gets.
 func warned(t *testing.T, s *apiserver.Server) (kubernetes.Interface, *recorder) {
 	warnings := &recorder{}
-	api := s.Privileged()
+	api := s.PrivilegedConfig()
 	api.WarningHandler = warnings
-	return apiservertest.ClientFor(t, api), warnings
+	return apiservertest.ClientForConfig(t, api), warnings
 }
 
 func createNamespace(t *testing.T, client kubernetes.Interface, name string, labels map[string]string) {
@@ -55,7 +55,7 @@ func TestPodSecurityLabels(t *testing.T) {
 	log := &sharedBuffer{}
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.Log = slog.New(slog.NewTextHandler(io.MultiWriter(log, t.Output()), nil))
-	s := apiservertest.StartWith(t, cfg)
+	s := apiservertest.StartWithConfig(t, cfg)
 	client, warnings := warned(t, s)
 	const violation = `privileged (container "c" must not set securityContext.privileged=true)`
 	for mode, tt := range map[string]struct{ pod, deployment, log bool }{ // whether each of them reports the violation

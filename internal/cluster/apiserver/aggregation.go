@@ -124,7 +124,7 @@ func (a *aggregation) aggregateWhenNeeded(ctx context.Context, services cache.Sh
 // a certificate for proxyUser can claim to be any user there. So these certificates have an authority of their own,
 // which signs no certificate requests.
 func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
-	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CA())
+	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
 	if err != nil {
 		return nil, fmt.Errorf("use the certificate authority: %w", err)
 	}
@@ -145,7 +145,7 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 
 // aggregate builds upstream's aggregator in front of this process's own API.
 func (a *aggregation) aggregate(ctx context.Context) error {
-	pair, err := a.server.proxyPKI.Client("client", proxyUser)
+	pair, err := a.server.proxyPKI.ClientCert("client", proxyUser)
 	if err != nil {
 		return err
 	}

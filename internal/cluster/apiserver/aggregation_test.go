@@ -45,7 +45,7 @@ func serveFruit(w http.ResponseWriter, r *http.Request) {
 
 func aggregatorClient(t *testing.T, s *apiserver.Server) aggregator.Interface {
 	t.Helper()
-	c, err := aggregator.NewForConfig(s.Privileged())
+	c, err := aggregator.NewForConfig(s.PrivilegedConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func aggregatorClient(t *testing.T, s *apiserver.Server) aggregator.Interface {
 
 func TestAPIBehindAServiceIsPartOfTheAPI(t *testing.T) {
 	var proxy atomic.Pointer[x509.Certificate]
-	s := apiservertest.StartWith(t, withService(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := apiservertest.StartWithConfig(t, withService(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if certs := r.TLS.PeerCertificates; len(certs) > 0 {
 			proxy.Store(certs[0])
 		}
@@ -66,7 +66,7 @@ func TestAPIBehindAServiceIsPartOfTheAPI(t *testing.T) {
 	if _, err := aggregatorClient(t, s).ApiregistrationV1().APIServices().Create(t.Context(),
 		&apiregistrationv1.APIService{ObjectMeta: metav1.ObjectMeta{Name: "v1.fruit.test"},
 			Spec: apiregistrationv1.APIServiceSpec{Group: "fruit.test", Version: "v1", GroupPriorityMinimum: 100,
-				VersionPriority: 100, CABundle: s.CA(),
+				VersionPriority: 100, CABundle: s.CACertPEM(),
 				Service: &apiregistrationv1.ServiceReference{Namespace: "default", Name: "hook", Port: &port}}},
 		metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestAPIBehindAServiceIsPartOfTheAPI(t *testing.T) {
 
 func TestEveryGroupVersionHasAnAPIService(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	define(t, s.Privileged(), widgetDefinition())
+	define(t, s.PrivilegedConfig(), widgetDefinition())
 	apiservertest.Eventually(t, func(ctx context.Context) string {
 		list, err := aggregatorClient(t, s).ApiregistrationV1().APIServices().List(ctx, metav1.ListOptions{})
 		if err != nil {

@@ -38,19 +38,19 @@ type Config struct {
 	// Listeners are all served with TLS. The first one must be reachable from this process, because the components in
 	// it use that one. The Server closes the listeners, even if Start fails.
 	Listeners []net.Listener
-	// Advertise is the endpoint of the Service default/kubernetes, at which pods and nodes reach the API.
-	Advertise netip.AddrPort
+	// AdvertiseAddr is the endpoint of the Service default/kubernetes, at which pods and nodes reach the API.
+	AdvertiseAddr netip.AddrPort
 	// ServiceCIDRs are the ranges of ClusterIPs, one for each IP family. Services that ask for no family get an address
 	// of the first range. The first address of that range belongs to the kubernetes Service.
 	ServiceCIDRs []netip.Prefix
-	// Machine is the value of model.MachineAnnotation.
-	Machine []netip.Addr
+	// MachineAddrs is the value of model.HostAddressesAnnotation.
+	MachineAddrs []netip.Addr
 	// DNSAddrs are the ClusterIPs of kube-system/kube-dns, inside ServiceCIDRs.
 	DNSAddrs []netip.Addr
 	// ClusterDomain is the DNS zone of the cluster, without a final dot.
 	ClusterDomain string
-	// NodePorts is the range for NodePort Services.
-	NodePorts PortRange
+	// NodePortRange is the range for NodePort Services.
+	NodePortRange PortRange
 	// Dial connects to kubelets, pods and Services. It is called concurrently.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	Log  *slog.Logger
@@ -58,23 +58,23 @@ type Config struct {
 	CertificateLifetime time.Duration
 	// EventTTL is how long an Event is kept; zero means an hour, as in upstream.
 	EventTTL time.Duration
-	// Notice tells the user that Start has changed the certificate authority. The log has the same text.
-	Notice func(text string)
+	// Notify tells the user that Start has changed the certificate authority. The log has the same text.
+	Notify func(text string)
 	// Seed may change the store before the API reads it. The key of an object is prefix/GROUP/RESOURCE/NAME.
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
 	// PolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
 	PolicyWarning func() string
 	// Services is where the connections of services/connect go. Without it, the API lacks this subresource.
-	Services tunnel.Services
-	// Instance serves the paths below controlsocket.APIPath, for accounts with a right to them.
-	Instance http.Handler
+	Services tunnel.ServiceDialer
+	// InstanceHandler serves the paths below controlsocket.APIPath, for accounts with a right to them.
+	InstanceHandler http.Handler
 }
 
 // PortRange is a range of ports that includes First and Last.
 type PortRange struct{ First, Last uint16 }
 
-// ErrServiceCIDR says that an instance was created with other ServiceCIDRs.
-var ErrServiceCIDR = errors.New("the ranges of ClusterIPs cannot be changed, only by deleting the instance")
+// ErrServiceCIDRChanged says that an instance was created with other ServiceCIDRs.
+var ErrServiceCIDRChanged = errors.New("the ranges of ClusterIPs cannot be changed, only by deleting the instance")
 
 // Server is a running API. Its methods are safe for concurrent use.
 type Server struct {
@@ -111,7 +111,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, errors.New("the API needs at least one listener")
 	}
 	cfg.EventTTL = cmp.Or(cfg.EventTTL, time.Hour)
-	s := &Server{cfg: cfg, metrics: metrics.Scheme(), own: newOwnDialer(), done: make(chan struct{})}
+	s := &Server{cfg: cfg, metrics: metrics.NewScheme(), own: newOwnDialer(), done: make(chan struct{})}
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	if err := s.start(ctx); err != nil {
 		s.cancel(nil)
@@ -212,21 +212,21 @@ func (s *Server) close() {
 // call Start again. The informers stop with the server.
 func (s *Server) Informers() informers.SharedInformerFactory { return s.informers }
 
-// Definitions returns the informer of CustomResourceDefinitions. It has synced once the API is ready.
-func (s *Server) Definitions() cache.SharedInformer {
+// CRDInformer returns the informer of CustomResourceDefinitions. It has synced once the API is ready.
+func (s *Server) CRDInformer() cache.SharedInformer {
 	return s.crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Informer()
 }
 
-// Objects returns a consistent snapshot of everything in the store.
-func (s *Server) Objects(ctx context.Context) iter.Seq2[store.Object, error] {
+// DumpObjects returns a consistent snapshot of everything in the store.
+func (s *Server) DumpObjects(ctx context.Context) iter.Seq2[store.Object, error] {
 	return s.store.Dump(ctx)
 }
 
-// LastWrite returns the resource version of the last write to a resource; 0 if there was none since Start. The group
-// must be empty or have a dot.
-func (s *Server) LastWrite(group, resource string) uint64 {
+// LastWriteRevision returns the resource version of the last write to a resource; 0 if there was none since Start. The
+// group must be empty or have a dot.
+func (s *Server) LastWriteRevision(group, resource string) uint64 {
 	folder := resourcePrefix(schema.GroupResource{Group: group, Resource: resource})
-	return uint64(s.store.LastWrite(keyPrefix + "/" + folder))
+	return uint64(s.store.LastWriteRevision(keyPrefix + "/" + folder))
 }
 
 // Stop stops the API, then the store, and waits for both.

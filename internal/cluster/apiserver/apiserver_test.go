@@ -144,8 +144,8 @@ func TestAnotherServiceRangeIsRefused(t *testing.T) {
 	}
 	cfg := apiservertest.Config(t, dir)
 	cfg.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.43.0.0/16")}
-	if _, err := apiserver.Start(t.Context(), cfg); !errors.Is(err, apiserver.ErrServiceCIDR) {
-		t.Errorf("got error %v, want %v", err, apiserver.ErrServiceCIDR)
+	if _, err := apiserver.Start(t.Context(), cfg); !errors.Is(err, apiserver.ErrServiceCIDRChanged) {
+		t.Errorf("got error %v, want %v", err, apiserver.ErrServiceCIDRChanged)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestServicesGetTheFamiliesTheyAskFor(t *testing.T) {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.ServiceCIDRs = append(cfg.ServiceCIDRs, netip.MustParsePrefix("fd00:10:96::/112"))
 	cfg.DNSAddrs = append(cfg.DNSAddrs, netip.MustParseAddr("fd00:10:96::a"))
-	client := apiservertest.Client(t, apiservertest.StartWith(t, cfg))
+	client := apiservertest.Client(t, apiservertest.StartWithConfig(t, cfg))
 	six := []corev1.IPFamily{corev1.IPv6Protocol}
 	for name, tt := range map[string]struct {
 		policy   corev1.IPFamilyPolicy
@@ -196,11 +196,11 @@ func TestServicesGetTheFamiliesTheyAskFor(t *testing.T) {
 func TestAllListenersServe(t *testing.T) {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.Listeners = append(cfg.Listeners, apiservertest.Config(t, "").Listeners...)
-	s := apiservertest.StartWith(t, cfg)
+	s := apiservertest.StartWithConfig(t, cfg)
 	for _, l := range cfg.Listeners {
-		api := s.Privileged()
+		api := s.PrivilegedConfig()
 		api.Host = "https://" + l.Addr().String()
-		if _, err := apiservertest.ClientFor(t, api).Discovery().ServerVersion(); err != nil {
+		if _, err := apiservertest.ClientForConfig(t, api).Discovery().ServerVersion(); err != nil {
 			t.Errorf("at %s: %v", l.Addr(), err)
 		}
 	}
@@ -213,11 +213,11 @@ func TestAClientThatWaitsForTheAPIFindsAllPaths(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin, err := authority.Client("test", "test", "system:masters")
+	admin, err := authority.ClientCert("test", "test", "system:masters")
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := apiservertest.ClientFor(t, &rest.Config{Host: "https://" + cfg.Listeners[1].Addr().String(),
+	client := apiservertest.ClientForConfig(t, &rest.Config{Host: "https://" + cfg.Listeners[1].Addr().String(),
 		TLSClientConfig: rest.TLSClientConfig{Insecure: true, CertData: admin.CertPEM, KeyData: admin.KeyPEM}})
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -226,7 +226,7 @@ func TestAClientThatWaitsForTheAPIFindsAllPaths(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	apiservertest.StartWith(t, cfg)
+	apiservertest.StartWithConfig(t, cfg)
 }
 
 func TestStopAndStartAgainIsQuick(t *testing.T) {
@@ -253,11 +253,11 @@ func TestAnAPIThatIsStoppedWhileItStartsLeavesTheProcessRunning(t *testing.T) {
 func TestOldSourceRangeIsTakenWithAWarning(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
 	warnings := &recorder{}
-	api := s.Privileged()
+	api := s.PrivilegedConfig()
 	api.WarningHandler = warnings
 	svc := service("lb", corev1.ServiceTypeLoadBalancer)
 	svc.Spec.LoadBalancerSourceRanges = []string{"192.168.3.0/8"}
-	create(t, apiservertest.ClientFor(t, api), svc)
+	create(t, apiservertest.ClientForConfig(t, api), svc)
 	if len(warnings.texts) != 1 {
 		t.Errorf("got the warnings %q, want one", warnings.texts)
 	}

@@ -95,9 +95,9 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 func (s *Server) secure(cfg *genericapiserver.Config) error {
 	names := []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc",
 		"kubernetes.default.svc." + s.cfg.ClusterDomain}
-	addrs := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback(), s.cfg.Advertise.Addr(),
+	addrs := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback(), s.cfg.AdvertiseAddr.Addr(),
 		firstAddr(s.cfg.ServiceCIDRs[0])}
-	if _, err := s.pki.Server(s.serving.Name(), names, addrs); err != nil {
+	if _, err := s.pki.ServerCert(s.serving.Name(), names, addrs); err != nil {
 		return err
 	}
 	ca, err := dynamiccertificates.NewStaticCAContent("clients", s.pki.CertPEM())
@@ -131,7 +131,7 @@ func (s *Server) describe(cfg *genericapiserver.Config) {
 	cfg.EffectiveVersion = newEffectiveVersion()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	cfg.MergedResourceConfig = served()
-	cfg.PublicAddress = s.cfg.Advertise.Addr().AsSlice()
+	cfg.PublicAddress = s.cfg.AdvertiseAddr.Addr().AsSlice()
 	cfg.EnableProfiling = false
 	cfg.LongRunningFunc = longRunning()
 	cfg.RESTOptionsGetter = storageOptions{store: s.store, scheme: legacyscheme.Scheme, codecs: legacyscheme.Codecs,
@@ -178,8 +178,9 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 		return nil, fmt.Errorf("publish the keys of ServiceAccount tokens: %w", err)
 	}
 	routes.NewOpenIDMetadataServer(keys).Install(server.Handler.GoRestfulContainer)
-	if s.cfg.Instance != nil {
-		server.Handler.NonGoRestfulMux.UnlistedHandlePrefix(controlsocket.APIPath+"/", instanceHandler(ctx, s.cfg.Instance))
+	if s.cfg.InstanceHandler != nil {
+		server.Handler.NonGoRestfulMux.UnlistedHandlePrefix(controlsocket.APIPath+"/",
+			instanceHandler(ctx, s.cfg.InstanceHandler))
 	}
 	s.describeAll(server, cfg.OpenAPIV3Config)
 	return server, s.addHooks(server)
@@ -212,7 +213,7 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 	if err != nil {
 		return err
 	}
-	infos = append(infos, metrics.Group(s.metrics, usage(s.client, s.informers)))
+	infos = append(infos, metrics.NewAPIGroup(s.metrics, usage(s.client, s.informers)))
 	if err := server.InstallAPIGroups(infos...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)
 	}

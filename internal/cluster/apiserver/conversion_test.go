@@ -39,9 +39,9 @@ func convert(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestCustomResourceIsConvertedByAServiceOfTheCluster(t *testing.T) {
-	s := apiservertest.StartWith(t, withService(t, http.HandlerFunc(convert)))
+	s := apiservertest.StartWithConfig(t, withService(t, http.HandlerFunc(convert)))
 	createHookService(t, apiservertest.Client(t, s))
-	cfg := s.Privileged()
+	cfg := s.PrivilegedConfig()
 	cfg.ContentType, cfg.AcceptContentTypes = "", "" // custom resources are JSON
 	crd := widgetDefinition()
 	second := *crd.Spec.Versions[0].DeepCopy()
@@ -51,7 +51,7 @@ func TestCustomResourceIsConvertedByAServiceOfTheCluster(t *testing.T) {
 	path := "/convert"
 	crd.Spec.Conversion = &apiextensionsv1.CustomResourceConversion{Strategy: apiextensionsv1.WebhookConverter,
 		Webhook: &apiextensionsv1.WebhookConversion{ConversionReviewVersions: []string{"v1"},
-			ClientConfig: &apiextensionsv1.WebhookClientConfig{CABundle: s.CA(),
+			ClientConfig: &apiextensionsv1.WebhookClientConfig{CABundle: s.CACertPEM(),
 				Service: &apiextensionsv1.ServiceReference{Namespace: "default", Name: "hook", Path: &path}}}}
 	define(t, cfg, crd)
 	client := dynamicClient(t, cfg)

@@ -111,7 +111,7 @@ func (c *core) addServices(ctx context.Context, pod podstore.PodStorage) error {
 		}
 		families, c.clusterIPs[ips.IPFamily()] = append(families, ips.IPFamily()), ips
 	}
-	ports, err := portallocator.NewInMemory(c.cfg.NodePorts.upstream())
+	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.upstream())
 	if err != nil {
 		return fmt.Errorf("make the NodePort allocator: %w", err)
 	}
@@ -183,7 +183,8 @@ func (c *core) addServiceAccounts(node *nodestore.NodeStorage, pod podstore.PodS
 	if err != nil {
 		return err
 	}
-	c.resources["secrets"], c.resources["serviceaccounts"], c.resources["serviceaccounts/token"] = secrets, accounts, accounts.Token
+	c.resources["secrets"], c.resources["serviceaccounts"], c.resources["serviceaccounts/token"] = secrets,
+		accounts, accounts.Token
 	return nil
 }
 

@@ -49,8 +49,8 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	}
 	notice := func(text string) {
 		cfg.Log.Warn(text)
-		if cfg.Notice != nil {
-			cfg.Notice(text)
+		if cfg.Notify != nil {
+			cfg.Notify(text)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(cfg.Dir, "etcd")); err == nil && authority.Created {
@@ -71,9 +71,9 @@ func openCredentials(cfg Config) (*Credentials, error) {
 		expiring: &expiringClients{notice: authority.Lifetime / 4}}, nil
 }
 
-// Privileged returns a client configuration with all permissions, for the components of this process that need them as
-// they do upstream.
-func (c *Credentials) Privileged() *rest.Config { return rest.CopyConfig(c.loopback) }
+// PrivilegedConfig returns a client configuration with all permissions, for the components of this process that need
+// them as they do upstream.
+func (c *Credentials) PrivilegedConfig() *rest.Config { return rest.CopyConfig(c.loopback) }
 
 // SchedulerConfig returns a client configuration for system:kube-scheduler.
 func (c *Credentials) SchedulerConfig() (*rest.Config, error) {
@@ -89,14 +89,19 @@ func (c *Credentials) NodeConfig(node string) (*rest.Config, error) {
 }
 
 func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.Config, error) {
-	if _, err := c.pki.Client("client-"+name, user, groups...); err != nil {
+	if _, err := c.pki.ClientCert("client-"+name, user, groups...); err != nil {
 		return nil, err
 	}
 	cfg := rest.CopyConfig(c.loopback)
 	cfg.BearerToken, cfg.UserAgent = "", user
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
-		return &renewingTransport{pki: c.pki, name: "client-" + name, dial: dial, tls: verifying(c.pki.Pool(), "localhost")}
+		return &renewingTransport{
+			pki:  c.pki,
+			name: "client-" + name,
+			dial: dial,
+			tls:  verifying(c.pki.CertPool(), "localhost"),
+		}
 	}
 	return cfg, nil
 }
@@ -104,7 +109,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 // Kubeconfig returns a kubeconfig file for the administrator. Its only context has the given name and reaches the API
 // at address (host:port).
 func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
-	pair, err := c.pki.Client("client-admin", adminUser, user.SystemPrivilegedGroup)
+	pair, err := c.pki.ClientCert("client-admin", adminUser, user.SystemPrivilegedGroup)
 	if err != nil {
 		return nil, err
 	}
@@ -122,34 +127,34 @@ func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
 	return data, nil
 }
 
-// Admin returns the newest certificate and key of the administrator. Call Kubeconfig first.
-func (c *Credentials) Admin() (certPEM, keyPEM []byte) {
-	pair, _ := c.pki.Current("client-admin")
+// AdminKeyPair returns the newest certificate and key of the administrator. Call Kubeconfig first.
+func (c *Credentials) AdminKeyPair() (certPEM, keyPEM []byte) {
+	pair, _ := c.pki.CurrentCert("client-admin")
 	return pair.CertPEM, pair.KeyPEM
 }
 
-// RenewedKubeletServing returns the newest version of the certificate that KubeletServing has returned.
-func (c *Credentials) RenewedKubeletServing(node string) *tls.Certificate {
-	_, cert := c.pki.Current("kubelet-" + node)
+// CurrentKubeletCert returns the newest version of the certificate that IssueKubeletCert has returned.
+func (c *Credentials) CurrentKubeletCert(node string) *tls.Certificate {
+	_, cert := c.pki.CurrentCert("kubelet-" + node)
 	return cert
 }
 
-// KubeletServing returns the serving certificate of a node's kubelet, for the node's name and addresses.
-func (c *Credentials) KubeletServing(node string, addrs ...netip.Addr) (tls.Certificate, error) {
-	pair, err := c.pki.Server("kubelet-"+node, []string{node}, addrs)
+// IssueKubeletCert returns the serving certificate of a node's kubelet, for the node's name and addresses.
+func (c *Credentials) IssueKubeletCert(node string, addrs ...netip.Addr) (tls.Certificate, error) {
+	pair, err := c.pki.ServerCert("kubelet-"+node, []string{node}, addrs)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	return pair.TLS()
+	return pair.TLSCertificate()
 }
 
 // ClientCA returns the authority with which a kubelet verifies its clients. The API connects to kubelets as the user
 // kube-apiserver-kubelet-client in the group system:masters.
-func (c *Credentials) ClientCA() *x509.CertPool { return c.pki.Pool() }
+func (c *Credentials) ClientCA() *x509.CertPool { return c.pki.CertPool() }
 
 // kubeletClient returns the configuration with which the API connects to kubelets, for logs, exec and the like.
 func (c *Credentials) kubeletClient(dial utilnet.DialFunc) (kubeletclient.KubeletClientConfig, error) {
-	pair, err := c.pki.Client("client-kubelet", kubeletUser, user.SystemPrivilegedGroup)
+	pair, err := c.pki.ClientCert("client-kubelet", kubeletUser, user.SystemPrivilegedGroup)
 	if err != nil {
 		return kubeletclient.KubeletClientConfig{}, err
 	}
@@ -160,8 +165,8 @@ func (c *Credentials) kubeletClient(dial utilnet.DialFunc) (kubeletclient.Kubele
 	}, nil
 }
 
-// CA returns the certificate, as PEM, that signed all serving certificates of the instance.
-func (c *Credentials) CA() []byte { return c.pki.CertPEM() }
+// CACertPEM returns the certificate, as PEM, that signed all serving certificates of the instance.
+func (c *Credentials) CACertPEM() []byte { return c.pki.CertPEM() }
 
 // CAFile returns the path of the file with the certificate and the key that signed them.
 func (c *Credentials) CAFile() string { return c.pki.File() }

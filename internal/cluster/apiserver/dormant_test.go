@@ -20,7 +20,7 @@ import (
 
 func TestUnusedCustomResourceIsDormantUntilItsFirstObject(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	cfg := s.Privileged()
+	cfg := s.PrivilegedConfig()
 	cfg.ContentType, cfg.AcceptContentTypes = "", ""
 	define(t, cfg, widgetDefinition())
 	own := dynamicClient(t, cfg).Resource(widgets).Namespace("default")
@@ -73,7 +73,7 @@ func TestUnusedCustomResourceIsDormantUntilItsFirstObject(t *testing.T) {
 
 func TestUsersNeverSeeADormantKind(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	file, err := s.Kubeconfig("test", s.Privileged().Host[len("https://"):])
+	file, err := s.Kubeconfig("test", s.PrivilegedConfig().Host[len("https://"):])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestUsersNeverSeeADormantKind(t *testing.T) {
 
 func TestOpenAPIDocumentOfACustomResourceFollowsItsDefinition(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	define(t, s.Privileged(), widgetDefinition())
+	define(t, s.PrivilegedConfig(), widgetDefinition())
 	api := apiservertest.Client(t, s).Discovery()
 	var url string
 	describes := func(want string) {

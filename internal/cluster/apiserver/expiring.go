@@ -67,8 +67,9 @@ func (e *expiringClients) remember(serial, text string) {
 	}
 }
 
-// ExpiringClients returns a warning for each client certificate that was used during the last day and expires soon.
-func (c *Credentials) ExpiringClients() (warnings []string) {
+// ClientExpiryWarnings returns a warning for each client certificate that was used during the last day and expires
+// soon.
+func (c *Credentials) ClientExpiryWarnings() (warnings []string) {
 	e := c.expiring
 	e.mu.Lock()
 	defer e.mu.Unlock()

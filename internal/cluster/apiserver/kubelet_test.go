@@ -52,8 +52,8 @@ func withKubelet(t *testing.T) (*apiserver.Server, kubernetes.Interface) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, hosts[addr])
 	}
-	s := apiservertest.StartWith(t, cfg)
-	cert, err := s.KubeletServing("node1", netip.MustParseAddr(nodeAddr))
+	s := apiservertest.StartWithConfig(t, cfg)
+	cert, err := s.IssueKubeletCert("node1", netip.MustParseAddr(nodeAddr))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,11 +165,11 @@ func TestExecByWebSocketAndBySPDY(t *testing.T) {
 	options := &corev1.PodExecOptions{Container: "c", Command: []string{"cat"}, Stdin: true, Stdout: true}
 	url := client.CoreV1().RESTClient().Post().Resource("pods").Namespace("default").Name("p").SubResource(
 		"exec").VersionedParams(options, scheme.ParameterCodec).URL()
-	spdy, err := remotecommand.NewSPDYExecutor(s.Privileged(), "POST", url)
+	spdy, err := remotecommand.NewSPDYExecutor(s.PrivilegedConfig(), "POST", url)
 	if err != nil {
 		t.Fatal(err)
 	}
-	websocket, err := remotecommand.NewWebSocketExecutor(s.Privileged(), "GET", url.String())
+	websocket, err := remotecommand.NewWebSocketExecutor(s.PrivilegedConfig(), "GET", url.String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +186,7 @@ func TestExecByWebSocketAndBySPDY(t *testing.T) {
 
 func TestPortForwardByWebSocket(t *testing.T) {
 	s, client := withKubelet(t)
-	local := forward(t, s.Privileged(), client)
+	local := forward(t, s.PrivilegedConfig(), client)
 	conn, err := net.Dial("tcp", local)
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ func (r PortRange) upstream() utilnet.PortRange {
 func (s *Server) repairNodePorts(ctx context.Context) {
 	interval := portRepairInterval
 	repair := portcontroller.NewRepair(interval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
-		s.client.EventsV1(), s.cfg.NodePorts.upstream(), s.nodePorts)
+		s.client.EventsV1(), s.cfg.NodePortRange.upstream(), s.nodePorts)
 	stop := make(chan struct{})
 	context.AfterFunc(ctx, func() { close(stop) })
 	s.running.Go(func() {

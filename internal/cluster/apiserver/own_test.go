@@ -20,8 +20,9 @@ func TestNobodyOfThisProcessWaitsForItsSuccessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer kept.Close()
-	s := apiservertest.StartWith(t, cfg)
-	before, after := apiservertest.ClientFor(t, s.Privileged()), apiservertest.ClientFor(t, s.Privileged())
+	s := apiservertest.StartWithConfig(t, cfg)
+	before, after := apiservertest.ClientForConfig(t, s.PrivilegedConfig()),
+		apiservertest.ClientForConfig(t, s.PrivilegedConfig())
 	if _, err := before.Discovery().ServerVersion(); err != nil {
 		t.Fatal(err)
 	}

@@ -28,8 +28,8 @@ func newPodIndex(inf informers.SharedInformerFactory) (*PodIndex, error) {
 	}})
 }
 
-// PodsRead reports whether all pods have been read once. Before that, HasPod may return false for an existing pod.
-func (i *PodIndex) PodsRead() bool { return i.pods.HasSynced() }
+// HasSynced reports whether all pods have been read once. Before that, HasPod may return false for an existing pod.
+func (i *PodIndex) HasSynced() bool { return i.pods.HasSynced() }
 
 // HasPod reports whether a running or pending pod of the namespace has the address, by the same rule as CoreDNS. DNS
 // may call it for every query.

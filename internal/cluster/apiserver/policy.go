@@ -157,7 +157,7 @@ func agentRole() rbacv1.ClusterRole {
 			rule("", []string{"create", "patch"}, "events"),
 		},
 	}
-	for _, k := range model.VendorKinds() {
+	for _, k := range model.ThirdPartyKinds() {
 		role.Rules = append(role.Rules, rule(k.Group, read, k.Resource))
 	}
 	return role

@@ -10,8 +10,8 @@ import (
 
 func startStore(ctx context.Context, cfg Config) (*store.Store, error) {
 	return store.Start(ctx, store.Config{Dir: filepath.Join(cfg.Dir, "etcd"), Log: cfg.Log,
-		Quota: store.QuotaFor(heap.Usable())})
+		Quota: store.QuotaForMemory(heap.MemoryLimit())})
 }
 
-// Full returns an error with the cause and the cure while the store takes no new objects.
-func (s *Server) Full() error { return s.store.Full() }
+// CheckQuota returns an error with the cause and the cure while the store takes no new objects.
+func (s *Server) CheckQuota() error { return s.store.CheckQuota() }

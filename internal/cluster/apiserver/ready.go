@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Ready waits until /readyz succeeds and the system's Services exist. If ctx ends before, the error names what is
+// WaitReady waits until /readyz succeeds and the system's Services exist. If ctx ends before, the error names what is
 // missing.
-func (s *Server) Ready(ctx context.Context) error {
+func (s *Server) WaitReady(ctx context.Context) error {
 	var waiting []string
 	for {
-		now := s.Waiting(ctx)
+		now := s.PendingChecks(ctx)
 		if len(now) == 0 {
 			return nil
 		}
@@ -29,9 +29,9 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 }
 
-// Waiting returns what the API still needs before it is ready: failed checks of /readyz, or the system's Services. It
-// is empty once the API is ready.
-func (s *Server) Waiting(ctx context.Context) []string {
+// PendingChecks returns what the API still needs before it is ready: failed checks of /readyz, or the system's
+// Services. It is empty once the API is ready.
+func (s *Server) PendingChecks(ctx context.Context) []string {
 	body, err := s.client.Discovery().RESTClient().Get().AbsPath("/readyz").Param("verbose", "").DoRaw(ctx)
 	if err != nil {
 		if failed := failedChecks(string(body)); len(failed) > 0 {

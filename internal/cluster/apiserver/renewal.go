@@ -57,7 +57,7 @@ type servingCertificate struct {
 func (*servingCertificate) Name() string { return "apiserver" }
 
 func (c *servingCertificate) CurrentCertKeyContent() (cert, key []byte) {
-	pair, _ := c.pki.Current(c.Name())
+	pair, _ := c.pki.CurrentCert(c.Name())
 	return pair.CertPEM, pair.KeyPEM
 }
 
@@ -97,7 +97,7 @@ func (t *renewingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, cert := t.pki.Current(t.name); cert != t.cert {
+	if _, cert := t.pki.CurrentCert(t.name); cert != t.cert {
 		if t.transport != nil {
 			t.transport.CloseIdleConnections()
 		}
@@ -121,7 +121,7 @@ type kubeletConnections struct {
 
 func (c *Credentials) kubeletConnections(dial utilnet.DialFunc) kubeletConnections {
 	return kubeletConnections{
-		secure:   &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: verifying(c.pki.Pool(), "")},
+		secure:   &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: verifying(c.pki.CertPool(), "")},
 		insecure: &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: insecureTLS()},
 	}
 }

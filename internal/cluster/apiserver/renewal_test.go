@@ -12,12 +12,12 @@ import (
 func TestClientsOutliveTheirFirstCertificates(t *testing.T) {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.CertificateLifetime = 12 * time.Second
-	s := apiservertest.StartWith(t, cfg)
+	s := apiservertest.StartWithConfig(t, cfg)
 	agent, err := s.AgentConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := apiservertest.ClientFor(t, agent)
+	client := apiservertest.ClientForConfig(t, agent)
 	for end := time.Now().Add(cfg.CertificateLifetime + time.Second); time.Now().Before(end); {
 		if _, err := client.CoreV1().Services("").List(t.Context(), metav1.ListOptions{}); err != nil {
 			t.Fatal(err)

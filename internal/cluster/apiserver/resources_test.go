@@ -72,7 +72,7 @@ func widgetDefinition() *apiextensionsv1.CustomResourceDefinition {
 func TestCustomResourceIsServedAndDescribed(t *testing.T) {
 	dir := t.TempDir()
 	s := apiservertest.Start(t, dir)
-	cfg := s.Privileged()
+	cfg := s.PrivilegedConfig()
 	cfg.ContentType, cfg.AcceptContentTypes = "", "" // custom resources are JSON
 	define(t, cfg, widgetDefinition())
 	widget := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "example.com/v1", "kind": "Widget",
@@ -82,7 +82,7 @@ func TestCustomResourceIsServedAndDescribed(t *testing.T) {
 		return text(err)
 	})
 	apiservertest.Eventually(t, func(ctx context.Context) string {
-		doc, err := apiservertest.ClientFor(t,
+		doc, err := apiservertest.ClientForConfig(t,
 			cfg).Discovery().RESTClient().Get().AbsPath("/openapi/v3/apis/example.com/v1").DoRaw(ctx)
 		if err != nil || !strings.Contains(string(doc), "What the widget is to do.") {
 			return "no document for `kubectl explain widget.spec`"
@@ -93,7 +93,7 @@ func TestCustomResourceIsServedAndDescribed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cfg = apiservertest.Start(t, dir).Privileged()
+	cfg = apiservertest.Start(t, dir).PrivilegedConfig()
 	cfg.ContentType, cfg.AcceptContentTypes = "", ""
 	got, err := dynamicClient(t, cfg).Resource(widgets).Namespace("default").List(t.Context(), metav1.ListOptions{})
 	if err != nil || len(got.Items) != 1 {
@@ -148,7 +148,7 @@ func TestEveryGroupIsDescribed(t *testing.T) {
 
 func TestOneOpenAPIDocumentOfVersion2DescribesEverything(t *testing.T) {
 	s := apiservertest.Start(t, t.TempDir())
-	define(t, s.Privileged(), widgetDefinition())
+	define(t, s.PrivilegedConfig(), widgetDefinition())
 	apiservertest.Eventually(t, func(context.Context) string {
 		doc, err := apiservertest.Client(t, s).Discovery().OpenAPISchema() // as protobuf
 		if err != nil {
@@ -168,7 +168,7 @@ func TestOneOpenAPIDocumentOfVersion2DescribesEverything(t *testing.T) {
 }
 
 func TestOpenAPIDocumentOfVersion2IsSentAgainOnlyIfItHasChanged(t *testing.T) {
-	cfg := apiservertest.Start(t, t.TempDir()).Privileged()
+	cfg := apiservertest.Start(t, t.TempDir()).PrivilegedConfig()
 	client, err := rest.HTTPClientFor(cfg)
 	if err != nil {
 		t.Fatal(err)

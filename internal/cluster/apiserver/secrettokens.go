@@ -11,8 +11,8 @@ import (
 // A Secret of type kubernetes.io/service-account-token holds a token that is valid for as long as the Secret exists.
 // Upstream calls these tokens legacy, and gives them an issuer of their own.
 
-// SecretTokens returns what signs the tokens in Secrets.
-func (s *Server) SecretTokens() serviceaccount.TokenGenerator { return s.secretTokens }
+// SecretTokenGenerator returns what signs the tokens in Secrets.
+func (s *Server) SecretTokenGenerator() serviceaccount.TokenGenerator { return s.secretTokens }
 
 // authenticateSecrets verifies the tokens in Secrets.
 func (t tokens) authenticateSecrets(getter serviceaccount.ServiceAccountTokenGetter,

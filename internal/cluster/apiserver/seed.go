@@ -120,7 +120,8 @@ func (s seeder) checkRange(ctx context.Context) error {
 		return fmt.Errorf("read the range of ClusterIPs: %w", err)
 	}
 	if cidrs := obj.(*networking.ServiceCIDR).Spec.CIDRs; !slices.Equal(cidrs, s.ranges()) {
-		return fmt.Errorf("%w: it has %s, not %s", ErrServiceCIDR, strings.Join(cidrs, ","), strings.Join(s.ranges(), ","))
+		return fmt.Errorf("%w: it has %s, not %s", ErrServiceCIDRChanged, strings.Join(cidrs, ","),
+			strings.Join(s.ranges(), ","))
 	}
 	return nil
 }

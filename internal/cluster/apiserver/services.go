@@ -83,20 +83,20 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 			return nil, fmt.Errorf("create the Service %s: %w", svc.Name, err)
 		}
 	}
-	ports := []corev1.EndpointPort{{Name: "https", Port: int32(s.cfg.Advertise.Port()), Protocol: corev1.ProtocolTCP}}
-	if err := endpoints.ReconcileEndpoints("kubernetes", s.cfg.Advertise.Addr().AsSlice(), ports, true); err != nil {
+	ports := []corev1.EndpointPort{{Name: "https", Port: int32(s.cfg.AdvertiseAddr.Port()), Protocol: corev1.ProtocolTCP}}
+	if err := endpoints.ReconcileEndpoints("kubernetes", s.cfg.AdvertiseAddr.Addr().AsSlice(), ports, true); err != nil {
 		return nil, fmt.Errorf("set the endpoint of the Service kubernetes: %w", err)
 	}
 	return last, nil
 }
 
-// annotate keeps model.MachineAnnotation up to date.
+// annotate keeps model.HostAddressesAnnotation up to date.
 func (s *systemServices) annotate(ctx context.Context, dns *corev1.Service) error {
-	addrs, _ := json.Marshal(s.cfg.Machine) // addresses are texts
-	if cmp.Or(dns.Annotations[model.MachineAnnotation], "null") == string(addrs) {
+	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses are texts
+	if cmp.Or(dns.Annotations[model.HostAddressesAnnotation], "null") == string(addrs) {
 		return nil
 	}
-	metav1.SetMetaDataAnnotation(&dns.ObjectMeta, model.MachineAnnotation, string(addrs))
+	metav1.SetMetaDataAnnotation(&dns.ObjectMeta, model.HostAddressesAnnotation, string(addrs))
 	_, err := s.client.CoreV1().Services(dns.Namespace).Update(ctx, dns, metav1.UpdateOptions{})
 	return err
 }
@@ -118,7 +118,7 @@ func kubernetesService(cfg Config) *corev1.Service {
 		Spec: corev1.ServiceSpec{
 			ClusterIP: firstAddr(cfg.ServiceCIDRs[0]).String(),
 			Ports: []corev1.ServicePort{{Name: "https", Port: 443, Protocol: corev1.ProtocolTCP,
-				TargetPort: intstr.FromInt32(int32(cfg.Advertise.Port()))}},
+				TargetPort: intstr.FromInt32(int32(cfg.AdvertiseAddr.Port()))}},
 		},
 	}
 }
@@ -135,7 +135,7 @@ func dnsService(cfg Config) *corev1.Service {
 	}
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "kube-dns", Namespace: metav1.NamespaceSystem,
-			Labels: map[string]string{model.DNSLabel: model.DNSValue, "kubernetes.io/name": "CoreDNS"}},
+			Labels: map[string]string{model.DNSLabel: model.DNSLabelValue, "kubernetes.io/name": "CoreDNS"}},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: addrs[0], ClusterIPs: addrs, IPFamilyPolicy: &policy,
 			Ports: []corev1.ServicePort{

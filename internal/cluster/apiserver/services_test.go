@@ -29,9 +29,9 @@ func TestServicesWaitForAddressesOfEveryFamily(t *testing.T) {
 	s := &systemServices{
 		client: client,
 		cfg: Config{
-			Advertise:    netip.MustParseAddrPort("172.30.0.1:6443"),
-			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-			DNSAddrs:     []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")},
+			AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
+			ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
+			DNSAddrs:      []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")},
 		},
 		clusterIPs: map[api.IPFamily]ipallocator.Interface{api.IPv4Protocol: ready("10.96.0.0/24"),
 			api.IPv6Protocol: &ipallocator.Allocator{}},

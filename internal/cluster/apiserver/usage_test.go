@@ -21,7 +21,7 @@ func TestMetricsComeFromTheKubelets(t *testing.T) {
 	if _, err := client.CoreV1().Nodes().Create(t.Context(), away, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	metrics := metricsclient.NewForConfigOrDie(s.Privileged()).MetricsV1beta1()
+	metrics := metricsclient.NewForConfigOrDie(s.PrivilegedConfig()).MetricsV1beta1()
 	var pods *v1beta1.PodMetricsList
 	apiservertest.Eventually(t, func(ctx context.Context) string { // the lister may not have the pod yet
 		var err error

@@ -45,7 +45,7 @@ func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object,
 			status.Code = http.StatusBadRequest
 		case errors.Is(err, tunnel.ErrNoService):
 			status.Code = http.StatusNotFound
-		case errors.Is(err, tunnel.ErrTooMany):
+		case errors.Is(err, tunnel.ErrTooManyConnections):
 			status.Code = http.StatusTooManyRequests
 		}
 		status.Message = err.Error()
@@ -78,7 +78,8 @@ func isConnect(group, resource, subresource string) bool {
 	return group == "" && subresource != "" && resource+"/"+subresource == tunnel.Subresource
 }
 
-// instanceHandler serves Config.Instance. Its requests end with running, or an open dashboard would delay every stop.
+// instanceHandler serves Config.InstanceHandler. Its requests end with running, or an open dashboard would delay every
+// stop.
 func instanceHandler(running context.Context, h http.Handler) http.Handler {
 	return http.StripPrefix(controlsocket.APIPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

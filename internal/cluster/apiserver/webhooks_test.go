@@ -36,11 +36,11 @@ func withService(t *testing.T, handler http.Handler) apiserver.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := authority.Server("hook", []string{"hook.default.svc"}, nil)
+	pair, err := authority.ServerCert("hook", []string{"hook.default.svc"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := pair.TLS()
+	cert, err := pair.TLSCertificate()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ var forConfigMaps = []admissionregistrationv1.RuleWithOperations{{
 }}
 
 func hookClient(s *apiserver.Server, service, path string) admissionregistrationv1.WebhookClientConfig {
-	return admissionregistrationv1.WebhookClientConfig{CABundle: s.CA(),
+	return admissionregistrationv1.WebhookClientConfig{CABundle: s.CACertPEM(),
 		Service: &admissionregistrationv1.ServiceReference{Namespace: "default", Name: service, Path: &path}}
 }
 
@@ -141,7 +141,7 @@ func createConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 
 func TestWebhooksBehindServicesAreCalledAlsoAfterARestart(t *testing.T) {
 	cfg := withService(t, http.HandlerFunc(review))
-	s := apiservertest.StartWith(t, cfg)
+	s := apiservertest.StartWithConfig(t, cfg)
 	client := apiservertest.Client(t, s)
 	createHookService(t, client)
 	createMutatingHook(t, s, client)
@@ -162,7 +162,7 @@ func TestWebhooksBehindServicesAreCalledAlsoAfterARestart(t *testing.T) {
 	}
 
 	cfg.Listeners = apiservertest.Config(t, "").Listeners
-	client = apiservertest.Client(t, apiservertest.StartWith(t, cfg))
+	client = apiservertest.Client(t, apiservertest.StartWithConfig(t, cfg))
 	if problem := called(t.Context()); problem != "" {
 		t.Error("after the restart, " + problem)
 	}

@@ -22,7 +22,7 @@ func TestATrackerThatHasAwaitedTheLastWriteHasEveryObject(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := fmt.Sprint(s.LastWrite(group, resource)); got != o.GetResourceVersion() {
+		if got := fmt.Sprint(s.LastWriteRevision(group, resource)); got != o.GetResourceVersion() {
 			t.Errorf("the last write to %s is %s, want %s", resource, got, o.GetResourceVersion())
 		}
 	}
@@ -43,7 +43,7 @@ func TestATrackerThatHasAwaitedTheLastWriteHasEveryObject(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		err := policies.Await(ctx, s.LastWrite)
+		err := policies.WaitForSync(ctx, s.LastWriteRevision)
 		if has := policies.Get(model.ObjectName{Namespace: "o", Name: "o"}) != nil; err != nil || has != (i%2 == 0) {
 			t.Fatalf("after write %d, the tracker has the policy: %t; %v", i, has, err)
 		}

@@ -38,8 +38,8 @@ const (
 // Request is one CNI command for one sandbox.
 type Request = plugin.Request
 
-// Port is a port of the node that leads to the pod.
-type Port = plugin.Port
+// PortMapping is a port of the node that leads to the pod.
+type PortMapping = plugin.PortMapping
 
 // Result is a CNI result, version 1.0.0 (CNI specification, "Success").
 type Result struct {
@@ -118,7 +118,7 @@ func serve(ctx context.Context, a Attacher, req Request) (*Result, error) {
 }
 
 func loopbackUp(path string) error {
-	err := netns.At(path).Do(func() error {
+	err := netns.FromPath(path).Do(func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
 			return err
@@ -131,12 +131,12 @@ func loopbackUp(path string) error {
 	return nil
 }
 
-// BindNode replaces a sandbox's network namespace with the node's. So a hostNetwork pod of a virtual node is an
-// ordinary sandbox in the node's namespace. The runtime unmounts the namespace with the sandbox. BindNode must run in
-// the mount namespace of containerd. It may be repeated.
+// BindNodeNetns replaces a sandbox's network namespace with the node's. So a hostNetwork pod of a virtual node is an
+// ordinary sandbox in the node's namespace. The runtime unmounts the namespace with the sandbox. BindNodeNetns must run
+// in the mount namespace of containerd. It may be repeated.
 //
 // After that, the sandbox's path leads to the node's own links. Detaching such a sandbox must not change them.
-func BindNode(sandbox, node string) error {
+func BindNodeNetns(sandbox, node string) error {
 	have, err := os.Stat(sandbox)
 	if err != nil {
 		return err

@@ -55,7 +55,7 @@ func ask(a Attacher, r Request) *httptest.ResponseRecorder {
 
 func namespace(t *testing.T, name string) netns.NS {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	path := filepath.Join(t.TempDir(), name)
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func namespace(t *testing.T, name string) netns.NS {
 			t.Error(err)
 		}
 	})
-	return netns.At(path)
+	return netns.FromPath(path)
 }
 
 func loIsUp(t *testing.T, ns netns.NS) (up bool) {
@@ -141,7 +141,7 @@ func TestBindNodePutsTheNodesNamespaceInThePlaceOfTheSandboxs(t *testing.T) {
 		t.Fatal("the sandbox is in the node's namespace before")
 	}
 	for range 2 {
-		if err := BindNode(sandbox.Path(), node.Path()); err != nil {
+		if err := BindNodeNetns(sandbox.Path(), node.Path()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -158,7 +158,7 @@ func TestInstall(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range []string{plugin.Name, plugin.Loopback} {
+	for _, name := range []string{plugin.Name, plugin.LoopbackName} {
 		fi, err := os.Stat(filepath.Join(bin, name))
 		if err != nil || fi.Mode()&0o111 == 0 {
 			t.Errorf("%s: %v, %v", name, fi, err)

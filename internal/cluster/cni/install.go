@@ -25,14 +25,14 @@ var bin embed.FS
 // the path of the control socket.
 //
 // Without an embedded plugin, Install puts links to the running program into binDir. The main function of that program
-// must then call plugin.Main if plugin.Is(os.Args[0]).
+// must then call plugin.Main if plugin.IsInvocation(os.Args[0]).
 func Install(binDir, confDir, network, socket string) error {
 	for _, dir := range []string{binDir, confDir} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fmt.Errorf("make folder for CNI: %w", err)
 		}
 	}
-	for _, name := range []string{plugin.Name, plugin.Loopback} {
+	for _, name := range []string{plugin.Name, plugin.LoopbackName} {
 		if err := installPlugin(filepath.Join(binDir, name)); err != nil {
 			return fmt.Errorf("install CNI plugin: %w", err)
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 // download does what a pull does with a blob, up to its last byte or up to its commit.
-func download(t *testing.T, w *containerdtest.World, digest string, data []byte, last content.WriteAction) {
+func download(t *testing.T, w *containerdtest.Env, digest string, data []byte, last content.WriteAction) {
 	t.Helper()
 	conn, err := grpc.NewClient("unix://"+w.Config.Socket(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -56,7 +56,7 @@ func TestAPullThatAPowerCutEndedIsRepeated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := containerdtest.Start(t)
-			if out, err := exec.Command(need.Program(t, "ctr"), "--address", w.Config.Socket(), "--namespace", "k8s.io",
+			if out, err := exec.Command(need.RequireBinary(t, "ctr"), "--address", w.Config.Socket(), "--namespace", "k8s.io",
 				"leases", "create", "--id", "pull").CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}

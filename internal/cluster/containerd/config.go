@@ -22,12 +22,12 @@ type Config struct {
 	Dir        string // for files that survive a reboot: images, snapshots, configuration, CNI folders, log
 	RunDir     string // for sockets, and the state of running containers
 	PauseImage string // see images.PauseImage
-	Mirror     string // base URL of the first registry mirror, "http://127.0.0.1:PORT"; empty for none
+	MirrorURL  string // base URL of the first registry mirror, "http://127.0.0.1:PORT"; empty for none
 	MirrorAuth string // header Authorization of requests to the mirror
 	CgroupRoot string // optional: parent of all pods' cgroups, removed with them
 	Log        *slog.Logger
 
-	RegistryHosts string // optional: the user's folder of registry settings, see package registries
+	RegistryHostsDir string // optional: the user's folder of registry settings, see package registries
 }
 
 // Socket returns the path of the gRPC socket.
@@ -39,14 +39,14 @@ func (c Config) CNIBinDir() string { return filepath.Join(c.Dir, "cni", "bin") }
 // CNIConfDir returns the folder for the configuration of the CNI network, see cni.Install.
 func (c Config) CNIConfDir() string { return filepath.Join(c.Dir, "cni", "conf") }
 
-// Root returns the folder with the pulled images, and the unpacked layers of all images.
-func (c Config) Root() string { return filepath.Join(c.Dir, "root") }
+// RootDir returns the folder with the pulled images, and the unpacked layers of all images.
+func (c Config) RootDir() string { return filepath.Join(c.Dir, "root") }
 
 func (c Config) files() files {
 	return files{
 		config: filepath.Join(c.Dir, "config.toml"), log: filepath.Join(c.Dir, "containerd.log"),
 		pid: filepath.Join(c.RunDir, "containerd.pid"), socket: c.Socket(),
-		root: c.Root(), state: filepath.Join(c.RunDir, "state"), runc: filepath.Join(c.RunDir, "runc"),
+		root: c.RootDir(), state: filepath.Join(c.RunDir, "state"), runc: filepath.Join(c.RunDir, "runc"),
 	}
 }
 
@@ -199,9 +199,14 @@ func (c Config) write(v *version.Version) (changed bool, err error) {
 }
 
 // registries returns containerd's folder of registry settings.
-func (c Config) registries(v *version.Version) *registries.Folder {
-	return &registries.Folder{Source: c.RegistryHosts, Dir: filepath.Join(c.Dir, "certs.d"), Mirror: c.Mirror,
-		MirrorAuth: c.MirrorAuth, Containerd1: v.Major() < 2}
+func (c Config) registries(v *version.Version) *registries.HostsDir {
+	return &registries.HostsDir{
+		SourceDir:      c.RegistryHostsDir,
+		Dir:            filepath.Join(c.Dir, "certs.d"),
+		MirrorURL:      c.MirrorURL,
+		MirrorAuth:     c.MirrorAuth,
+		IsContainerdV1: v.Major() < 2,
+	}
 }
 
 // update writes a file if its content is not text, and reports whether it wrote it.

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { containerdtest.Main(m) }
 
 func connect(t *testing.T, d *containerd.Daemon) (internalapi.RuntimeService, internalapi.ImageManagerService) {
 	t.Helper()
-	runtime, image, err := d.CRI(t.Context())
+	runtime, image, err := d.ConnectCRI(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func connect(t *testing.T, d *containerd.Daemon) (internalapi.RuntimeService, in
 }
 
 // sandbox returns a sandbox in the host's network, which needs no CNI.
-func sandbox(w *containerdtest.World, name string) *cri.PodSandboxConfig {
+func sandbox(w *containerdtest.Env, name string) *cri.PodSandboxConfig {
 	return &cri.PodSandboxConfig{
 		Metadata: &cri.PodSandboxMetadata{Name: name, Namespace: "default", Uid: name},
 		Linux: &cri.LinuxPodSandboxConfig{
@@ -48,7 +48,7 @@ func sandbox(w *containerdtest.World, name string) *cri.PodSandboxConfig {
 	}
 }
 
-func runPause(t *testing.T, w *containerdtest.World, runtime internalapi.RuntimeService,
+func runPause(t *testing.T, w *containerdtest.Env, runtime internalapi.RuntimeService,
 	image internalapi.ImageManagerService, name string) (sandboxID, containerID string) {
 	t.Helper()
 	ctx := t.Context()
@@ -164,7 +164,7 @@ func TestExitsReportsAContainerThatEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ids := make(chan string, 10)
 	ended := make(chan error, 1)
-	go func() { ended <- w.Daemon.Exits(ctx, func(id string) { ids <- id }) }()
+	go func() { ended <- w.Daemon.WatchExits(ctx, func(id string) { ids <- id }) }()
 	_, container := runPause(t, w, runtime, image, "exits")
 	// The subscription is not acknowledged, so the first exit may be missed, but not the second.
 	for _, wait := range []time.Duration{2 * time.Second, time.Minute} {
@@ -246,7 +246,7 @@ func leftovers(t *testing.T, config containerd.Config) {
 	if strings.Contains(string(mounts), config.Dir) || strings.Contains(string(mounts), config.RunDir) {
 		t.Errorf("mounts are left:\n%s", mounts)
 	}
-	out, err := exec.Command(need.Program(t, "ps"), "-eo", "stat,args").Output()
+	out, err := exec.Command(need.RequireBinary(t, "ps"), "-eo", "stat,args").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

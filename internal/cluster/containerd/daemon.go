@@ -38,7 +38,7 @@ const (
 
 // Daemon is a running containerd. Its methods are safe for concurrent use.
 type Daemon struct {
-	Registries *registries.Folder
+	Registries *registries.HostsDir
 
 	cfg        Config
 	files      files
@@ -46,7 +46,7 @@ type Daemon struct {
 	supervised sync.WaitGroup
 
 	layers  sync.Mutex // held while layers are checked or synced
-	checked bool       // the last RemoveDamaged succeeded, so layers without syncedLabel are new; guarded by layers
+	checked bool       // the last RemoveCorruptImages succeeded, so layers without syncedLabel are new; guarded by layers
 }
 
 // Start adopts the instance's containerd if it is running, and starts it otherwise. It returns when the CRI is ready.
@@ -232,12 +232,12 @@ func (d *Daemon) supervise(ctx context.Context, ended <-chan struct{}) {
 	}
 }
 
-// Images manages the images of a containerd.
-type Images = internalapi.ImageManagerService
+// ImageService manages the images of a containerd.
+type ImageService = internalapi.ImageManagerService
 
-// CRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A pull
-// returns when the image is on the disk.
-func (d *Daemon) CRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
+// ConnectCRI connects to containerd. The connections survive a restart of containerd. The caller must close them. A
+// pull returns when the image is on the disk.
+func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, internalapi.ImageManagerService, error) {
 	runtime, err := d.files.connect(ctx)
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect to containerd: %w", err)

@@ -65,7 +65,7 @@ func (c Config) stop(ctx context.Context) error {
 		}
 		errs = append(errs, terminate(ctx, pid))
 	}
-	errs = append(errs, f.killContainers(ctx), f.killShims(ctx), f.removeSockets(), mounts.RemoveBelow(c.Dir, c.RunDir),
+	errs = append(errs, f.killContainers(ctx), f.killShims(ctx), f.removeSockets(), mounts.UnmountBelow(c.Dir, c.RunDir),
 		removeResults(bundles), removeLayers(f.root), os.RemoveAll(f.state), os.RemoveAll(f.runc))
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
@@ -82,7 +82,7 @@ func (c Config) stop(ctx context.Context) error {
 
 // removePods stops and removes all sandboxes through the CRI, so that CNI detaches them.
 func removePods(ctx context.Context, cfg Config) error {
-	ctx, cancel := context.WithTimeout(Quiet(ctx), time.Minute)
+	ctx, cancel := context.WithTimeout(WithoutLogging(ctx), time.Minute)
 	defer cancel()
 	runtime, err := Connect(ctx, cfg)
 	if err != nil {

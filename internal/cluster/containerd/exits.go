@@ -10,10 +10,10 @@ import (
 	"github.com/containerd/containerd/api/services/events/v1"
 )
 
-// Exits calls exited with the ID of each container or sandbox whose main process ends. It returns an error when ctx
-// ends or the connection breaks. It uses containerd's own events, because the CRI has GetContainerEvents only since
+// WatchExits calls exited with the ID of each container or sandbox whose main process ends. It returns an error when
+// ctx ends or the connection breaks. It uses containerd's own events, because the CRI has GetContainerEvents only since
 // containerd 1.7. The CRI may report the exit a moment later.
-func (d *Daemon) Exits(ctx context.Context, exited func(id string)) error {
+func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
 	ctx, conn, err := d.dial(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to containerd's events: %w", err)

@@ -58,6 +58,6 @@ func writableLayer(t *testing.T, id string) string {
 			}
 		}
 	}
-	need.Missing(t, "overlayfs cannot use the temporary folder; set TMPDIR to one on a disk")
+	need.SkipUnsupported(t, "overlayfs cannot use the temporary folder; set TMPDIR to one on a disk")
 	return ""
 }

@@ -13,7 +13,7 @@ func (d *Daemon) PodDirs() []string {
 	return []string{d.files.root, d.files.state, d.files.runc, cniResults}
 }
 
-// PodPrograms returns the programs that containerd runs for every pod.
-func (d *Daemon) PodPrograms() []string {
+// PodBinaries returns the programs that containerd runs for every pod.
+func (d *Daemon) PodBinaries() []string {
 	return []string{"runc", filepath.Join(d.cfg.CNIBinDir(), plugin.Name)}
 }

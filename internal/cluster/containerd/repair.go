@@ -22,13 +22,13 @@ import (
 
 // syncedImages is an image service whose pulls survive a power cut.
 type syncedImages struct {
-	Images
+	ImageService
 	daemon *Daemon
 }
 
 func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth *cri.AuthConfig,
 	sandbox *cri.PodSandboxConfig) (string, error) {
-	ref, err := s.Images.PullImage(ctx, image, auth, sandbox)
+	ref, err := s.ImageService.PullImage(ctx, image, auth, sandbox)
 	if err != nil {
 		return "", err
 	}
@@ -73,11 +73,11 @@ func (d *Daemon) sync(ctx context.Context, layers map[snapshot]contents) error {
 	return nil
 }
 
-// RemoveDamaged checks the layers of the images with these references, and all layers that may not have reached the
-// disk. It removes damaged layers with their images and containers, so that the next pull unpacks them again, and
+// RemoveCorruptImages checks the layers of the images with these references, and all layers that may not have reached
+// the disk. It removes damaged layers with their images and containers, so that the next pull unpacks them again, and
 // reports whether it found any. The other layers are on the disk afterwards.
-func (d *Daemon) RemoveDamaged(ctx context.Context, refs []string) (found bool, err error) {
-	runtime, images, err := d.CRI(ctx)
+func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found bool, err error) {
+	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -128,7 +128,7 @@ func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]boo
 }
 
 // layersOf returns the names of all layers of some images.
-func layersOf(ctx context.Context, images Images, refs []string, all []snapshot) (map[string]bool, error) {
+func layersOf(ctx context.Context, images ImageService, refs []string, all []snapshot) (map[string]bool, error) {
 	parents, names := map[string]string{}, map[string]bool{}
 	for _, s := range all {
 		parents[s.Name] = s.Parent
@@ -146,7 +146,7 @@ func layersOf(ctx context.Context, images Images, refs []string, all []snapshot)
 }
 
 // topLayer returns the name of the last layer of an image, or "" if containerd does not have the image.
-func topLayer(ctx context.Context, images Images, ref string) (string, error) {
+func topLayer(ctx context.Context, images ImageService, ref string) (string, error) {
 	response, err := images.ImageStatus(ctx, &cri.ImageSpec{Image: ref}, true)
 	if err != nil || response.Image == nil {
 		return "", err
@@ -183,7 +183,7 @@ func withChildren(some, all []snapshot) (ordered []snapshot) {
 }
 
 // discard removes snapshots in the given order. Their images go first, so that no new container uses them.
-func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService, images Images,
+func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService, images ImageService,
 	ordered []snapshot) error {
 	goes := func(name string) bool {
 		return slices.ContainsFunc(ordered, func(s snapshot) bool { return s.Name == name })
@@ -224,10 +224,10 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 
 // repair removes what a power cut has damaged. An error is only logged, because other pods can still run.
 func (d *Daemon) repair(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveDamaged does the rest
+	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveCorruptImages does the rest
 	defer cancel()
 	results, blobs := d.removeBrokenResults(ctx), d.forgetLostBlobs(ctx)
-	_, err := d.RemoveDamaged(ctx, nil)
+	_, err := d.RemoveCorruptImages(ctx, nil)
 	if err := errors.Join(results, blobs, err); err != nil {
 		d.cfg.Log.Warn("looking for the damage of a power cut failed", "error", err)
 	}
@@ -236,7 +236,7 @@ func (d *Daemon) repair(ctx context.Context) {
 // removeBrokenResults removes the results of our sandboxes that libcni cannot read. It does not sync them, and cannot
 // detach a sandbox whose result is empty.
 func (d *Daemon) removeBrokenResults(ctx context.Context) error {
-	runtime, images, err := d.CRI(ctx)
+	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
 		return err
 	}

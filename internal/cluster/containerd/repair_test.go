@@ -18,7 +18,7 @@ import (
 )
 
 // pauseFile returns the unpacked pause program.
-func pauseFile(t *testing.T, w *containerdtest.World) string {
+func pauseFile(t *testing.T, w *containerdtest.Env) string {
 	t.Helper()
 	files, _ := filepath.Glob(filepath.Join(w.Config.Dir, "root/*overlayfs/snapshots/*/fs/pause"))
 	if len(files) != 1 {
@@ -28,7 +28,7 @@ func pauseFile(t *testing.T, w *containerdtest.World) string {
 }
 
 // stoppedSandbox leaves a sandbox that has ended. containerd pulls its image by itself, and so without a sync.
-func stoppedSandbox(t *testing.T, w *containerdtest.World) string {
+func stoppedSandbox(t *testing.T, w *containerdtest.Env) string {
 	t.Helper()
 	runtime, _ := connect(t, w.Daemon)
 	id, err := runtime.RunPodSandbox(t.Context(), sandbox(w, "old"), "")
@@ -41,7 +41,7 @@ func stoppedSandbox(t *testing.T, w *containerdtest.World) string {
 	return id
 }
 
-func startAgain(t *testing.T, w *containerdtest.World) {
+func startAgain(t *testing.T, w *containerdtest.Env) {
 	t.Helper()
 	w.Daemon.Close()
 	var err error
@@ -112,9 +112,9 @@ func TestUnpackingAgainRepairsAnImageThatWasDamagedLater(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	loader := unpack.Loader{Store: w.Store, Runtime: image, RemoveDamaged: w.Daemon.RemoveDamaged, Log: w.Log,
-		Loaded: func([]string) {}}
-	loader.Pushed(t.Context(), loaded[0])
+	loader := unpack.Loader{Store: w.Store, Runtime: image, RemoveCorruptImages: w.Daemon.RemoveCorruptImages, Log: w.Log,
+		OnLoad: func([]string) {}}
+	loader.UnpackPushed(t.Context(), loaded[0])
 	if present, err := image.ListImages(t.Context(), nil); err != nil || len(present) != 1 {
 		t.Errorf("the images are %v (%v), want the pause image", present, err)
 	}

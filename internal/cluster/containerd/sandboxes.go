@@ -11,8 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// Sandboxes returns the sandboxes that have addresses.
-func (d *Daemon) Sandboxes(ctx context.Context) (all []model.Sandbox, err error) {
+// ListSandboxes returns the sandboxes that have addresses.
+func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err error) {
 	runtime, err := d.files.connect(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("connect to containerd: %w", err)

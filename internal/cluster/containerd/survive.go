@@ -19,8 +19,8 @@ import (
 // oomScore is the oom_score_adj of Kubernetes' kubelet and runtime: the kernel kills every pod before them.
 const oomScore = -999
 
-// Processes returns the processes that outlive this program: the instance's containerd and its shims.
-func Processes(cfg Config) []int {
+// PIDs returns the processes that outlive this program: the instance's containerd and its shims.
+func PIDs(cfg Config) []int {
 	f := cfg.files()
 	if pid := f.running(); pid != 0 {
 		return append(f.shims(), pid)
@@ -52,9 +52,9 @@ func LowerOOMScores(cfg Config) error {
 	return err
 }
 
-// Revive starts containerd with its last configuration if it has died and left containers, so that they can be stopped
-// gracefully. No Daemon may supervise it.
-func Revive(ctx context.Context, cfg Config) error {
+// RestartIfCrashed starts containerd with its last configuration if it has died and left containers, so that they can
+// be stopped gracefully. No Daemon may supervise it.
+func RestartIfCrashed(ctx context.Context, cfg Config) error {
 	f := cfg.files()
 	if f.running() != 0 || len(f.shims()) == 0 {
 		return nil
@@ -81,5 +81,5 @@ func Connect(ctx context.Context, cfg Config) (internalapi.RuntimeService, error
 	return runtime, err
 }
 
-// Quiet returns a context that keeps the CRI client from logging its errors to the user's terminal.
-func Quiet(ctx context.Context) context.Context { return klog.NewContext(ctx, klog.Logger{}) }
+// WithoutLogging returns a context that keeps the CRI client from logging its errors to the user's terminal.
+func WithoutLogging(ctx context.Context) context.Context { return klog.NewContext(ctx, klog.Logger{}) }

@@ -24,14 +24,14 @@ const (
 // autoscaler adds the controller of HorizontalPodAutoscalers. It reads the CPU and memory usage of pods from
 // metrics.k8s.io. Other metrics work if the user has installed an API for them.
 func (b *builder) autoscaler(ctx context.Context) {
-	resources, err := resourceclient.NewForConfig(b.cfg.API)
-	external, externalErr := external_metrics.NewForConfig(b.cfg.API)
+	resources, err := resourceclient.NewForConfig(b.cfg.RESTConfig)
+	external, externalErr := external_metrics.NewForConfig(b.cfg.RESTConfig)
 	if err := errors.Join(err, externalErr); err != nil {
 		b.add("horizontalpodautoscaler", err, nil)
 		return
 	}
 	versions := custom_metrics.NewAvailableAPIsGetter(b.client.Discovery())
-	custom := custom_metrics.NewForConfig(b.cfg.API, b.mapper, versions)
+	custom := custom_metrics.NewForConfig(b.cfg.RESTConfig, b.mapper, versions)
 	autoscaler := podautoscaler.NewHorizontalController(ctx, b.client.CoreV1(), b.scales, b.client.AutoscalingV2(),
 		b.mapper, metrics.NewRESTMetricsClient(resources, custom, external),
 		b.inf.Autoscaling().V2().HorizontalPodAutoscalers(), b.inf.Core().V1().Pods(),

@@ -33,7 +33,7 @@ func (b *builder) certificates() {
 			signer.NewKubeletServingCSRSigningController, signer.NewKubeletClientCSRSigningController,
 			signer.NewKubeAPIServerClientCSRSigningController,
 		} {
-			s, err := newSigner(ctx, b.client, requests, b.cfg.SigningCA, b.cfg.SigningCA, certificateLifetime)
+			s, err := newSigner(ctx, b.client, requests, b.cfg.SigningCAFile, b.cfg.SigningCAFile, certificateLifetime)
 			if err != nil {
 				klog.FromContext(ctx).Error(err, "start a signer of certificates")
 				continue

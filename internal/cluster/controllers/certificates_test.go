@@ -52,12 +52,12 @@ func TestApprovedCertificateIdentifiesItsUser(t *testing.T) {
 		return ""
 	})
 
-	cfg := s.Privileged()
+	cfg := s.PrivilegedConfig()
 	cfg.BearerToken, cfg.CertData = "", request.Status.Certificate
 	if cfg.KeyData, err = keyutil.MarshalPrivateKeyToPEM(key); err != nil {
 		t.Fatal(err)
 	}
-	who, err := apiservertest.ClientFor(t, cfg).AuthenticationV1().SelfSubjectReviews().Create(t.Context(),
+	who, err := apiservertest.ClientForConfig(t, cfg).AuthenticationV1().SelfSubjectReviews().Create(t.Context(),
 		&authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if err != nil || who.Status.UserInfo.Username != "jane" {
 		t.Errorf("the API says that the user is %+v, error %v", who, err)

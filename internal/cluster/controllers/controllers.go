@@ -29,26 +29,26 @@ import (
 
 // Config configures the controllers.
 type Config struct {
-	// API is a client configuration with all permissions.
-	API *rest.Config
+	// RESTConfig is a client configuration with all permissions.
+	RESTConfig *rest.Config
 	// Informers are shared with the process's other components.
 	Informers informers.SharedInformerFactory
-	// Volumes contains the persistent volumes.
-	Volumes folders.Dir
+	// VolumeDir contains the persistent volumes.
+	VolumeDir folders.Dir
 	// RootCA is published as the ConfigMap kube-root-ca.crt in every namespace.
 	RootCA []byte
-	// SigningCA is a file with the certificate and the key that sign approved CertificateSigningRequests.
-	SigningCA string
-	// Tokens signs the tokens in Secrets of type kubernetes.io/service-account-token.
-	Tokens serviceaccount.TokenGenerator
+	// SigningCAFile is a file with the certificate and the key that sign approved CertificateSigningRequests.
+	SigningCAFile string
+	// TokenGenerator signs the tokens in Secrets of type kubernetes.io/service-account-token.
+	TokenGenerator serviceaccount.TokenGenerator
 	// NodeMonitorPeriod is the interval between two checks of the Nodes' heartbeats; zero means 1 s.
 	NodeMonitorPeriod time.Duration
-	// NodeMonitorGrace is the age of the last heartbeat at which a Node becomes not ready; zero means 8 s. Nodes must
-	// renew their Lease several times within this period.
-	NodeMonitorGrace time.Duration
-	// NodeAlive, optional, is asked about a Node whose Lease is late. True counts as a renewal: the Node's kubelet is in
+	// NodeMonitorGracePeriod is the age of the last heartbeat at which a Node becomes not ready; zero means 8 s. Nodes
+	// must renew their Lease several times within this period.
+	NodeMonitorGracePeriod time.Duration
+	// IsNodeAlive, optional, is asked about a Node whose Lease is late. True counts as a renewal: the Node's kubelet is in
 	// this process, which is slow or has stood still.
-	NodeAlive func(name string) bool
+	IsNodeAlive func(name string) bool
 }
 
 // loop is one controller; run blocks until ctx ends.
@@ -77,8 +77,8 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.NodeMonitorPeriod == 0 {
 		cfg.NodeMonitorPeriod = time.Second
 	}
-	if cfg.NodeMonitorGrace == 0 {
-		cfg.NodeMonitorGrace = 8 * time.Second
+	if cfg.NodeMonitorGracePeriod == 0 {
+		cfg.NodeMonitorGracePeriod = 8 * time.Second
 	}
 	b, err := newBuilder(cfg)
 	if err != nil {
@@ -117,9 +117,9 @@ func (b *builder) run(ctx context.Context) error {
 }
 
 func newBuilder(cfg Config) (*builder, error) {
-	api := rest.CopyConfig(cfg.API)
+	api := rest.CopyConfig(cfg.RESTConfig)
 	api.QPS, api.UserAgent = -1, "kube-controller-manager"
-	cfg.API = api
+	cfg.RESTConfig = api
 	b := &builder{cfg: cfg, inf: late{cfg.Informers, &gate{}}, started: make(chan struct{})}
 	var err error
 	if b.client, err = kubernetes.NewForConfig(api); err != nil {

@@ -26,15 +26,17 @@ func start(t *testing.T) (*apiserver.Server, kubernetes.Interface) {
 	t.Helper()
 	s, dir := apiservertest.Start(t, t.TempDir()), t.TempDir()
 	run(t, func(ctx context.Context) error {
-		return controllers.Run(ctx, controllers.Config{API: s.Privileged(), Informers: s.Informers(), RootCA: s.CA(),
-			SigningCA: s.CAFile(), Tokens: s.SecretTokens(), Volumes: folders.Dir(dir), NodeMonitorGrace: 4 * time.Second})
+		return controllers.Run(ctx,
+			controllers.Config{RESTConfig: s.PrivilegedConfig(), Informers: s.Informers(), RootCA: s.CACertPEM(),
+				SigningCAFile: s.CAFile(), TokenGenerator: s.SecretTokenGenerator(), VolumeDir: folders.Dir(dir),
+				NodeMonitorGracePeriod: 4 * time.Second})
 	})
 	run(t, func(ctx context.Context) error {
 		cfg, err := s.SchedulerConfig()
 		if err != nil {
 			return err
 		}
-		return scheduler.Run(ctx, scheduler.Config{API: cfg, Informers: s.Informers()})
+		return scheduler.Run(ctx, scheduler.Config{RESTConfig: cfg, Informers: s.Informers()})
 	})
 	return s, apiservertest.Client(t, s)
 }
@@ -67,8 +69,8 @@ func deployment(replicas int32) *appsv1.Deployment {
 
 func TestDeploymentBecomesEndpointsOfAService(t *testing.T) {
 	s, client := start(t)
-	apiservertest.Node(t, s, "node1")
-	apiservertest.Node(t, s, "node2")
+	apiservertest.RegisterNode(t, s, "node1")
+	apiservertest.RegisterNode(t, s, "node2")
 	ctx := t.Context()
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "web"},
 		Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}}}
@@ -219,8 +221,8 @@ func awaitCollector(t *testing.T, client kubernetes.Interface) {
 
 func TestSilentNodeIsNotReady(t *testing.T) {
 	s, client := start(t)
-	stop := apiservertest.Node(t, s, "node1")
-	apiservertest.Node(t, s, "node2")
+	stop := apiservertest.RegisterNode(t, s, "node1")
+	apiservertest.RegisterNode(t, s, "node2")
 	stop()
 	began := time.Now()
 	apiservertest.Eventually(t, func(ctx context.Context) string {

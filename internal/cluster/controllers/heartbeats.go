@@ -53,7 +53,7 @@ func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
 
 // renewals counts the signs of life of each Node.
 type renewals struct {
-	alive func(name string) bool // Config.NodeAlive
+	alive func(name string) bool // Config.IsNodeAlive
 	late  time.Duration          // after which alive is asked
 
 	mu   sync.Mutex

@@ -24,8 +24,8 @@ func TestANodeStaysReadyWhenTheClockIsSetBack(t *testing.T) {
 		_, c := nodeutil.GetNodeCondition(&node.Status, corev1.NodeReady)
 		return c.Status == corev1.ConditionTrue
 	}
-	silence := apiservertest.Node(t, s, "silent")
-	apiservertest.Node(t, s, "early")()
+	silence := apiservertest.RegisterNode(t, s, "silent")
+	apiservertest.RegisterNode(t, s, "early")()
 	// The silent Node's heartbeats go on for a while, so its end shows that the other's grace period is over too.
 	time.AfterFunc(2*time.Second, silence)
 	clock := time.Now()

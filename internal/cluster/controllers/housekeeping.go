@@ -39,7 +39,7 @@ func (b *builder) housekeeping(ctx context.Context) {
 	b.add("serviceaccount", err, func(ctx context.Context) { accounts.Run(ctx, 1) })
 
 	tokens, err := serviceaccount.NewTokensController(klog.FromContext(ctx), core.ServiceAccounts(), core.Secrets(),
-		b.client, serviceaccount.TokensControllerOptions{TokenGenerator: b.cfg.Tokens, RootCA: b.cfg.RootCA})
+		b.client, serviceaccount.TokensControllerOptions{TokenGenerator: b.cfg.TokenGenerator, RootCA: b.cfg.RootCA})
 	b.add("serviceaccount-token", err, func(ctx context.Context) { tokens.Run(ctx, 1) })
 
 	rootCA, err := rootcacertpublisher.NewPublisher(core.ConfigMaps(), core.Namespaces(), b.client, b.cfg.RootCA)

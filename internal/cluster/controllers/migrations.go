@@ -22,11 +22,11 @@ func (b *builder) migrations(graph *garbagecollector.GraphBuilder) {
 	}, func(b *builder, ctx context.Context) {
 		const name = "storage-version-migrator-controller"
 		all := b.inf.Storagemigration().V1().StorageVersionMigrations()
-		objects, err := dynamic.NewForConfig(b.cfg.API)
+		objects, err := dynamic.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, all, name, b.mapper, graph).Run)
 		b.add(name, nil, migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(),
 			newestWrites{b.metadata}, all, b.mapper).Run)
-		definitions, err := apiextensions.NewForConfig(b.cfg.API)
+		definitions, err := apiextensions.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err,
 			migrator.NewCustomResourceController(ctx, b.client, all, definitions.CustomResourceDefinitions()).Run)
 	})

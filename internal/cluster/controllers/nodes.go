@@ -21,10 +21,11 @@ func (b *builder) nodes(ctx context.Context) {
 
 	// A new Node needs no longer grace period than others, because its kubelet is in this process.
 	leases := heartbeats{b.inf.Coordination().V1().Leases(),
-		&renewals{alive: b.cfg.NodeAlive, late: b.cfg.NodeMonitorGrace / 2, last: map[string]renewal{}}}
+		&renewals{alive: b.cfg.IsNodeAlive, late: b.cfg.NodeMonitorGracePeriod / 2, last: map[string]renewal{}}}
 	lifecycle, err := nodelifecycle.NewNodeLifecycleController(ctx, leases, core.Pods(),
 		core.Nodes(), b.inf.Apps().V1().DaemonSets(), b.client,
-		b.cfg.NodeMonitorPeriod, b.cfg.NodeMonitorGrace, b.cfg.NodeMonitorGrace, evictionRate, secondaryEvictionRate,
+		b.cfg.NodeMonitorPeriod, b.cfg.NodeMonitorGracePeriod, b.cfg.NodeMonitorGracePeriod,
+		evictionRate, secondaryEvictionRate,
 		largeCluster, unhealthyZone)
 	b.add("node-lifecycle", err, func(ctx context.Context) { lifecycle.Run(ctx) })
 

@@ -41,7 +41,7 @@ func hasEphemeralClaim(pod any) bool {
 }
 
 func (b *builder) volumeControllers(ctx context.Context) {
-	core, plugins := b.inf.Core().V1(), []volume.VolumePlugin{folders.Plugin{Dir: b.cfg.Volumes}}
+	core, plugins := b.inf.Core().V1(), []volume.VolumePlugin{folders.Plugin{Dir: b.cfg.VolumeDir}}
 	claims, volumes, pods := core.PersistentVolumeClaims(), core.PersistentVolumes(), core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{

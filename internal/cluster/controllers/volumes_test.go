@@ -69,7 +69,7 @@ func bound(t *testing.T, client kubernetes.Interface, name string) (claim *corev
 
 func TestAClaimHasAFolderFromItsFirstPodUntilItIsDeleted(t *testing.T) {
 	s, client := start(t)
-	apiservertest.Node(t, s, "node1")
+	apiservertest.RegisterNode(t, s, "node1")
 	createClaim(t, client, "data", claimSpec(nil, corev1.ReadWriteOnce))
 	createPodWith(t, client, "db", withClaim("data"))
 	claim, pv := bound(t, client, "data")
@@ -129,7 +129,7 @@ func TestAClaimHasAFolderFromItsFirstPodUntilItIsDeleted(t *testing.T) {
 
 func TestAPodCanHaveAClaimOfItsOwn(t *testing.T) {
 	s, client := start(t)
-	apiservertest.Node(t, s, "node1")
+	apiservertest.RegisterNode(t, s, "node1")
 	createPodWith(t, client, "cache", corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{
 		VolumeClaimTemplate: &corev1.PersistentVolumeClaimTemplate{Spec: claimSpec(nil, corev1.ReadWriteOnce)}}})
 	if claim, _ := bound(t, client, "cache-data"); !metav1.IsControlledBy(claim, &corev1.Pod{
@@ -140,7 +140,7 @@ func TestAPodCanHaveAClaimOfItsOwn(t *testing.T) {
 
 func TestAnEventSaysWhyAClaimWaitsAndWhatToDo(t *testing.T) {
 	s, client := start(t)
-	apiservertest.Node(t, s, "node1")
+	apiservertest.RegisterNode(t, s, "node1")
 	if _, err := client.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "cloud"}, Provisioner: "ebs.csi.aws.com"}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)

@@ -29,10 +29,10 @@ type Dir string
 // maxName is the longest file name in Linux' file systems, in bytes.
 const maxName = 255
 
-// Path returns the folder of a volume. ok is false for volumes that Plugin has not created. Users can write
+// VolumePath returns the folder of a volume. ok is false for volumes that Plugin has not created. Users can write
 // PersistentVolumes too. So Path uses only the last element of the path in the object, and only if it begins with the
 // name of the object: no volume can get the folder of another one, or one outside of d.
-func (d Dir) Path(pv *v1.PersistentVolume) (path string, ok bool) {
+func (d Dir) VolumePath(pv *v1.PersistentVolume) (path string, ok bool) {
 	if pv.Annotations[storagehelpers.AnnDynamicallyProvisioned] != Provisioner || pv.Spec.Local == nil {
 		return "", false
 	}
@@ -40,8 +40,8 @@ func (d Dir) Path(pv *v1.PersistentVolume) (path string, ok bool) {
 	return filepath.Join(string(d), name), strings.HasPrefix(name, pv.Name+"_")
 }
 
-// Claims returns the claims for which folders were made, as NAMESPACE/NAME. A very long name is cut off.
-func Claims(folders []string) (claims []string) {
+// ClaimNames returns the claims for which folders were made, as NAMESPACE/NAME. A very long name is cut off.
+func ClaimNames(folders []string) (claims []string) {
 	for _, f := range folders {
 		_, claim, _ := strings.Cut(f, "_")
 		claims = append(claims, strings.Replace(claim, "_", "/", 1))
@@ -74,7 +74,7 @@ func (p Plugin) CanSupport(spec *volume.Spec) bool {
 	if spec.PersistentVolume == nil {
 		return false
 	}
-	_, ok := p.Dir.Path(spec.PersistentVolume)
+	_, ok := p.Dir.VolumePath(spec.PersistentVolume)
 	return ok
 }
 
@@ -97,7 +97,7 @@ func (p Plugin) NewProvisioner(_ klog.Logger, options volume.VolumeOptions) (vol
 
 // NewDeleter implements volume.DeletableVolumePlugin.
 func (p Plugin) NewDeleter(_ klog.Logger, spec *volume.Spec) (volume.Deleter, error) {
-	path, ok := p.Dir.Path(spec.PersistentVolume)
+	path, ok := p.Dir.VolumePath(spec.PersistentVolume)
 	if !ok {
 		return nil, errors.New("minato has not created the data of this volume; delete it yourself")
 	}
@@ -143,8 +143,8 @@ func (p provisioner) Provision(node *v1.Node, topologies []v1.TopologySelectorTe
 // create creates the folder of a volume. Containers of any user can write to it, as in kind and minikube.
 func create(path string) error { return errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, 0o777)) }
 
-// Restore creates those folders that do not exist, and returns their names.
-func (d Dir) Restore(names []string) (created []string, err error) {
+// CreateMissing creates those folders that do not exist, and returns their names.
+func (d Dir) CreateMissing(names []string) (created []string, err error) {
 	for _, name := range names {
 		path := filepath.Join(string(d), filepath.Base(name))
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -178,7 +178,7 @@ type deleter struct {
 
 // Delete removes the folder. A file system that a privileged pod has mounted there keeps its files.
 func (d deleter) Delete() error {
-	if err := mounts.RemoveBelow(d.path); err != nil {
+	if err := mounts.UnmountBelow(d.path); err != nil {
 		return err
 	}
 	return os.RemoveAll(d.path)

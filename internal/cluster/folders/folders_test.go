@@ -56,7 +56,7 @@ func TestAVolumeStaysInItsOwnFolder(t *testing.T) {
 				pv.Spec.Local, pv.Spec.HostPath = nil, &v1.HostPathVolumeSource{Path: own}
 			}
 			pv.Annotations[storagehelpers.AnnDynamicallyProvisioned] = tt.provisioner
-			if path, ok := dir.Path(pv); ok != (tt.want != "") || ok && path != tt.want {
+			if path, ok := dir.VolumePath(pv); ok != (tt.want != "") || ok && path != tt.want {
 				t.Errorf("got %s, %t, want %q", path, ok, tt.want)
 			}
 			deleter, err := Plugin{Dir: dir}.NewDeleter(klog.Background(), volume.NewSpecFromPersistentVolume(pv, false))
@@ -74,10 +74,10 @@ func TestAVolumeStaysInItsOwnFolder(t *testing.T) {
 }
 
 func TestWhatAPodHasMountedInAVolumeKeepsItsFiles(t *testing.T) {
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	dir, other := Dir(t.TempDir()), t.TempDir()
 	pv := provision(t, dir, "data", nil)
-	path, _ := dir.Path(pv)
+	path, _ := dir.VolumePath(pv)
 	target, file := filepath.Join(path, "mounted"), filepath.Join(other, "file")
 	if err := errors.Join(os.Mkdir(target, 0o700), os.WriteFile(file, nil, 0o600),
 		unix.Mount(other, target, "", unix.MS_BIND, "")); err != nil {
@@ -117,8 +117,8 @@ func TestOnlyVolumesForSeveralNodesAreOnAllNodes(t *testing.T) {
 func TestAClaimCanHaveTheLongestName(t *testing.T) {
 	dir := Dir(t.TempDir())
 	pv := provision(t, dir, strings.Repeat("x", 253), nil)
-	path, ok := dir.Path(pv)
-	if claims := Claims([]string{filepath.Base(path)}); !ok || !strings.HasPrefix(claims[0], "ns/xxx") {
+	path, ok := dir.VolumePath(pv)
+	if claims := ClaimNames([]string{filepath.Base(path)}); !ok || !strings.HasPrefix(claims[0], "ns/xxx") {
 		t.Errorf("the folder %s (%t) belongs to %s", path, ok, claims)
 	}
 }

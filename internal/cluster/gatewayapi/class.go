@@ -33,9 +33,9 @@ func defaultClass(version string) *gatewayClass {
 	}
 }
 
-// FollowDefinitions creates minato's class whenever a user creates the CRD of GatewayClasses, until ctx ends. A class
-// that the user deletes stays away until the next start. crds is an informer of CRDs that has synced.
-func FollowDefinitions(ctx context.Context, crds cache.SharedInformer, api rest.Interface, log *slog.Logger) error {
+// WatchGatewayClassCRD creates minato's class whenever a user creates the CRD of GatewayClasses, until ctx ends. A
+// class that the user deletes stays away until the next start. crds is an informer of CRDs that has synced.
+func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api rest.Interface, log *slog.Logger) error {
 	create := func(o any) {
 		if crd := o.(*apiextensionsv1.CustomResourceDefinition); definesClasses(crd) {
 			if err := createClass(ctx, api, crd); err != nil && ctx.Err() == nil {

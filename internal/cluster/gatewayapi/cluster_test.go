@@ -50,11 +50,11 @@ func (c *cluster) start(i gatewayapi.Installer) {
 	if c.server != nil {
 		check(c.t, c.server.Stop())
 	}
-	c.notices, i.Notice = "", func(text string) { c.notices += text }
+	c.notices, i.Notify = "", func(text string) { c.notices += text }
 	cfg := apiservertest.Config(c.t, c.dir)
 	cfg.Seed = i.Seed
-	c.server = apiservertest.StartWith(c.t, cfg)
-	client := apiextensions.NewForConfigOrDie(c.server.Privileged())
+	c.server = apiservertest.StartWithConfig(c.t, cfg)
+	client := apiextensions.NewForConfigOrDie(c.server.PrivilegedConfig())
 	c.api, c.crds = client.Discovery().RESTClient(), client.ApiextensionsV1().CustomResourceDefinitions()
 }
 
@@ -85,7 +85,7 @@ func (c *cluster) hasClass() bool {
 // apply does what `kubectl apply --server-side` does with a CRD of upstream.
 func (c *cluster) apply(channel, plural string) {
 	c.t.Helper()
-	dir, err := bundle.Dir(channel)
+	dir, err := bundle.ChannelDir(channel)
 	check(c.t, err)
 	manifest, err := os.ReadFile(filepath.Join(dir, model.GatewayGroup+"_"+plural+".yaml"))
 	check(c.t, err)
@@ -110,7 +110,7 @@ func (c *cluster) createRoute(spec string) error {
 // current is the Installer of `make build`.
 func current(t *testing.T) gatewayapi.Installer {
 	t.Helper()
-	dir, err := bundle.Dir("experimental")
+	dir, err := bundle.ChannelDir("experimental")
 	check(t, err)
 	packed, err := bundle.Pack(dir)
 	check(t, err)

@@ -29,8 +29,8 @@ type Installer struct {
 	Bundle []byte
 	// Disabled removes minato's CRDs and its class, unless they are in use.
 	Disabled bool
-	// Notice tells the user why the CRDs are not as the settings say.
-	Notice func(text string)
+	// Notify tells the user why the CRDs are not as the settings say.
+	Notify func(text string)
 }
 
 // Seed changes the store, whose keys start with prefix, in one transaction. No API may be using the store.
@@ -57,7 +57,7 @@ func (i Installer) install(s *store) error {
 			return err
 		}
 	} else if len(s.definitions) == 0 {
-		i.Notice("this minato was built without the CRDs of the Gateway API; use `make build`, or apply them with " +
+		i.Notify("this minato was built without the CRDs of the Gateway API; use `make build`, or apply them with " +
 			"`kubectl apply --server-side -f https://github.com/kubernetes-sigs/gateway-api/releases/download/" +
 			consts.BundleVersion + "/experimental-install.yaml`")
 	}
@@ -87,7 +87,7 @@ func (i Installer) define(s *store) error {
 		case !old.own() || !old.olderThan(d.Annotations[consts.BundleVersionAnnotation]):
 			continue
 		case !d.canReplace(old):
-			i.Notice(fmt.Sprintf("the CRD %s is not updated, because the new one lacks a version in its "+
+			i.Notify(fmt.Sprintf("the CRD %s is not updated, because the new one lacks a version in its "+
 				"status.storedVersions; migrate its objects, or delete the CRD", d.Name))
 			continue
 		}
@@ -116,7 +116,7 @@ func (i Installer) remove(ctx context.Context, s *store) error {
 			deletes = append(deletes, clientv3.OpDelete(s.classKey()))
 		}
 		if objects.Count > 0 {
-			i.Notice("the CRDs of the Gateway API stay despite --gateway-api=false, because they are in use; " +
+			i.Notify("the CRDs of the Gateway API stay despite --gateway-api=false, because they are in use; " +
 				"see `kubectl get gateway-api -A`")
 			return nil
 		}

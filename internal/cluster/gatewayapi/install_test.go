@@ -154,7 +154,7 @@ func TestClassFollowsTheUsersCRD(t *testing.T) {
 	c := newCluster(t)
 	c.start(gatewayapi.Installer{})
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	check(t, gatewayapi.FollowDefinitions(t.Context(), c.server.Definitions(), c.api, log))
+	check(t, gatewayapi.WatchGatewayClassCRD(t.Context(), c.server.CRDInformer(), c.api, log))
 	c.apply("standard", "gatewayclasses")
 	apiservertest.Eventually(t, func(context.Context) string {
 		if !c.hasClass() {

@@ -20,9 +20,9 @@ const (
 	manager   = "minato"
 )
 
-// Announce tells development tools the address of the registry. An empty host withdraws the address. known must be
-// running.
-func Announce(ctx context.Context, client kubernetes.Interface, known coreinformers.ConfigMapInformer,
+// PublishRegistryHost tells development tools the address of the registry. An empty host withdraws the address. known
+// must be running.
+func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, known coreinformers.ConfigMapInformer,
 	host string) error {
 	maps := client.CoreV1().ConfigMaps(metav1.NamespacePublic)
 	var err error

@@ -33,7 +33,7 @@ func TestOnlyTheAddressOfTheOwnRegistryIsWithdrawn(t *testing.T) {
 				known := all.Core().V1().ConfigMaps()
 				known.Informer()
 				all.Start(t.Context().Done())
-				if err := Announce(t.Context(), client, known, host); err != nil {
+				if err := PublishRegistryHost(t.Context(), client, known, host); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -18,8 +18,8 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// ErrDamaged says that an archive ends too early or cannot be decompressed.
-var ErrDamaged = errors.New("the archive is damaged or incomplete; copy or save it again")
+// ErrCorruptArchive says that an archive ends too early or cannot be decompressed.
+var ErrCorruptArchive = errors.New("the archive is damaged or incomplete; copy or save it again")
 
 // decompressor returns a reader of the content of r, or nil if r is not compressed. The first bytes decide.
 func decompressor(r *bufio.Reader) (io.ReadCloser, error) {
@@ -54,7 +54,7 @@ func (s *Store) decompress(ctx context.Context, file string) (string, error) {
 	defer f.Close()
 	z, err := decompressor(bufio.NewReader(f))
 	if err != nil {
-		return "", fmt.Errorf("decompress: %w: %w", err, ErrDamaged)
+		return "", fmt.Errorf("decompress: %w: %w", err, ErrCorruptArchive)
 	}
 	if z == nil {
 		return file, nil
@@ -72,7 +72,7 @@ func (s *Store) decompress(ctx context.Context, file string) (string, error) {
 		return z.Read(p)
 	}))
 	if disk := new(fs.PathError); err != nil && ctx.Err() == nil && !errors.As(err, &disk) {
-		err = fmt.Errorf("decompress: %w: %w", err, ErrDamaged)
+		err = fmt.Errorf("decompress: %w: %w", err, ErrCorruptArchive)
 	}
 	return plain.Name(), err
 }
@@ -104,7 +104,7 @@ func inspectArchive(file string) (docker, oci bool, err error) {
 		case err != nil && first:
 			return false, false, fmt.Errorf("the file is not a tar file, so it is %w", ErrNotAnArchive)
 		case err != nil:
-			return false, false, fmt.Errorf("%w: %w", err, ErrDamaged)
+			return false, false, fmt.Errorf("%w: %w", err, ErrCorruptArchive)
 		default:
 			docker = docker || path.Clean(entry.Name) == "manifest.json"
 			oci = oci || path.Clean(entry.Name) == "index.json"

@@ -40,7 +40,7 @@ func TestCompressedArchivesLoadUnlessTheyAreCutShort(t *testing.T) {
 	archives := map[string][]byte{"plain": plain, "zstd": z.EncodeAll(plain, nil),
 		"pzstd": z.EncodeAll(plain, []byte("\x50\x2a\x4d\x18\x04\x00\x00\x00size"))}
 	for _, program := range []string{"gzip", "xz", "bzip2"} {
-		if archives[program], err = exec.Command(need.Program(t, program), "--stdout", file).Output(); err != nil {
+		if archives[program], err = exec.Command(need.RequireBinary(t, program), "--stdout", file).Output(); err != nil {
 			t.Fatalf("%s: %v", program, err)
 		}
 	}
@@ -48,7 +48,7 @@ func TestCompressedArchivesLoadUnlessTheyAreCutShort(t *testing.T) {
 		if loaded, err := loadBytes(t, data); err != nil || len(loaded) != 1 {
 			t.Errorf("%s: loaded %v, %v", format, loaded, err)
 		}
-		if _, err := loadBytes(t, data[:2001]); !errors.Is(err, ErrDamaged) {
+		if _, err := loadBytes(t, data[:2001]); !errors.Is(err, ErrCorruptArchive) {
 			t.Errorf("%s, cut short: %v", format, err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestAFolderWithALayoutLoadsUnlessABlobIsMissing(t *testing.T) {
 		}
 		load := func() ([]Image, error) {
 			var archive bytes.Buffer
-			if err := WriteLayout(&archive, dir); err != nil {
+			if err := ArchiveOCILayout(&archive, dir); err != nil {
 				t.Fatal(err)
 			}
 			return loadBytes(t, archive.Bytes())

@@ -25,7 +25,7 @@ func (s *Store) removeDamaged() error {
 		if slices.ContainsFunc(parts, s.blobs.damaged) {
 			ref := image.Annotations[refAnnotation]
 			refs = append(refs, ref)
-			if ref != PauseImage { // EnsurePause adds it again
+			if ref != PauseImage { // EnsurePauseImage adds it again
 				s.log.Warn("a loaded image is damaged, as by a power cut, and was removed; load it again", "image", ref)
 			}
 		}

@@ -51,7 +51,7 @@ func TestLoadingAgainRepairsBlobs(t *testing.T) {
 func TestOpenRemovesDamagedImagesAndThePauseImageComesBack(t *testing.T) {
 	for _, percent := range []int{0, 100} {
 		s := open(t)
-		if err := s.EnsurePause(); err != nil {
+		if err := s.EnsurePauseImage(); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.Load(t.Context(), dockerArchive(t, "example.test/damaged:1", randomImage(t))); err != nil {
@@ -62,7 +62,7 @@ func TestOpenRemovesDamagedImagesAndThePauseImageComesBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.EnsurePause(); err != nil {
+		if err := s.EnsurePauseImage(); err != nil {
 			t.Fatal(err)
 		}
 		if list, err := s.List(); err != nil || len(list) != 1 {

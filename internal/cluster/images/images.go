@@ -30,8 +30,8 @@ type Image struct {
 	Digest string // of the manifest or index, sha256:...
 }
 
-// ByDigest returns the image's reference by digest, such as docker.io/library/nginx@sha256:...
-func (i Image) ByDigest() string {
+// DigestRef returns the image's reference by digest, such as docker.io/library/nginx@sha256:...
+func (i Image) DigestRef() string {
 	repository, _, byDigest := strings.Cut(i.Ref, "@")
 	if !byDigest {
 		repository = i.Ref[:strings.LastIndexByte(i.Ref, ':')]
@@ -39,8 +39,8 @@ func (i Image) ByDigest() string {
 	return repository + "@" + i.Digest
 }
 
-// FullName returns an image reference in containerd's form, with the registry and a tag or digest.
-func FullName(ref string) (string, error) {
+// NormalizeRef returns an image reference in containerd's form, with the registry and a tag or digest.
+func NormalizeRef(ref string) (string, error) {
 	r, err := name.ParseReference(ref, name.WeakValidation)
 	if err != nil {
 		return "", fmt.Errorf("image name %q: %w", ref, err)
@@ -103,7 +103,7 @@ func (s *Store) List() ([]Image, error) {
 // tag makes ref refer to the manifest or index d. Entries for the parts of an index, which clients push by digest
 // before the index, are no longer needed then.
 func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
-	full, err := FullName(ref)
+	full, err := NormalizeRef(ref)
 	if err != nil {
 		return Image{}, err
 	}
@@ -114,7 +114,7 @@ func (s *Store) tag(ref string, d v1.Descriptor) (Image, error) {
 	obsolete := []string{full}
 	for _, part := range parts {
 		if part.Digest != d.Digest {
-			obsolete = append(obsolete, Image{full, part.Digest.String()}.ByDigest())
+			obsolete = append(obsolete, Image{full, part.Digest.String()}.DigestRef())
 		}
 	}
 	if err := atomicfile.SyncDir(string(s.blobs)); err != nil { // the index must not get to the disk before its blobs
@@ -213,8 +213,8 @@ func (s *Store) removeUnused() error {
 	return nil
 }
 
-// EnsurePause adds the built-in pause image if it is missing.
-func (s *Store) EnsurePause() error {
+// EnsurePauseImage adds the built-in pause image if it is missing.
+func (s *Store) EnsurePauseImage() error {
 	repository, tag, _ := strings.Cut(PauseImage, ":")
 	if found, err := s.find(repository, tag); err != nil || found != nil {
 		return err

@@ -113,7 +113,7 @@ func gzipped(t *testing.T, file string) string {
 	return file + ".gz"
 }
 
-func mirror(s *Store) http.Handler { return s.Mirror("") }
+func mirror(s *Store) http.Handler { return s.MirrorHandler("") }
 
 // pull pulls an image through the mirror. Like containerd, it names the image's registry in the parameter ns.
 func pull(t *testing.T, mirror http.Handler, ns, ref string) (v1.Image, error) {
@@ -292,7 +292,7 @@ func TestFullName(t *testing.T) {
 		"centos:7":               "docker.io/library/centos:7",
 		"docker.io/library/x:y1": "docker.io/library/x:y1",
 	} {
-		if got, err := FullName(ref); err != nil || got != want {
+		if got, err := NormalizeRef(ref); err != nil || got != want {
 			t.Errorf("FullName(%q) = %q, %v; want %q", ref, got, err, want)
 		}
 	}
@@ -301,7 +301,7 @@ func TestFullName(t *testing.T) {
 func TestThePauseImageIsServed(t *testing.T) {
 	s := open(t)
 	for range 2 {
-		if err := s.EnsurePause(); err != nil {
+		if err := s.EnsurePauseImage(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -377,7 +377,7 @@ func TestPauseStopsBySignal(t *testing.T) {
 
 func TestTheMirrorAnswersContainerdAlone(t *testing.T) {
 	s := open(t)
-	if err := s.EnsurePause(); err != nil {
+	if err := s.EnsurePauseImage(); err != nil {
 		t.Fatal(err)
 	}
 	for header, want := range map[string]int{"Bearer key": http.StatusOK, "Bearer other": http.StatusForbidden,
@@ -385,7 +385,7 @@ func TestTheMirrorAnswersContainerdAlone(t *testing.T) {
 		r := httptest.NewRequest("GET", "/v2/pause/manifests/1?ns=minato.local", nil)
 		r.Header.Set("Authorization", header)
 		w := httptest.NewRecorder()
-		s.Mirror("Bearer key").ServeHTTP(w, r)
+		s.MirrorHandler("Bearer key").ServeHTTP(w, r)
 		if w.Code != want {
 			t.Errorf("with Authorization %q: %d, want %d", header, w.Code, want)
 		}

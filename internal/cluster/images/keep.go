@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// Keep returns the references of the images that must stay when the disk is full: all that the user has loaded, and the
-// newest image of each repository of the registry. Development tools push every build with a new tag, and never remove
-// the older ones.
-func (s *Store) Keep() (map[string]bool, error) {
+// PinnedRefs returns the references of the images that must stay when the disk is full: all that the user has loaded,
+// and the newest image of each repository of the registry. Development tools push every build with a new tag, and never
+// remove the older ones.
+func (s *Store) PinnedRefs() (map[string]bool, error) {
 	index, err := s.index()
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
@@ -17,7 +17,7 @@ func (s *Store) Keep() (map[string]bool, error) {
 	for _, d := range index.Manifests {                    // the image that got its name last comes last
 		ref := d.Annotations[refAnnotation]
 		if strings.HasPrefix(ref, "localhost:") { // see Registry.Host
-			repository, _, _ := strings.Cut(Image{ref, d.Digest.String()}.ByDigest(), "@")
+			repository, _, _ := strings.Cut(Image{ref, d.Digest.String()}.DigestRef(), "@")
 			delete(keep, newest[repository])
 			newest[repository] = ref
 		}

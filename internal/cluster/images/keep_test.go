@@ -16,7 +16,7 @@ func TestOnlyTheNewestImageOfAPushedRepositoryMustStay(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	keep, err := s.Keep()
+	keep, err := s.PinnedRefs()
 	if err != nil {
 		t.Fatal(err)
 	}

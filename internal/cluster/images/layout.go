@@ -15,8 +15,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// IsLayout reports whether a folder has the OCI layout, or a part of it.
-func IsLayout(dir string) bool {
+// IsOCILayout reports whether a folder has the OCI layout, or a part of it.
+func IsOCILayout(dir string) bool {
 	has := func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
@@ -24,9 +24,9 @@ func IsLayout(dir string) bool {
 	return has("oci-layout") || has("index.json") && has("blobs")
 }
 
-// WriteLayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which build
-// tools share blobs.
-func WriteLayout(w io.Writer, dir string) error {
+// ArchiveOCILayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which
+// build tools share blobs.
+func ArchiveOCILayout(w io.Writer, dir string) error {
 	index, err := namedIndex(dir)
 	if err != nil {
 		return err
@@ -72,7 +72,7 @@ func namedIndex(dir string) ([]byte, error) {
 		if d.Annotations[nameAnnotation] != "" || !onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1) {
 			continue
 		}
-		ref, err := FullName(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))
+		ref, err := NormalizeRef(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))
 		if err != nil {
 			return nil, fmt.Errorf("the layout does not name its image, so rename the folder to a valid name: %w", err)
 		}

@@ -9,11 +9,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// Mirror serves the store as a read-only OCI registry (OCI distribution-spec, pull). It is meant to be the first mirror
-// of every registry: containerd names the registry in the query parameter ns. If the store does not have an image, the
-// answer is 404, and containerd then asks that registry. Images may be private, so requests must have the value
-// authorization in their header Authorization.
-func (s *Store) Mirror(authorization string) http.Handler {
+// MirrorHandler serves the store as a read-only OCI registry (OCI distribution-spec, pull). It is meant to be the first
+// mirror of every registry: containerd names the registry in the query parameter ns. If the store does not have an
+// image, the answer is 404, and containerd then asks that registry. Images may be private, so requests must have the
+// value authorization in their header Authorization.
+func (s *Store) MirrorHandler(authorization string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte(authorization)) == 0 {
 			http.Error(w, "only containerd may read the images", http.StatusForbidden)

@@ -157,9 +157,9 @@ func pauseImage() (v1.Image, error) {
 	}
 	config = config.DeepCopy()
 	config.Architecture, config.OS = runtime.GOARCH, "linux"
-	config.Config = v1.Config{Entrypoint: []string{"/pause"}, User: fmt.Sprintf("%d:%[1]d", PauseID)}
+	config.Config = v1.Config{Entrypoint: []string{"/pause"}, User: fmt.Sprintf("%d:%[1]d", PauseUID)}
 	return mutate.ConfigFile(image, config)
 }
 
-// PauseID is the user and the group of a sandbox, unless its pod names others.
-const PauseID = 65535
+// PauseUID is the user and the group of a sandbox, unless its pod names others.
+const PauseUID = 65535

@@ -23,7 +23,7 @@ const maxManifest = 4 << 20
 type Registry struct {
 	Store  *Store
 	Host   string                       // the address that clients use, such as localhost:5001
-	Pushed func(context.Context, Image) // called when a tag has got an image
+	OnPush func(context.Context, Image) // called when a tag has got an image
 }
 
 // ServeHTTP refuses requests that a web page makes through the browser of a user: those from another origin, and those
@@ -149,7 +149,7 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t tar
 	if isTag {
 		separator = ":"
 	}
-	ref, err := FullName(g.Host + "/" + t.repository + separator + t.reference)
+	ref, err := NormalizeRef(g.Host + "/" + t.repository + separator + t.reference)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNameInvalid, err)
 	}
@@ -160,7 +160,7 @@ func (g *Registry) receiveManifest(w http.ResponseWriter, r *http.Request, t tar
 		return err
 	}
 	if isTag {
-		g.Pushed(r.Context(), image)
+		g.OnPush(r.Context(), image)
 	}
 
 	w.Header().Set("Location", r.URL.Path)

@@ -25,7 +25,7 @@ import (
 // serveRegistry serves a registry with the images of s, and returns its address. pushed collects the names of images.
 func serveRegistry(t *testing.T, s *Store, pushed *[]string) string {
 	t.Helper()
-	g := &Registry{Store: s, Pushed: func(_ context.Context, i Image) { *pushed = append(*pushed, i.Ref) }}
+	g := &Registry{Store: s, OnPush: func(_ context.Context, i Image) { *pushed = append(*pushed, i.Ref) }}
 	server := httptest.NewServer(g)
 	t.Cleanup(server.Close)
 	g.Host = server.Listener.Addr().String()

@@ -10,7 +10,7 @@ import (
 )
 
 func TestMergeGivesAwayOnlyWhatItCreates(t *testing.T) {
-	need.Root(t) // giving files away needs root
+	need.RequireRoot(t) // giving files away needs root
 	const user = 4242
 	dir := t.TempDir()
 	for _, file := range []string{"beside", "home/.kube/config"} {

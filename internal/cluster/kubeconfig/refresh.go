@@ -9,9 +9,9 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// Refresh replaces the certificate of the user with the given name by a renewed one. It changes nothing else, and
-// does nothing if the file or the user is gone, or if the user has other credentials now.
-func Refresh(file, name string, certPEM, keyPEM []byte) error {
+// UpdateClientCert replaces the certificate of the user with the given name by a renewed one. It changes nothing else,
+// and does nothing if the file or the user is gone, or if the user has other credentials now.
+func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 	config, _, err := load(file)
 	if err != nil || config.AuthInfos[name] == nil {
 		return err

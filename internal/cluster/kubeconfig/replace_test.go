@@ -72,8 +72,8 @@ func TestRefreshChangesOnlyItsOwnCertificate(t *testing.T) {
 	ours, err := pki.Open(t.TempDir())
 	theirs, otherErr := pki.Open(t.TempDir())
 	must(t, err, otherErr)
-	issue := func(a *pki.Authority, user string) pki.Pair {
-		p, err := a.Client(user, user)
+	issue := func(a *pki.Authority, user string) pki.KeyPair {
+		p, err := a.ClientCert(user, user)
 		must(t, err)
 		return p
 	}
@@ -81,14 +81,14 @@ func TestRefreshChangesOnlyItsOwnCertificate(t *testing.T) {
 	ours.Lifetime = time.Hour
 	renewed := issue(ours, "admin")
 	for name, tt := range map[string]struct {
-		have    pki.Pair
+		have    pki.KeyPair
 		changed bool
 	}{"ours": {old, true}, "another user": {issue(ours, "jane"), false},
 		"another cluster": {issue(theirs, "admin"), false}, "no certificate": {}} {
 		file, c := filepath.Join(t.TempDir(), "config"), api.NewConfig()
 		c.CurrentContext = "work"
 		c.AuthInfos["minato"] = &api.AuthInfo{ClientCertificateData: tt.have.CertPEM, ClientKeyData: tt.have.KeyPEM}
-		must(t, write(file, c), os.Chmod(file, 0o640), Refresh(file, "minato", renewed.CertPEM, renewed.KeyPEM))
+		must(t, write(file, c), os.Chmod(file, 0o640), UpdateClientCert(file, "minato", renewed.CertPEM, renewed.KeyPEM))
 		c, _, err := load(file)
 		info, statErr := os.Stat(file)
 		must(t, err, statErr)
@@ -99,7 +99,7 @@ func TestRefreshChangesOnlyItsOwnCertificate(t *testing.T) {
 		}
 	}
 	gone := filepath.Join(t.TempDir(), "gone")
-	must(t, Refresh(gone, "minato", renewed.CertPEM, renewed.KeyPEM))
+	must(t, UpdateClientCert(gone, "minato", renewed.CertPEM, renewed.KeyPEM))
 	if _, err := os.Stat(gone); err == nil {
 		t.Error("a deleted kubeconfig came back")
 	}

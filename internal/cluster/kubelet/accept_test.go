@@ -11,7 +11,7 @@ import (
 
 func TestConnectionsThatNobodyHasAcceptedAreSeen(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
-		ns := netnstest.Namespace(t, "pod")
+		ns := netnstest.NewNamespace(t, "pod")
 		pending := func(want bool) {
 			t.Helper()
 			err := ns.Do(func() error {

@@ -71,7 +71,7 @@ func TestANodeRejectsWhatItCannotRunWithKubernetesReasons(t *testing.T) {
 				}
 				b.sync()
 				time.Sleep(time.Second)
-				if n := b.runtime.Calls("RunPodSandbox"); n != 0 {
+				if n := b.runtime.CallCount("RunPodSandbox"); n != 0 {
 					t.Errorf("%d sandboxes were made", n)
 				}
 				b.delete(30)
@@ -106,7 +106,7 @@ func TestASafeSysctlReachesTheSandbox(t *testing.T) {
 		b.start()
 		defer b.stop()
 		b.within(time.Second, "running", b.running)
-		if _, sandbox := b.runtime.Container("a"); sandbox.Linux.Sysctls["net.ipv4.ip_unprivileged_port_start"] != "0" {
+		if _, sandbox := b.runtime.ContainerConfig("a"); sandbox.Linux.Sysctls["net.ipv4.ip_unprivileged_port_start"] != "0" {
 			t.Errorf("sysctls %v", sandbox.Linux.Sysctls)
 		}
 	})
@@ -142,7 +142,7 @@ func TestADeletedPodHoldsNothingThatItsSuccessorNeeds(t *testing.T) {
 		if n := len(b.k.pods.admitted()); n != 1 {
 			t.Errorf("%d pods hold a share, want 1", n)
 		}
-		b.runtime.Stops = time.Minute // it is still there when the API has forgotten it
+		b.runtime.StopDelay = time.Minute // it is still there when the API has forgotten it
 		b.k.gone(&v1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "u"}})
 		if n := len(b.k.pods.admitted()); n != 0 {
 			t.Errorf("%d pods hold a share", n)

@@ -36,12 +36,12 @@ func TestPodsStartAfterPowerCutsThatSetTheClockBack(t *testing.T) {
 			if boot > 0 {
 				b.reboot(time.Hour)
 			}
-			b.within(5*time.Second, "initializing", func() bool { return b.runtime.Runs("i") })
-			b.runtime.Exit("i", 0)
+			b.within(5*time.Second, "initializing", func() bool { return b.runtime.IsRunning("i") })
+			b.runtime.ExitContainer("i", 0)
 			b.within(5*time.Second, "running", b.restartedTo(boot))
 			time.Sleep(time.Minute)
-			if want = append(want, "i", "a"); !slices.Equal(b.runtime.Started(), want) || !b.runtime.Runs("a") {
-				t.Fatalf("started %q, want %q; events %q", b.runtime.Started(), want, b.events.texts)
+			if want = append(want, "i", "a"); !slices.Equal(b.runtime.StartedContainers(), want) || !b.runtime.IsRunning("a") {
+				t.Fatalf("started %q, want %q; events %q", b.runtime.StartedContainers(), want, b.events.texts)
 			}
 		}
 		if sandboxes, err := b.runtime.ListPodSandbox(t.Context(), nil); err != nil || len(sandboxes) != 2 {
@@ -73,13 +73,13 @@ func TestTheBackOffOfARestartIgnoresAnEndInTheFuture(t *testing.T) {
 		b.start()
 		defer b.stop()
 		b.within(time.Second, "running", b.running)
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		b.within(2*time.Second, "restarted", b.restartedTo(1))
 		synctest.Wait()
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		b.runtime.SetClockBack(5 * time.Minute)
 		time.Sleep(9 * time.Second)
-		if b.runtime.Runs("a") {
+		if b.runtime.IsRunning("a") {
 			t.Error("restarted without a back-off")
 		}
 		b.within(3*time.Second, "restarted", b.restartedTo(2))

@@ -57,16 +57,18 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 		return nil, err
 	}
 	for _, v := range p.volumes {
-		if v.Group != 0 {
-			security.SupplementalGroups = append(security.SupplementalGroups, v.Group)
+		if v.GID != 0 {
+			security.SupplementalGroups = append(security.SupplementalGroups, v.GID)
 		}
 	}
 	src, err := g.sources.get(ctx, pod, p.ips)
 	if err != nil {
 		return nil, err
 	}
-	src.File = func(volume, path, key string) (string, error) { return volumes.Variable(p.volumes[volume], path, key) }
-	vars, err := src.Vars(pod, c)
+	src.FileValue = func(volume, path, key string) (string, error) {
+		return volumes.ReadEnvFileValue(p.volumes[volume], path, key)
+	}
+	vars, err := src.ContainerVars(pod, c)
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +219,7 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 	if err := volumevalidation.ValidatePathNoBacksteps(sub); err != nil {
 		return nil, fmt.Errorf("unable to provision SubPath `%s`: %w", sub, err)
 	}
-	mount.HostPath, err = g.volumes.Subpath(pod, c.Name, i, m.Name, volume, sub)
+	mount.HostPath, err = g.volumes.PrepareSubpath(pod, c.Name, i, m.Name, volume, sub)
 	return mount, err
 }
 

@@ -66,7 +66,7 @@ func lives() []life {
 			return pod
 		},
 		live: func(b *bench) {
-			b.within(time.Minute, "in back-off", func() bool { return b.images.Pulls() > 1 })
+			b.within(time.Minute, "in back-off", func() bool { return b.images.PullCount() > 1 })
 			b.images.Publish("later:latest")
 			b.within(10*time.Minute, "running", b.running)
 			b.exits("a", 3)
@@ -106,7 +106,7 @@ func (l life) run(t *testing.T, death int) int {
 	b.client.PrependReactor("*", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		switch a.GetVerb() {
 		case "patch", "delete": // what the kubelet does to a pod
-			err := b.runtime.Boundary()
+			err := b.runtime.PassBoundary()
 			return err != nil, nil, err
 		}
 		return false, nil, nil
@@ -118,18 +118,18 @@ func (l life) run(t *testing.T, death int) int {
 	defer func() { b.stop() }()
 	l.live(b)
 	b.sync() // the object is gone
-	b.within(time.Minute, "cleared away", func() bool { return b.runtime.Empty() && b.empty() })
-	if got := b.runtime.Started(); !slices.Equal(got, l.started) {
+	b.within(time.Minute, "cleared away", func() bool { return b.runtime.IsEmpty() && b.empty() })
+	if got := b.runtime.StartedContainers(); !slices.Equal(got, l.started) {
 		t.Errorf("started %q, want %q", got, l.started)
 	}
-	return b.runtime.Boundaries()
+	return b.runtime.BoundaryCount()
 }
 
 // exits ends a container once it runs.
 func (b *bench) exits(name string, code int32) {
 	b.t.Helper()
-	b.within(time.Minute, name+" running", func() bool { return b.runtime.Runs(name) })
-	b.runtime.Exit(name, code)
+	b.within(time.Minute, name+" running", func() bool { return b.runtime.IsRunning(name) })
+	b.runtime.ExitContainer(name, code)
 }
 
 // empty reports whether the node's disk holds nothing of the pod.

@@ -114,7 +114,7 @@ func (d *desiredPod) eviction() *verdict {
 func (d *desiredPod) refresh(kind volumes.Kind, namespace, name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.newest != nil && d.newest.Namespace == namespace && volumes.Uses(d.newest, kind, name) {
+	if d.newest != nil && d.newest.Namespace == namespace && volumes.PodReferences(d.newest, kind, name) {
 		d.stale = true
 		d.changed.Notify()
 	}

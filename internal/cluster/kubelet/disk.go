@@ -126,7 +126,7 @@ func (d podDisk) remove(ctx context.Context, id identity, runtime *kubecontainer
 			return fmt.Errorf("remove the sandbox: %w", err)
 		}
 	}
-	if err := errors.Join(d.volumes.Remove(id.uid), cgroup.Remove(d.runtime.cgroup(id))); err != nil {
+	if err := errors.Join(d.volumes.RemovePodDir(id.uid), cgroup.Remove(d.runtime.cgroup(id))); err != nil {
 		return err
 	}
 	return os.RemoveAll(d.runtime.logDir(id)) // last: by this folder a later process finds the pod (removeOrphans)
@@ -135,7 +135,7 @@ func (d podDisk) remove(ctx context.Context, id identity, runtime *kubecontainer
 // discard removes the volumes and containers of an ended pod to free disk space; its logs stay. It returns the number
 // of removed containers.
 func (d podDisk) discard(ctx context.Context, uid types.UID) (int, error) {
-	if err := d.volumes.Remove(uid); err != nil {
+	if err := d.volumes.RemovePodDir(uid); err != nil {
 		return 0, err
 	}
 	containers, err := d.runtime.containersOf(ctx, uid)
@@ -196,7 +196,7 @@ func fsStats(bytes, inodes uint64) *stats.FsStats {
 }
 
 func folderStats(dir string) (*stats.FsStats, error) {
-	bytes, inodes, err := volumes.Usage(dir)
+	bytes, inodes, err := volumes.DiskUsage(dir)
 	return fsStats(bytes, inodes), err
 }
 

@@ -56,7 +56,7 @@ func TestAPodThatUsesTooMuchOfTheDiskIsEvicted(t *testing.T) {
 					pod.Spec.Containers = append(pod.Spec.Containers, second)
 				}
 				b := newBench(t, pod, 1)
-				b.runtime.Stops, b.runtime.Written = time.Hour, uint64(c.written)
+				b.runtime.StopDelay, b.runtime.WritableLayerBytes = time.Hour, uint64(c.written)
 				newDisk(t, func() bool { return false }, b)
 				b.start()
 				defer b.stop()
@@ -134,7 +134,7 @@ func newDisk(t *testing.T, full func() bool, nodes ...*bench) *disk {
 
 // removed reports whether the runtime has no container of a name.
 func (b *bench) removed(name string) bool {
-	config, _ := b.runtime.Container(name)
+	config, _ := b.runtime.ContainerConfig(name)
 	return config == nil
 }
 
@@ -143,7 +143,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 		other := simple(v1.RestartPolicyAlways)
 		other.Name, other.UID = "other", "other"
 		small, large := newBench(t, simple(v1.RestartPolicyAlways), 1), newBench(t, other, 2)
-		small.runtime.Written, large.runtime.Written = 1<<20, 50<<20
+		small.runtime.WritableLayerBytes, large.runtime.WritableLayerBytes = 1<<20, 50<<20
 		var filled atomic.Bool
 		d := newDisk(t, func() bool { return filled.Load() && !large.removed("a") }, small, large)
 		for _, b := range []*bench{small, large} {

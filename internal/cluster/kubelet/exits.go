@@ -16,14 +16,14 @@ import (
 const (
 	pollBusy   = 100 * time.Millisecond // right after a container has exited
 	pollIdle   = time.Second            // like upstream
-	pollQuiet  = 10 * time.Second       // while Config.Exits reports exits
+	pollQuiet  = 10 * time.Second       // while Config.WatchExits reports exits
 	busyPeriod = time.Second
 )
 
 // runtimeWatcher lists the containers of the node periodically, and after exits, to find the pods that have changed.
 type runtimeWatcher struct {
 	runtime *nodeRuntime
-	exits   func(ctx context.Context, exited func(id string)) error // Config.Exits
+	exits   func(ctx context.Context, exited func(id string)) error // Config.WatchExits
 	changed func(types.UID)
 	log     *slog.Logger
 

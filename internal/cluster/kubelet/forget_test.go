@@ -42,11 +42,11 @@ func TestTheProbesOfAContainerEndWhenTheRuntimeNoLongerHasIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		if err := b.runtime.RemoveContainer(t.Context(), containers[0].Id); err != nil {
 			t.Fatal(err)
 		}
-		b.within(5*time.Second, "running again", func() bool { return b.runtime.Runs("a") })
+		b.within(5*time.Second, "running again", func() bool { return b.runtime.IsRunning("a") })
 		if _, watched := b.k.pods.services.monitor.State(containers[0].Id); watched {
 			t.Error("the removed container is still probed")
 		}

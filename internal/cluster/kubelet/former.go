@@ -13,9 +13,9 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// RemoveSandboxes kills the pods of a node without a kubelet, and removes their containers, sandboxes and cgroups. The
-// arguments are those of its former Config.
-func RemoveSandboxes(ctx context.Context, service internalapi.RuntimeService, node, stateDir, cgroupRoot string,
+// RemoveNodeSandboxes kills the pods of a node without a kubelet, and removes their containers, sandboxes and cgroups.
+// The arguments are those of its former Config.
+func RemoveNodeSandboxes(ctx context.Context, service internalapi.RuntimeService, node, stateDir, cgroupRoot string,
 	log *slog.Logger) error {
 	runtime := &nodeRuntime{RuntimeService: service, node: node, cgroupRoot: cgroupRoot}
 	sandboxes, err := runtime.sandboxes(ctx)

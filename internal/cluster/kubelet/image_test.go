@@ -42,7 +42,7 @@ var buildPod = sync.OnceValues(func() ([]byte, error) {
 	return os.ReadFile(dir + "/pod")
 })
 
-func loadPodImage(t *testing.T, w *containerdtest.World) {
+func loadPodImage(t *testing.T, w *containerdtest.Env) {
 	t.Helper()
 	program, err := buildPod()
 	if err != nil {
@@ -120,7 +120,7 @@ func (l *links) Attach(_ context.Context, r cni.Request) (*cni.Result, error) {
 	if r.HostNetwork {
 		return &cni.Result{Interfaces: []cni.Interface{{Name: r.IfName, Sandbox: r.Netns}},
 				IPs: []cni.IP{{Address: "127.0.0.1/32", Interface: &index}}},
-			cni.BindNode(r.Netns, l.node.Path())
+			cni.BindNodeNetns(r.Netns, l.node.Path())
 	}
 	l.mu.Lock()
 	l.next++
@@ -144,7 +144,7 @@ func (l *links) Attach(_ context.Context, r cni.Request) (*cni.Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = netns.At(r.Netns).Do(func() error {
+	err = netns.FromPath(r.Netns).Do(func() error {
 		eth, err := netlink.LinkByName(peer)
 		if err != nil {
 			return err

@@ -22,16 +22,16 @@ func withImageVolume(image string) *v1.Pod {
 func TestAnImageIsMountedAsAReadOnlyVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, withImageVolume("files"), 1)
-		b.runtime.Release = "v2.2.0"
+		b.runtime.RuntimeVersion = "v2.2.0"
 		b.start()
 		defer b.stop()
 		b.within(10*time.Second, "waiting for the image of the volume", func() bool {
 			return b.events.count(`Failed: Failed to pull image "files"`) > 0
 		})
 		b.images.Publish("files:latest")
-		b.k.ImagesLoaded([]string{"docker.io/library/files:latest"})
+		b.k.NotifyImagesLoaded([]string{"docker.io/library/files:latest"})
 		b.within(time.Second, "running", b.running)
-		config, _ := b.runtime.Container("a")
+		config, _ := b.runtime.ContainerConfig("a")
 		for _, m := range config.Mounts {
 			if m.ContainerPath == "/site" {
 				if m.GetImage().GetImage() != "files:latest" || m.ImageSubPath != "html" || m.HostPath != "" || !m.Readonly {
@@ -54,7 +54,7 @@ func TestAnImageVolumeNeedsANewEnoughRuntime(t *testing.T) {
 			pod := withImageVolume("image")
 			pod.Spec.Containers[0].VolumeMounts[0].SubPath = c.subPath
 			b := newBench(t, pod, 1)
-			b.runtime.Release = c.release
+			b.runtime.RuntimeVersion = c.release
 			b.start()
 			defer b.stop()
 			b.within(10*time.Second, c.event, func() bool { return b.events.count(c.event) > 0 })

@@ -67,25 +67,25 @@ type Config struct {
 	Images  internalapi.ImageManagerService
 	// Registries, optional, are the runtime's settings for mirrors and private CAs.
 	Registries Registries
-	// Exits, optional, calls exited with the ID of each container that exits, and returns when its connection breaks: see
-	// containerd.Daemon. Without it, an exit is noticed within a second.
-	Exits func(ctx context.Context, exited func(id string)) error
+	// WatchExits, optional, calls exited with the ID of each container that exits, and returns when its connection breaks:
+	// see containerd.Daemon. Without it, an exit is noticed within a second.
+	WatchExits func(ctx context.Context, exited func(id string)) error
 
-	// Withdrawn, optional, returns nil when no node sends new connections to a pod that is being deleted, at once
+	// WaitPodWithdrawn, optional, returns nil when no node sends new connections to a pod that is being deleted, at once
 	// for a pod that no Service selects, and an error when ctx ends before.
-	Withdrawn func(ctx context.Context, namespace, name string) error
-	// Settled, optional, returns when the data path of every node has applied the state of the API. Right after a start,
-	// the data path still has the state of an earlier process. Settled is called once.
-	Settled func(ctx context.Context) error
+	WaitPodWithdrawn func(ctx context.Context, namespace, name string) error
+	// WaitDataplaneSynced, optional, returns when the data path of every node has applied the state of the API. Right
+	// after a start, the data path still has the state of an earlier process. Settled is called once.
+	WaitDataplaneSynced func(ctx context.Context) error
 
 	ClusterDNS     []netip.Addr
 	ClusterDomain  string
 	HostResolvConf string // optional: /etc/resolv.conf
 
-	Serving  func() *tls.Certificate // for the node's address and name
-	ClientCA *x509.CertPool          // of client certificates; those of system:masters may do everything here
+	ServingCert func() *tls.Certificate // for the node's address and name
+	ClientCA    *x509.CertPool          // of client certificates; those of system:masters may do everything here
 
-	Volumes    folders.Dir // of persistent volumes; may be all nodes'
+	VolumeDir  folders.Dir // of persistent volumes; may be all nodes'
 	StateDir   string      // pods' volumes and files, a folder per pod; the node's alone
 	PodLogsDir string      // pods' logs; the node's alone
 	// ManifestDir holds the manifests of static pods. It is created if missing. Optional: by default it is "manifests" in
@@ -96,10 +96,10 @@ type Config struct {
 
 	Evictor *Evictor // optional: without it, no pod is evicted for its disk usage
 
-	// CannotStart, optional, is called every few seconds with the reason why no pod can start, or with nil.
-	CannotStart func(error)
-	// RuntimeDirs and RuntimePrograms, optional, are what the runtime writes to and runs for every pod.
-	RuntimeDirs, RuntimePrograms []string
+	// OnStartCheck, optional, is called every few seconds with the reason why no pod can start, or with nil.
+	OnStartCheck func(error)
+	// RuntimeDirs and RuntimeBinaries, optional, are what the runtime writes to and runs for every pod.
+	RuntimeDirs, RuntimeBinaries []string
 
 	LeaseInterval time.Duration // optional: 3 s. The node controller allows a few of them to be missed
 	Log           *slog.Logger
@@ -142,16 +142,26 @@ func New(cfg Config) (*Kubelet, error) {
 	admission.node, admission.admitted = node.get, pods.admitted
 	pods.services = newPodServices(cfg, runtime, capacity, recorder, begun)
 	pods.services.admission, pods.services.mirrors, pods.services.leaving = admission, mirrors, &node.leaving
-	pods.services.cgroups = &podCgroups{cgroup.Set, cgroup.Get, meter.Read}
-	pods.services.monitor.Changed = func(pod *v1.Pod) { pods.sync(pod.UID) }
+	pods.services.cgroups = &podCgroups{cgroup.SetLimits, cgroup.GetLimits, meter.Read}
+	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.sync(pod.UID) }
 	return &Kubelet{
-		cfg: cfg, recorder: recorder, node: node, pods: pods, mirrors: mirrors,
-		statics: newStaticPods(cfg, node, pods, mirrors, recorder),
+		cfg:      cfg,
+		recorder: recorder,
+		node:     node,
+		pods:     pods,
+		mirrors:  mirrors,
+		statics:  newStaticPods(cfg, node, pods, mirrors, recorder),
 		usage: &usageStats{
 			pods: pods, runtime: runtime, node: cfg.NodeName, memory: capacity.Memory().Value(), stateDir: cfg.StateDir,
 			begun: begun, ofPods: usage.Sampler{Read: meter.Read}, ofContainers: usage.Sampler{Read: meter.Read},
 		},
-		watcher: &runtimeWatcher{runtime: runtime, exits: cfg.Exits, changed: pods.sync, log: cfg.Log, exited: wake.New()},
+		watcher: &runtimeWatcher{
+			runtime: runtime,
+			exits:   cfg.WatchExits,
+			changed: pods.sync,
+			log:     cfg.Log,
+			exited:  wake.New(),
+		},
 	}, nil
 }
 
@@ -178,23 +188,29 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	begun time.Time) *podServices {
 	memory := *capacity.Memory()
 	tokens, certificates := newTokens(cfg.Client), newCertificates(cfg.Client, cfg.NodeName, recorder)
-	volumes := volumes.Volumes{Dir: podsDir(cfg.StateDir), Token: tokens.get, Memory: memory, Client: cfg.Client,
-		Folders: cfg.Volumes, Certificates: certificates}
+	volumes := volumes.Volumes{
+		Dir:            podsDir(cfg.StateDir),
+		RequestToken:   tokens.get,
+		NodeMemory:     memory,
+		Client:         cfg.Client,
+		ProvisionedDir: cfg.VolumeDir,
+		Certificates:   certificates,
+	}
 	monitor := &probe.Monitor{
 		Prober: probe.Prober{Dial: cfg.Netns.DialContext, Exec: runtime.exec},
-		Event: func(c probe.Container, kind, reason, message string) {
+		RecordEvent: func(c probe.Container, kind, reason, message string) {
 			recorder.container(c.Pod, c.Spec, kind, reason, message)
 		},
 	}
 	hooks := &hookRunner{runtime, cfg.Netns.DialContext, cfg.Addresses[0].String(), recorder}
 	stopper := &containerStopper{runtime: runtime, monitor: monitor, hooks: hooks, recorder: recorder, log: cfg.Log,
-		begun: begun, withdrawn: cfg.Withdrawn, settled: cfg.Settled}
+		begun: begun, withdrawn: cfg.WaitPodWithdrawn, settled: cfg.WaitDataplaneSynced}
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
 	configs := &podConfigs{
 		client: cfg.Client, runtime: runtime, images: images, volumes: volumes, domain: cfg.ClusterDomain,
 		seccompDir: cfg.SeccompDir, nodeIsHost: cfg.Netns.IsHost(), memory: memory.Value(),
-		ids: usableIDs{idmap.Read(idmap.Users), idmap.Read(idmap.Groups)},
+		ids: usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
 		dns: podResolvers{dns.NewConfigurer(recorder, recorder.node, netIPs(cfg.Addresses), netIPs(cfg.ClusterDNS),
 			cfg.ClusterDomain, cfg.HostResolvConf), resolvedConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
 		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
@@ -218,9 +234,10 @@ func netIPs(addrs []netip.Addr) (ips []net.IP) {
 // the Node has the status of an earlier process.
 func (k *Kubelet) Registered() <-chan struct{} { return k.node.registered }
 
-// SetLeaving marks the node as being stopped, or undoes that. While it is set, the node and its pods run on but are not
-// ready, so that they get no new connections. SetLeaving returns at once; the API is updated a moment later.
-func (k *Kubelet) SetLeaving(leaving bool) {
+// SetShuttingDown marks the node as being stopped, or undoes that. While it is set, the node and its pods run on but
+// are not ready, so that they get no new connections. SetShuttingDown returns at once; the API is updated a moment
+// later.
+func (k *Kubelet) SetShuttingDown(leaving bool) {
 	k.node.leaving.Store(leaving)
 	k.node.stale.Notify()
 	for _, w := range k.pods.all() {
@@ -228,9 +245,9 @@ func (k *Kubelet) SetLeaving(leaving bool) {
 	}
 }
 
-// ImagesLoaded starts containers at once that wait for one of these images (full names). Otherwise, a user who has just
-// loaded an image would wait for the end of a back-off, up to five minutes. It is safe for concurrent use.
-func (k *Kubelet) ImagesLoaded(refs []string) {
+// NotifyImagesLoaded starts containers at once that wait for one of these images (full names). Otherwise, a user who
+// has just loaded an image would wait for the end of a back-off, up to five minutes. It is safe for concurrent use.
+func (k *Kubelet) NotifyImagesLoaded(refs []string) {
 	for _, w := range k.pods.all() {
 		w.desired.offer(refs)
 	}
@@ -270,9 +287,9 @@ func (k *Kubelet) serve(ctx context.Context, listener net.Listener) {
 		*podWorkers
 		*usageStats
 	}{k.pods, k.usage}
-	s := server.Server{Pods: pods, Runtime: k.cfg.Runtime, LogDir: k.cfg.PodLogsDir, Node: k.cfg.NodeName,
-		API: k.cfg.Client, Log: k.cfg.Log}
-	err := s.Serve(ctx, listener, k.cfg.Serving, k.cfg.ClientCA)
+	s := server.Server{Pods: pods, Runtime: k.cfg.Runtime, LogDir: k.cfg.PodLogsDir, NodeName: k.cfg.NodeName,
+		Client: k.cfg.Client, Log: k.cfg.Log}
+	err := s.Serve(ctx, listener, k.cfg.ServingCert, k.cfg.ClientCA)
 	if err != nil {
 		k.cfg.Log.Error("the kubelet's HTTPS server failed", "error", err)
 	}
@@ -354,16 +371,16 @@ func (k *Kubelet) joinEvictor(ctx context.Context) {
 	}
 }
 
-// Remove removes the StateDir of a stopped kubelet without running containers. In contrast to os.RemoveAll, it unmounts
-// the pods' volumes first.
-func Remove(stateDir string) error {
+// RemoveStateDir removes the StateDir of a stopped kubelet without running containers. In contrast to os.RemoveAll, it
+// unmounts the pods' volumes first.
+func RemoveStateDir(stateDir string) error {
 	v := volumes.Volumes{Dir: podsDir(stateDir)}
 	pods, err := os.ReadDir(v.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	for _, pod := range pods {
-		if err := v.Remove(types.UID(pod.Name())); err != nil {
+		if err := v.RemovePodDir(types.UID(pod.Name())); err != nil {
 			return fmt.Errorf("remove the volumes of pod %s: %w", pod.Name(), err)
 		}
 	}

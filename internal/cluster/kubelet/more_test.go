@@ -110,13 +110,13 @@ func (w *world) logFile(podName string) string {
 // virtualNode is a namespace with an address of its own.
 func virtualNode(t *testing.T) netns.NS {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	path := "/run/netns/kubelettest"
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { netns.Delete(path) })
-	ns := netns.At(path)
+	ns := netns.FromPath(path)
 	err := ns.Do(func() error {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {

@@ -51,7 +51,7 @@ type nodeObject struct {
 
 	registered chan struct{}           // closed when the status was first written
 	written    atomic.Pointer[v1.Node] // the last version that was written
-	leaving    atomic.Bool             // see Kubelet.SetLeaving
+	leaving    atomic.Bool             // see Kubelet.SetShuttingDown
 	stale      wake.Signal
 }
 

@@ -193,7 +193,7 @@ func wrong(c *v1.Container, s *kubecontainer.Status, probes states, kind string)
 	switch {
 	case !ok || state.Alive:
 		return "", killedOtherwise, false
-	case state.Failed == "Startup":
+	case state.FailedProbe == "Startup":
 		return fmt.Sprintf("%s %s failed startup probe", kind, c.Name), killedByStartup, false
 	}
 	return fmt.Sprintf("%s %s failed liveness probe", kind, c.Name), killedByLiveness, false

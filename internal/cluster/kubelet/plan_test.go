@@ -179,9 +179,9 @@ func TestPlan(t *testing.T) {
 			states := func(id string) (probe.State, bool) {
 				switch {
 				case slices.Contains(strings.Fields(c.probes), id+":dead"):
-					return probe.State{Started: true, Failed: "Liveness"}, true
+					return probe.State{Started: true, FailedProbe: "Liveness"}, true
 				case slices.Contains(strings.Fields(c.probes), id+":unstarted"):
-					return probe.State{Failed: "Startup"}, true
+					return probe.State{FailedProbe: "Startup"}, true
 				case slices.Contains(strings.Fields(c.probes), id+":starting"):
 					return probe.State{Alive: true}, true
 				}
@@ -196,7 +196,7 @@ func TestPlan(t *testing.T) {
 
 func TestPlanSaysWhyItKills(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
-	dead := func(string) (probe.State, bool) { return probe.State{Failed: "Liveness"}, true }
+	dead := func(string) (probe.State, bool) { return probe.State{FailedProbe: "Liveness"}, true }
 	a := plan(pod, observed(pod, "a:running"), dead)
 	if want := "Container a failed liveness probe, will be restarted"; a.kill[0].message != want ||
 		a.kill[0].reason != killedByLiveness {

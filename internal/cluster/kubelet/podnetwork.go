@@ -15,7 +15,7 @@ import (
 // PodNetwork holds the paths that make up the network of a running pod.
 type PodNetwork struct {
 	Netns, ResolvConf, Hosts string
-	Tables                   string // the folder that the pod sees as /proc/net
+	ProcNetDir               string // the folder that the pod sees as /proc/net
 }
 
 // PodNetwork finds the network of a pod that runs on this node.
@@ -45,6 +45,6 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}
 	proc := "/proc/" + strconv.Itoa(sandbox.Pid)
-	return PodNetwork{Netns: proc + "/ns/net", ResolvConf: proc + "/root/etc/resolv.conf", Tables: proc + "/net",
+	return PodNetwork{Netns: proc + "/ns/net", ResolvConf: proc + "/root/etc/resolv.conf", ProcNetDir: proc + "/net",
 		Hosts: filepath.Join(podsDir(k.cfg.StateDir), string(identityOf(sandboxes[0].Labels).uid), "etc-hosts")}, nil
 }

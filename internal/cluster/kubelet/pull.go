@@ -39,7 +39,7 @@ const (
 // pullNotice is how long a failed pull shows as ErrImagePull before it shows as ImagePullBackOff.
 const pullNotice = 2 * time.Second
 
-// Registries are the runtime's settings for registries, see registries.Folder.
+// Registries are the runtime's settings for registries, see registries.HostsDir.
 type Registries interface {
 	// Refresh makes the runtime use the current settings.
 	Refresh()

@@ -128,7 +128,7 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 	if err != nil {
 		return err
 	}
-	if raised := has.Raised(podLimits(pod)); raised != has {
+	if raised := has.Max(podLimits(pod)); raised != has {
 		return r.cgroups.set(r.cgroup, raised)
 	}
 	return nil

@@ -42,7 +42,7 @@ func TestAResizeOfAWholePodReachesTheKernel(t *testing.T) {
 		})
 		whole := path.Join(w.config.CgroupRoot, "pod"+string(p.UID))
 		for _, dir := range []string{whole, path.Join(whole, id)} {
-			got, err := cgroup.Get(dir)
+			got, err := cgroup.GetLimits(dir)
 			if err != nil || got.CPUQuota != c.quota || got.Memory != c.size {
 				t.Errorf("after %s and %s: %s has %+v, %v", c.cpu, c.memory, dir, got, err)
 			}

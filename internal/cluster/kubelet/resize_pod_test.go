@@ -80,7 +80,7 @@ func TestAWholePodGrowsAtOnceAndWithoutARestart(t *testing.T) {
 		b.wish("800m", "128Mi")
 		b.sync()
 		b.within(time.Second, "resized", b.shares("800m", "128Mi"))
-		if n := len(b.runtime.Started()); n != 1 {
+		if n := len(b.runtime.StartedContainers()); n != 1 {
 			t.Errorf("%d containers were started", n)
 		}
 		if b.events.count("ResizeStarted") != 1 || b.events.count("ResizeCompleted") != 1 {
@@ -110,11 +110,11 @@ func TestAContainerWithoutALimitFollowsItsPods(t *testing.T) {
 				b.wish("800m", "128Mi")
 				b.sync()
 				b.within(time.Second, "resized", b.shares("800m", "128Mi"))
-				config, _ := b.runtime.Container("a")
+				config, _ := b.runtime.ContainerConfig("a")
 				if r := config.Linux.Resources; r.CpuQuota != c.quota || r.MemoryLimitInBytes != c.memory {
 					t.Errorf("the container has %v", r)
 				}
-				if n := b.runtime.Calls("UpdateContainerResources"); int64(n) != c.updates {
+				if n := b.runtime.CallCount("UpdateContainerResources"); int64(n) != c.updates {
 					t.Errorf("%d updates", n)
 				}
 			})
@@ -129,13 +129,13 @@ func TestAContainerThatWantsARestartHasItForItsPodsLimit(t *testing.T) {
 		b.wish("800m", "64Mi")
 		b.sync()
 		b.within(time.Second, "resized", b.shares("800m", "64Mi"))
-		if n := len(b.runtime.Started()); n != 1 {
+		if n := len(b.runtime.StartedContainers()); n != 1 {
 			t.Errorf("a change of CPU started %d containers", n)
 		}
 		b.wish("800m", "128Mi")
 		b.sync()
 		b.within(time.Minute, "restarted",
-			func() bool { return b.shares("800m", "128Mi")() && len(b.runtime.Started()) == 2 })
+			func() bool { return b.shares("800m", "128Mi")() && len(b.runtime.StartedContainers()) == 2 })
 	})
 }
 
@@ -147,7 +147,7 @@ func TestAContainerNeverHasMoreThanItsPod(t *testing.T) {
 		b.k.pods.services.cgroups.usage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
 		limit := b.k.pods.services.cgroups.set
 		b.k.pods.services.cgroups.set = func(path string, l cgroup.Limits) error {
-			config, _ := b.runtime.Container("a")
+			config, _ := b.runtime.ContainerConfig("a")
 			if r := config.Linux.Resources; r.MemoryLimitInBytes > min(b.share().Memory, l.Memory) ||
 				r.CpuQuota > min(b.share().CPUQuota, l.CPUQuota) {
 				t.Errorf("the pod goes from %+v to %+v when the container has %v", b.share(), l, r)
@@ -184,10 +184,10 @@ func TestMemoryInUseIsNotTakenFromAPod(t *testing.T) {
 			t.Errorf("told %q", m)
 		}
 		since := b.progress().LastTransitionTime
-		b.runtime.Exit("a", 1) // what starts again takes nothing away either
+		b.runtime.ExitContainer("a", 1) // what starts again takes nothing away either
 		b.within(time.Minute, "restarted", b.restartedTo(1))
 		b.stop()
-		b.runtime.Revive()
+		b.runtime.EndCrash()
 		b.build()
 		b.k.pods.services.cgroups.usage = used // as for the life before
 		b.start()
@@ -215,7 +215,7 @@ func TestANewLifeSetsAPodsLimitsOnceAndSaysNothing(t *testing.T) {
 			Memory: 128 << 20})
 		events, writes := b.events.count(""), len(b.writes())
 		b.stop()
-		b.runtime.Revive()
+		b.runtime.EndCrash()
 		b.build()
 		b.k.pods.services.cgroups.usage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
 		b.limits = nil
@@ -224,7 +224,7 @@ func TestANewLifeSetsAPodsLimitsOnceAndSaysNothing(t *testing.T) {
 		if !b.shares("500m", "64Mi")() || len(b.limits) != 2 { // raised, then as it is to be
 			t.Errorf("the pod was given %+v", b.limits)
 		}
-		if b.events.count("") != events || len(b.writes()) != writes || b.runtime.Calls("UpdateContainerResources") != 0 {
+		if b.events.count("") != events || len(b.writes()) != writes || b.runtime.CallCount("UpdateContainerResources") != 0 {
 			t.Errorf("events %q, writes %+v", b.events.texts[events:], b.writes()[writes:])
 		}
 	})

@@ -56,7 +56,7 @@ func (b *bench) ask(cpu, memory string) {
 func (b *bench) has(cpu, memory string) func() bool {
 	return func() bool {
 		s := b.pod().Status.ContainerStatuses[0]
-		config, _ := b.runtime.Container("a")
+		config, _ := b.runtime.ContainerConfig("a")
 		want := list(cpu, memory)
 		return s.State.Running != nil && s.Resources.Limits.Memory().Cmp(*want.Memory()) == 0 &&
 			s.Resources.Requests.Cpu().Cmp(*want.Cpu()) == 0 &&
@@ -74,7 +74,7 @@ func TestAResizeNeedsNoRestart(t *testing.T) {
 		defer func() { b.stop() }()
 		b.ask("200m", "128Mi")
 		b.within(time.Second, "resized", b.has("200m", "128Mi"))
-		if n := len(b.runtime.Started()); n != 1 {
+		if n := len(b.runtime.StartedContainers()); n != 1 {
 			t.Errorf("%d containers were started", n)
 		}
 		if got := b.limits[len(b.limits)-1]; got.CPUShares != 204 || got.Memory != 128<<20 {
@@ -90,7 +90,7 @@ func TestAResizeNeedsNoRestart(t *testing.T) {
 		}
 		b.rebirth() // which knows what the container has by now
 		time.Sleep(2 * time.Second)
-		if n := b.runtime.Calls("UpdateContainerResources"); n != 1 || !b.has("200m", "128Mi")() {
+		if n := b.runtime.CallCount("UpdateContainerResources"); n != 1 || !b.has("200m", "128Mi")() {
 			t.Errorf("%d updates, status %+v", n, b.pod().Status.ContainerStatuses[0].Resources)
 		}
 	})
@@ -102,12 +102,12 @@ func TestAResizeRestartsWhoWantsIt(t *testing.T) {
 		defer b.stop()
 		b.ask("200m", "64Mi")
 		b.within(time.Second, "resized", b.has("200m", "64Mi"))
-		if n := len(b.runtime.Started()); n != 1 {
+		if n := len(b.runtime.StartedContainers()); n != 1 {
 			t.Errorf("a change of CPU started %d containers", n)
 		}
 		b.ask("200m", "128Mi")
 		b.within(time.Minute, "resized", b.has("200m", "128Mi"))
-		if n := len(b.runtime.Started()); n != 2 {
+		if n := len(b.runtime.StartedContainers()); n != 2 {
 			t.Errorf("a change of memory: %d containers, want a second", n)
 		}
 	})
@@ -120,7 +120,7 @@ func TestAResizeBeyondTheNodeIsInfeasible(t *testing.T) {
 		b.ask("100", "128Mi")
 		b.within(time.Second, "told", b.pending(v1.PodReasonInfeasible))
 		b.rebirth() // the wish is not the promise
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		time.Sleep(time.Minute)
 		if !b.has("100m", "64Mi")() || !b.pending(v1.PodReasonInfeasible)() {
 			t.Errorf("started again it has %+v", b.pod().Status)
@@ -162,7 +162,7 @@ func TestMemoryInUseIsNotTakenAway(t *testing.T) {
 		progress := func() v1.PodCondition { return conditionOf(b.pod().Status, v1.PodResizeInProgress) }
 		b.ask("100m", "40Mi")
 		b.within(time.Second, "told", func() bool { return progress().Reason == v1.PodReasonError })
-		if n := b.runtime.Calls("UpdateContainerResources"); n != 0 {
+		if n := b.runtime.CallCount("UpdateContainerResources"); n != 0 {
 			t.Errorf("%d updates", n)
 		}
 		b.ask("100m", "60Mi")

@@ -77,7 +77,7 @@ func (g *podConfigs) resources(pod *v1.Pod, c *v1.Container) *cri.LinuxContainer
 		OomScoreAdj:        int64(qos.GetContainerOOMScoreAdjust(pod, c, g.memory)),
 		MemoryLimitInBytes: has.Limits.Memory().Value(),
 	}
-	if cgroup.Unified() { // the whole container ends when one of its processes is killed for memory
+	if cgroup.IsUnified() { // the whole container ends when one of its processes is killed for memory
 		r.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	return r

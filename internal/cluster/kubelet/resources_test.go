@@ -51,7 +51,7 @@ func TestRequestsAndLimitsBecomeCgroupSettings(t *testing.T) {
 				b.start()
 				defer b.stop()
 				b.within(time.Second, "running", b.running)
-				config, _ := b.runtime.Container("a")
+				config, _ := b.runtime.ContainerConfig("a")
 				if r := config.Linux.Resources; r.CpuShares != c.shares || r.CpuQuota != c.quota ||
 					r.MemoryLimitInBytes != c.memory {
 					t.Errorf("the container has %v", r)
@@ -74,7 +74,7 @@ func TestWhoAsksForLessMemoryThanOthersEndsFirst(t *testing.T) {
 			b.start()
 			defer b.stop()
 			b.within(time.Second, "running", b.running)
-			config, _ := b.runtime.Container("a")
+			config, _ := b.runtime.ContainerConfig("a")
 			score = config.Linux.Resources.OomScoreAdj
 		})
 		return score

@@ -39,11 +39,11 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.Close()
-		before := b.runtime.Calls("ReopenContainerLog")
+		before := b.runtime.CallCount("ReopenContainerLog")
 		if err := rotateLog(t.Context(), b.k.pods.services.runtime, container); err != nil {
 			t.Fatal(err)
 		}
-		if got := b.runtime.Calls("ReopenContainerLog") - before; got != want {
+		if got := b.runtime.CallCount("ReopenContainerLog") - before; got != want {
 			t.Errorf("a log of %d bytes was rotated %d times, want %d", size, got, want)
 		}
 	}
@@ -72,7 +72,7 @@ func TestOldInstancesLeaveNoLogs(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			b.runtime.Exit("a", 1)
+			b.runtime.ExitContainer("a", 1)
 		}
 		b.within(10*time.Minute, "running", b.restartedTo(5))
 		time.Sleep(time.Second)

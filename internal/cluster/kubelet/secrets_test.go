@@ -24,7 +24,7 @@ import (
 // volumes of the other kinds.
 func secretBench(t *testing.T, policy v1.RestartPolicy) (b *bench, volumes string) {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	pod, mode := simple(policy), new(int32(0o644))
 	for name, source := range map[string]v1.VolumeSource{
 		"secret":    {Secret: &v1.SecretVolumeSource{SecretName: "key", DefaultMode: mode}},
@@ -42,7 +42,7 @@ func secretBench(t *testing.T, policy v1.RestartPolicy) (b *bench, volumes strin
 	}
 	t.Cleanup(func() {
 		b.stop()
-		if err := Remove(b.cfg.StateDir); err != nil {
+		if err := RemoveStateDir(b.cfg.StateDir); err != nil {
 			t.Error(err)
 		}
 	})
@@ -76,7 +76,7 @@ func (b *bench) wantFile(path, want string) {
 func (b *bench) unmountAll(volumes string) {
 	b.t.Helper()
 	b.stop()
-	if err := mounts.RemoveBelow(b.cfg.StateDir); err != nil {
+	if err := mounts.UnmountBelow(b.cfg.StateDir); err != nil {
 		b.t.Fatal(err)
 	}
 	if left := entryNames(filepath.Join(volumes, "secret"), b.cfg.Log); len(left) > 0 {
@@ -95,7 +95,7 @@ func TestSecretsAreInMemoryAndComeBackAfterAReboot(t *testing.T) {
 		b.unmountAll(volumes)
 		b.reboot(0)
 		b.within(5*time.Second, "restarted", b.restartedTo(1))
-		config, _ := b.runtime.Container("a")
+		config, _ := b.runtime.ContainerConfig("a")
 		b.wantFile(config.Mounts[0].HostPath, "open")
 		b.unmountAll(volumes)
 	})
@@ -142,9 +142,9 @@ func TestASecretOnTheDiskIsUpdatedWhileItsContainerRunsAndThenMoves(t *testing.T
 		if got, err := inContainer.ReadFile("word"); string(got) != "new" {
 			t.Errorf("the running container reads %q: %v", got, err)
 		}
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		b.within(5*time.Second, "restarted", b.restartedTo(1))
-		config, _ := b.runtime.Container("a")
+		config, _ := b.runtime.ContainerConfig("a")
 		b.wantFile(config.Mounts[0].HostPath, "new")
 		b.unmountAll(volumes)
 	})
@@ -153,7 +153,7 @@ func TestASecretOnTheDiskIsUpdatedWhileItsContainerRunsAndThenMoves(t *testing.T
 func TestAPodThatHasEndedLosesItsVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, volumes := secretBench(t, v1.RestartPolicyNever)
-		b.runtime.Exit("a", 0)
+		b.runtime.ExitContainer("a", 0)
 		b.within(5*time.Second, "succeeded", func() bool { return b.pod().Status.Phase == v1.PodSucceeded })
 		synctest.Wait()
 		if left := entryNames(volumes, b.cfg.Log); len(left) > 0 {
@@ -170,7 +170,7 @@ func TestVolumesAreUnmountedInAStateFolderBehindASymbolicLink(t *testing.T) {
 		if err := os.Symlink(b.cfg.StateDir, link); err != nil || !hasTmpfs(t, dir) {
 			t.Fatalf("no tmpfs to remove: %v", err)
 		}
-		if err := mounts.RemoveBelow(link); err != nil || hasTmpfs(t, dir) {
+		if err := mounts.UnmountBelow(link); err != nil || hasTmpfs(t, dir) {
 			t.Errorf("still mounted: %v", err)
 		}
 	})

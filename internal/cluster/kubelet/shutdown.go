@@ -27,9 +27,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Hold keeps the kubelet from syncing its pods until ctx ends, and returns when no sync is in progress. Containers that
-// stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
-func (k *Kubelet) Hold(ctx context.Context) {
+// PauseSync keeps the kubelet from syncing its pods until ctx ends, and returns when no sync is in progress. Containers
+// that stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
+func (k *Kubelet) PauseSync(ctx context.Context) {
 	k.pods.services.holds.Add(1)
 	context.AfterFunc(ctx, func() {
 		k.pods.services.holds.Add(-1)
@@ -80,28 +80,29 @@ func loadStopSpec(dir string) (spec v1.PodSpec, err error) {
 	return spec, err
 }
 
-// Shutdown stops the pods of a node without the API. The node's kubelet must have ended, or be held by Kubelet.Hold.
+// Shutdown stops the pods of a node without the API. The node's kubelet must have ended, or be held by
+// Kubelet.PauseSync.
 type Shutdown struct {
-	NodeName string
-	Address  netip.Addr
-	Netns    netns.NS
-	StateDir string
-	Runtime  internalapi.RuntimeService
-	Limit    time.Duration             // shortens the grace periods that are longer
-	Warn     func(pod, message string) // is called concurrently
+	NodeName       string
+	Address        netip.Addr
+	Netns          netns.NS
+	StateDir       string
+	Runtime        internalapi.RuntimeService
+	MaxGracePeriod time.Duration             // shortens the grace periods that are longer
+	Warn           func(pod, message string) // is called concurrently
 }
 
 // RunningPod is a pod that a Shutdown has to stop.
 type RunningPod struct {
-	Name  string        // with its namespace
-	Grace time.Duration // within Shutdown.Limit
+	Name        string        // with its namespace
+	GracePeriod time.Duration // within Shutdown.MaxGracePeriod
 
 	pod     *v1.Pod
 	stopper *containerStopper
 }
 
-// Pods lists the pods that have a running container.
-func (s Shutdown) Pods(ctx context.Context) ([]RunningPod, error) {
+// RunningPods lists the pods that have a running container.
+func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 	runtime := &nodeRuntime{RuntimeService: s.Runtime, node: s.NodeName}
 	containers, err := runtime.containers(ctx, &cri.ContainerStateValue{State: cri.ContainerState_CONTAINER_RUNNING})
 	if err != nil {
@@ -121,7 +122,7 @@ func (s Shutdown) Pods(ctx context.Context) ([]RunningPod, error) {
 		if pod.Spec, err = loadStopSpec(volumes.Volumes{Dir: podsDir(s.StateDir)}.PodDir(id.uid)); err != nil {
 			s.Warn(id.String(), fmt.Sprintf("using the default grace period and no hooks, because its own are unknown: %v", err))
 		}
-		period := min(grace(pod, nil, killedOtherwise), s.Limit)
+		period := min(grace(pod, nil, killedOtherwise), s.MaxGracePeriod)
 		pod.DeletionGracePeriodSeconds = new(int64(math.Ceil(period.Seconds()))) // 0 would skip the hooks
 		pods[id] = RunningPod{id.String(), period, pod, stopper}
 	}

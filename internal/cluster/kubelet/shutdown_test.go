@@ -37,7 +37,7 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				pod.Spec.TerminationGracePeriodSeconds = new(int64(50))
 				pod.Spec.Containers[0].Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{Sleep: &v1.SleepAction{Seconds: 5}}}
 				b := newBench(t, pod, 1)
-				b.runtime.Stops = c.needs * time.Second
+				b.runtime.StopDelay = c.needs * time.Second
 				b.start()
 				b.within(time.Second, "running", b.running)
 				if c.unsaved {
@@ -52,13 +52,13 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				b.stop()
 				var warnings []string
 				pods, err := Shutdown{NodeName: "node1", StateDir: b.cfg.StateDir, Runtime: b.runtime,
-					Limit: time.Duration(c.limit * float64(time.Second)),
-					Warn:  func(_, message string) { warnings = append(warnings, message) }}.Pods(t.Context())
+					MaxGracePeriod: time.Duration(c.limit * float64(time.Second)),
+					Warn:           func(_, message string) { warnings = append(warnings, message) }}.RunningPods(t.Context())
 				if err != nil || len(pods) != 1 {
 					t.Fatal(pods, err)
 				}
 				start := time.Now()
-				if err := pods[0].Stop(t.Context()); err != nil || b.runtime.Runs("a") {
+				if err := pods[0].Stop(t.Context()); err != nil || b.runtime.IsRunning("a") {
 					t.Fatalf("the container has not stopped: %v", err)
 				}
 				if took := time.Since(start); took != c.want*time.Second {
@@ -86,11 +86,11 @@ func TestAHeldKubeletNeitherRestartsNorReportsUntilTheLastHoldEnds(t *testing.T)
 		for _, d := range []time.Duration{time.Minute, time.Hour} {
 			ctx, cancel := context.WithTimeout(t.Context(), d)
 			defer cancel()
-			b.k.Hold(ctx)
+			b.k.PauseSync(ctx)
 		}
-		b.runtime.Exit("a", 0)
+		b.runtime.ExitContainer("a", 0)
 		time.Sleep(time.Hour - time.Second)
-		if b.runtime.Runs("a") || !b.restartedTo(0)() {
+		if b.runtime.IsRunning("a") || !b.restartedTo(0)() {
 			t.Errorf("the kubelet has acted: %+v", b.pod().Status)
 		}
 		b.within(2*time.Second, "restarted", b.restartedTo(1))

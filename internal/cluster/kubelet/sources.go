@@ -41,7 +41,7 @@ func (s *podSources) get(ctx context.Context, pod *v1.Pod, ips []string) (env.So
 		}
 	}
 	if pod.Spec.HostNetwork {
-		ips = env.Strings(s.addresses)
+		ips = env.FormatAddrs(s.addresses)
 	}
 	return env.Sources{
 		Services: services, Allocatable: s.capacity, HostIPs: s.addresses, PodIPs: ips,

@@ -53,9 +53,9 @@ func (c *startCheck) check(ctx context.Context) error {
 	return nil
 }
 
-// checkStarts keeps Config.CannotStart informed until ctx ends.
+// checkStarts keeps Config.OnStartCheck informed until ctx ends.
 func (k *Kubelet) checkStarts(ctx context.Context) {
-	if k.cfg.CannotStart == nil {
+	if k.cfg.OnStartCheck == nil {
 		return
 	}
 	trial := trialSandbox{k.pods.services.configs}
@@ -72,7 +72,7 @@ func (k *Kubelet) checkStarts(ctx context.Context) {
 			k.cfg.Log.Error("no pod can start", "error", err)
 		}
 		broken = err != nil
-		k.cfg.CannotStart(err)
+		k.cfg.OnStartCheck(err)
 	}
 }
 
@@ -89,7 +89,7 @@ func (cfg *Config) inspect(ctx context.Context) error {
 	case cfg.Evictor.pressure():
 		return fmt.Errorf("the node has DiskPressure; free some space on the disk of %s", cfg.StateDir)
 	}
-	for _, program := range cfg.RuntimePrograms {
+	for _, program := range cfg.RuntimeBinaries {
 		if _, err := exec.LookPath(program); err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (s trialSandbox) run(ctx context.Context) error {
 		return err
 	}
 	defer s.remove(ctx) // after an error, the next trial removes it
-	if err := cgroup.Set(s.cgroup(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
+	if err := cgroup.SetLimits(s.cgroup(), cgroup.Limits{CPUShares: 1024, CPUPeriod: 100_000}); err != nil {
 		return err
 	}
 	r := s.configs.runtime

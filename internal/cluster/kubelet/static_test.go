@@ -106,7 +106,7 @@ func TestAStaticPodLivesWithItsFile(t *testing.T) {
 		if owner := first.OwnerReferences; len(owner) != 1 || owner[0].Kind != "Node" {
 			t.Errorf("its mirror belongs to %v", owner)
 		}
-		started := len(s.runtime.Started())
+		started := len(s.runtime.StartedContainers())
 
 		if err := s.client.CoreV1().Pods("default").Delete(t.Context(), first.Name, metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
@@ -116,7 +116,7 @@ func TestAStaticPodLivesWithItsFile(t *testing.T) {
 		if second == nil || second.UID == first.UID || second.Status.Phase != v1.PodRunning {
 			t.Errorf("after a deletion of its mirror the API has %v", second)
 		}
-		if n := len(s.runtime.Started()); n != started {
+		if n := len(s.runtime.StartedContainers()); n != started {
 			t.Errorf("a deletion of its mirror started %d containers", n-started)
 		}
 
@@ -128,7 +128,7 @@ func TestAStaticPodLivesWithItsFile(t *testing.T) {
 			third.Status.Phase != v1.PodRunning {
 			t.Errorf("after a change of its file the API has %v", third)
 		}
-		if n := len(s.runtime.Started()); n != started+1 {
+		if n := len(s.runtime.StartedContainers()); n != started+1 {
 			t.Errorf("a change of its file started %d containers, want 1", n-started)
 		}
 
@@ -148,14 +148,14 @@ func TestAnotherLifeAdoptsAStaticPod(t *testing.T) {
 		s := newStatically(t)
 		s.write("image:latest")
 		s.settle()
-		started, before := len(s.runtime.Started()), s.mirror()
+		started, before := len(s.runtime.StartedContainers()), s.mirror()
 		s.stop()
 		s.build()
 		s.k.node.written.Store(roomyNode())
 		s.start()
 		defer s.stop()
 		s.settle()
-		if n := len(s.runtime.Started()); n != started {
+		if n := len(s.runtime.StartedContainers()); n != started {
 			t.Errorf("%d containers were started", n-started)
 		}
 		after := s.mirror()

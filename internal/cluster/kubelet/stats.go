@@ -42,8 +42,8 @@ func (u *usageStats) run(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		pods, containers := u.groups(u.pods.Pods())
-		u.ofPods.Take(time.Now(), pods)
-		u.ofContainers.Take(time.Now(), containers)
+		u.ofPods.SampleAll(time.Now(), pods)
+		u.ofContainers.SampleAll(time.Now(), containers)
 		select {
 		case <-ctx.Done():
 			return
@@ -53,15 +53,15 @@ func (u *usageStats) run(ctx context.Context) {
 }
 
 // groups returns the cgroups of pods and of their running containers.
-func (u *usageStats) groups(pods []*v1.Pod) (ofPods, ofContainers []usage.Group) {
+func (u *usageStats) groups(pods []*v1.Pod) (ofPods, ofContainers []usage.Cgroup) {
 	for _, pod := range pods {
 		if pod.Status.StartTime == nil || terminal(pod.Status.Phase) {
 			continue
 		}
-		ofPods = append(ofPods, usage.Group{Path: u.runtime.cgroup(identify(pod)), Since: pod.Status.StartTime.Time})
+		ofPods = append(ofPods, usage.Cgroup{Path: u.runtime.cgroup(identify(pod)), CreatedAt: pod.Status.StartTime.Time})
 		for _, c := range server.RunningContainers(pod) {
 			ofContainers = append(ofContainers,
-				usage.Group{Path: u.containerCgroup(pod, c), Since: c.State.Running.StartedAt.Time})
+				usage.Cgroup{Path: u.containerCgroup(pod, c), CreatedAt: c.State.Running.StartedAt.Time})
 		}
 	}
 	return ofPods, ofContainers
@@ -81,12 +81,12 @@ func (u *usageStats) Summary() stats.Summary {
 	})
 	ofPods, ofContainers := u.groups(pods)
 	now := time.Now()
-	u.ofPods.Fill(now, ofPods)
-	u.ofContainers.Fill(now, ofContainers)
+	u.ofPods.SampleMissing(now, ofPods)
+	u.ofContainers.SampleMissing(now, ofContainers)
 	summary := stats.Summary{Pods: []stats.PodStats{}}
-	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.ofPods.Total()}}
+	node := usage.Sample{At: now, Usage: cgroup.Usage{CPU: u.ofPods.TotalCPUTime()}}
 	for _, pod := range pods {
-		use, ok := u.ofPods.Last(u.runtime.cgroup(identify(pod)))
+		use, ok := u.ofPods.LastSample(u.runtime.cgroup(identify(pod)))
 		if !ok {
 			continue
 		}
@@ -95,8 +95,8 @@ func (u *usageStats) Summary() stats.Summary {
 		node.Memory += use.Memory
 		node.WorkingSet += use.WorkingSet
 		node.RSS += use.RSS
-		node.Faults += use.Faults
-		node.Major += use.Major
+		node.PageFaults += use.PageFaults
+		node.MajorPageFaults += use.MajorPageFaults
 		if use.At.Before(node.At) {
 			node.At = use.At
 		}
@@ -117,7 +117,7 @@ func (u *usageStats) podStats(pod *v1.Pod, use usage.Sample) stats.PodStats {
 		CPU: cpuStats(use), Memory: memoryStats(use, 0),
 	}
 	for _, c := range server.RunningContainers(pod) {
-		sample, ok := u.ofContainers.Last(u.containerCgroup(pod, c))
+		sample, ok := u.ofContainers.LastSample(u.containerCgroup(pod, c))
 		if !ok {
 			continue
 		}
@@ -141,7 +141,7 @@ func cpuStats(s usage.Sample) *stats.CPUStats {
 func memoryStats(s usage.Sample, limit int64) *stats.MemoryStats {
 	m := &stats.MemoryStats{
 		Time: metav1.NewTime(s.At), UsageBytes: &s.Memory, WorkingSetBytes: &s.WorkingSet, RSSBytes: &s.RSS,
-		PageFaults: &s.Faults, MajorPageFaults: &s.Major,
+		PageFaults: &s.PageFaults, MajorPageFaults: &s.MajorPageFaults,
 	}
 	if limit > 0 {
 		left := uint64(limit) - min(uint64(limit), s.WorkingSet)

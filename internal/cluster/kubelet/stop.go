@@ -49,8 +49,8 @@ type containerStopper struct {
 	log      *slog.Logger
 	begun    time.Time // start of this process's kubelet
 
-	withdrawn func(ctx context.Context, namespace, name string) error // Config.Withdrawn
-	settled   func(ctx context.Context) error                         // Config.Settled
+	withdrawn func(ctx context.Context, namespace, name string) error // Config.WaitPodWithdrawn
+	settled   func(ctx context.Context) error                         // Config.WaitDataplaneSynced
 	settle    sync.Once
 
 	hookFailed func(pod *v1.Pod, failure string) // optional: gets the cause, which the Event leaves out
@@ -79,7 +79,7 @@ func (s *containerStopper) stop(ctx context.Context, pod *v1.Pod, a killAction, 
 	if message == "" {
 		message = "Stopping container " + a.container.Name
 	}
-	s.monitor.Terminating(a.id.ID)
+	s.monitor.MarkTerminating(a.id.ID)
 	s.recorder.container(pod, a.container, v1.EventTypeNormal, events.KillingContainer, message)
 	start := time.Now()
 	if a.container.Lifecycle != nil && a.container.Lifecycle.PreStop != nil && left > 0 {

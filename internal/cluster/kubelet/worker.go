@@ -49,8 +49,8 @@ type podServices struct {
 	recorder  *recorder
 	log       *slog.Logger
 	hostIPs   []netip.Addr
-	leaving   *atomic.Bool // see Kubelet.SetLeaving
-	holds     atomic.Int32 // see Kubelet.Hold
+	leaving   *atomic.Bool // see Kubelet.SetShuttingDown
+	holds     atomic.Int32 // see Kubelet.PauseSync
 
 	certificates  *certificates
 	sandboxFailed atomic.Bool // see startCheck
@@ -287,7 +287,7 @@ func (w *worker) end(ctx context.Context, runtime *kubecontainer.PodStatus, why 
 		_, err := w.disk.discard(ctx, w.id.uid)
 		return err
 	}
-	return w.volumes.Release(w.id.uid)
+	return w.volumes.RemoveVolumes(w.id.uid)
 }
 
 // live reports whether a container runs or a sandbox is up.

@@ -158,7 +158,7 @@ func (b *bench) sync() {
 // has left.
 func (b *bench) rebirth() {
 	b.stop()
-	b.runtime.Revive()
+	b.runtime.EndCrash()
 	b.build()
 	b.start()
 	b.k.pods.removeOrphans(b.ctx)
@@ -226,7 +226,7 @@ func TestBackOffOfRestartsDoublesFrom10To300Seconds(t *testing.T) {
 		for i, seconds := range want {
 			b.within(time.Second, "running", b.restartedTo(int32(i)))
 			ended := time.Now()
-			b.runtime.Exit("a", 1)
+			b.runtime.ExitContainer("a", 1)
 			b.within(400*time.Second, "restarted", b.restartedTo(int32(i)+1))
 			if took := time.Since(ended); took < seconds*time.Second || took > seconds*time.Second+2*time.Second {
 				t.Errorf("restart %d took %v, want %ds", i+1, took, seconds)
@@ -234,7 +234,7 @@ func TestBackOffOfRestartsDoublesFrom10To300Seconds(t *testing.T) {
 		}
 		time.Sleep(11 * time.Minute) // quiet
 		ended := time.Now()
-		b.runtime.Exit("a", 1)
+		b.runtime.ExitContainer("a", 1)
 		b.within(5*time.Second, "restarted at once after a quiet time", b.restartedTo(int32(len(want))+1))
 		t.Logf("after a quiet time it took %v", time.Since(ended))
 	})
@@ -257,7 +257,7 @@ func TestBackOffOfPullsDoublesFrom10To300Seconds(t *testing.T) {
 		defer b.stop()
 		var at []int
 		for len(at) < 8 {
-			n := b.images.Pulls()
+			n := b.images.PullCount()
 			if n > len(at) {
 				at = append(at, int(time.Since(start).Seconds()))
 			}
@@ -278,19 +278,19 @@ func TestAPodComesUpAndGoesAwayInSpiteOfFaults(t *testing.T) {
 				pod := simple(v1.RestartPolicyAlways)
 				pod.Spec.InitContainers = []v1.Container{{Name: "i", Image: "image"}}
 				b := newBench(t, pod, seed)
-				b.runtime.Faults = 0.2
+				b.runtime.FailureRate = 0.2
 				b.start()
 				defer b.stop()
 				b.within(10*time.Minute, "in its init container", func() bool {
 					s := b.pod().Status.InitContainerStatuses
 					return len(s) == 1 && s[0].State.Running != nil
 				})
-				b.runtime.Exit("i", 0)
+				b.runtime.ExitContainer("i", 0)
 				b.within(10*time.Minute, "running", b.running)
 				b.delete(5)
 				b.within(30*time.Minute, "gone", b.gone)
 				b.sync()
-				for deadline := time.Now().Add(30 * time.Minute); !b.runtime.Empty(); time.Sleep(time.Second) {
+				for deadline := time.Now().Add(30 * time.Minute); !b.runtime.IsEmpty(); time.Sleep(time.Second) {
 					if time.Now().After(deadline) {
 						t.Fatal("the runtime still has something")
 					}
@@ -305,7 +305,7 @@ func TestAContainerThatStopsInTimeIsNotKilled(t *testing.T) {
 		t.Run(fmt.Sprint("stops after ", stops), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newBench(t, simple(v1.RestartPolicyAlways), 1)
-				b.runtime.Stops = stops
+				b.runtime.StopDelay = stops
 				b.start()
 				defer b.stop()
 				b.within(time.Second, "running", b.running)
@@ -315,7 +315,7 @@ func TestAContainerThatStopsInTimeIsNotKilled(t *testing.T) {
 				if took := time.Since(start); took < min(stops, 5*time.Second) || took > min(stops, 5*time.Second)+time.Second {
 					t.Errorf("it took %v", took)
 				}
-				if codes := b.runtime.Codes(); !slices.Equal(codes, []int32{want}) {
+				if codes := b.runtime.ExitCodes(); !slices.Equal(codes, []int32{want}) {
 					t.Errorf("exit codes %v, want %d", codes, want)
 				}
 			})
@@ -330,7 +330,7 @@ func TestAHookThatHangsEndsWithItsPod(t *testing.T) {
 		b := newBench(t, pod, 1)
 		b.start()
 		defer b.stop()
-		b.within(time.Second, "started", func() bool { return b.runtime.Runs("a") })
+		b.within(time.Second, "started", func() bool { return b.runtime.IsRunning("a") })
 		b.delete(5)
 		b.within(10*time.Second, "gone", b.gone)
 	})
@@ -339,7 +339,7 @@ func TestAHookThatHangsEndsWithItsPod(t *testing.T) {
 func TestAGraceThatBeganInAnEarlierLifeGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, simple(v1.RestartPolicyAlways), 1)
-		b.runtime.Stops = time.Hour
+		b.runtime.StopDelay = time.Hour
 		b.start()
 		defer func() { b.stop() }()
 		b.within(time.Second, "running", b.running)
@@ -397,14 +397,14 @@ func TestAPodWhoseImageIsLoadedStartsAtOnce(t *testing.T) {
 		b.start()
 		defer b.stop()
 		time.Sleep(5 * time.Minute)
-		pulls := b.images.Pulls()
+		pulls := b.images.PullCount()
 		b.images.Publish("late:latest")
-		b.k.ImagesLoaded([]string{"docker.io/library/other:latest"})
+		b.k.NotifyImagesLoaded([]string{"docker.io/library/other:latest"})
 		time.Sleep(time.Second)
-		if n := b.images.Pulls(); n != pulls || b.running() {
+		if n := b.images.PullCount(); n != pulls || b.running() {
 			t.Errorf("another image was loaded, and it was pulled %d times more", n-pulls)
 		}
-		b.k.ImagesLoaded([]string{"docker.io/library/late:latest"})
+		b.k.NotifyImagesLoaded([]string{"docker.io/library/late:latest"})
 		b.within(time.Second, "running", b.running)
 	})
 }

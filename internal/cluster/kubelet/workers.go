@@ -166,6 +166,6 @@ func (p *podWorkers) admitted() (pods []*v1.Pod) {
 
 // contains reports whether refs, which are full names, has an image, written as in the specification of a container.
 func contains(refs []string, image string) bool {
-	full, err := images.FullName(image)
+	full, err := images.NormalizeRef(image)
 	return err == nil && slices.Contains(refs, full)
 }

@@ -42,7 +42,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if plugin.Is(os.Args[0]) {
+	if plugin.IsInvocation(os.Args[0]) {
 		os.Exit(plugin.Main(os.Args[0], os.Getenv, os.Stdin, os.Stdout))
 	}
 	containerdtest.Main(m)
@@ -57,7 +57,7 @@ const (
 
 // world is a node: the real runtime, a fake API, one kubelet.
 type world struct {
-	*containerdtest.World
+	*containerdtest.Env
 	t      *testing.T
 	client *fake.Clientset
 	config kubelet.Config
@@ -69,8 +69,8 @@ type world struct {
 // newWorld makes a node whose kubelet does not run yet; ns is the node's namespace.
 func newWorld(t *testing.T, ns netns.NS, objects ...apiruntime.Object) *world {
 	t.Helper()
-	w := &world{World: containerdtest.Prepare(t), t: t, stop: func() {}}
-	loadPodImage(t, w.World)
+	w := &world{Env: containerdtest.Prepare(t), t: t, stop: func() {}}
+	loadPodImage(t, w.Env)
 	socket := filepath.Join(w.Config.RunDir, "control.sock")
 	if err := cni.Install(w.Config.CNIBinDir(), w.Config.CNIConfDir(), "minato-test", socket); err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func newWorld(t *testing.T, ns netns.NS, objects ...apiruntime.Object) *world {
 		t.Fatal(err)
 	}
 	t.Cleanup(daemon.Close)
-	cri, images, err := daemon.CRI(t.Context())
+	cri, images, err := daemon.ConnectCRI(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,15 +105,15 @@ func newWorld(t *testing.T, ns netns.NS, objects ...apiruntime.Object) *world {
 		NodeName: nodeName, Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Netns: ns,
 		PodCIDRs: []string{"10.9.0.0/24"},
 		Client:   w.client, Services: services.Lister(), ServicesSynced: synced,
-		Runtime: cri, Images: images, Exits: daemon.Exits, Registries: daemon.Registries,
+		Runtime: cri, Images: images, WatchExits: daemon.WatchExits, Registries: daemon.Registries,
 		ClusterDNS: []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
 		HostResolvConf: resolvConf(t),
-		Serving:        func() *tls.Certificate { return &serving }, ClientCA: w.roots,
+		ServingCert:    func() *tls.Certificate { return &serving }, ClientCA: w.roots,
 		StateDir: filepath.Join(dir, "state"), PodLogsDir: filepath.Join(dir, "logs"), CgroupRoot: w.Config.CgroupRoot,
 		Log: w.Log,
 	}
 	t.Cleanup(func() {
-		if err := kubelet.Remove(w.config.StateDir); err != nil {
+		if err := kubelet.RemoveStateDir(w.config.StateDir); err != nil {
 			t.Error(err)
 		}
 	})

@@ -36,8 +36,8 @@ func Connect(kubeconfig string) (API, error) {
 	return API{client}, err
 }
 
-// CheckNew fails if another Node has the name of a new node, or a load balancer has one of its addresses.
-func (a API) CheckNew(ctx context.Context, node string, addrs []netip.Addr) error {
+// ValidateNewNode fails if another Node has the name of a new node, or a load balancer has one of its addresses.
+func (a API) ValidateNewNode(ctx context.Context, node string, addrs []netip.Addr) error {
 	if _, err := a.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); err == nil {
 		return fmt.Errorf("the API already has a Node %s; choose another name, or run `kubectl delete node %[1]s`", node)
 	} else if !apierrors.IsNotFound(err) {
@@ -58,19 +58,19 @@ func (a API) CheckNew(ctx context.Context, node string, addrs []netip.Addr) erro
 	return nil
 }
 
-// Drain describes how a node is emptied.
-type Drain struct {
-	Node    string
-	Others  []string // the nodes that stay
-	Force   bool     // delete pods whose data or definition is lost with them
-	CutOff  bool     // the kubelet cannot report that a pod has ended, so Drain does not wait for that
-	Timeout time.Duration
-	Out     io.Writer // for concurrent use
+// DrainOptions describes how a node is emptied.
+type DrainOptions struct {
+	Node            string
+	RemainingNodes  []string // the nodes that stay
+	Force           bool     // delete pods whose data or definition is lost with them
+	NodeUnreachable bool     // the kubelet cannot report that a pod has ended, so Drain does not wait for that
+	Timeout         time.Duration
+	Out             io.Writer // for concurrent use
 }
 
 // Drain cordons a node and evicts its pods, except those of DaemonSets and static ones. If data would be lost, it
 // changes nothing.
-func (a API) Drain(ctx context.Context, d Drain) error {
+func (a API) Drain(ctx context.Context, d DrainOptions) error {
 	h := &drain.Helper{Ctx: ctx, Client: a.Client, IgnoreAllDaemonSets: true, GracePeriodSeconds: -1,
 		Timeout: d.Timeout, EvictErrorRetryDelay: time.Second, Out: d.Out, ErrOut: d.Out}
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
@@ -91,7 +91,7 @@ func (a API) Drain(ctx context.Context, d Drain) error {
 		return fmt.Errorf("cordon node %s: %w", d.Node, err)
 	}
 	pods, err := a.podsToEvict(h, d) // again, because the scheduler may have added some
-	if d.CutOff {
+	if d.NodeUnreachable {
 		h.SkipWaitForDeleteTimeoutSeconds = 1
 		h.GracePeriodSeconds = 1 // the wait counts from the end of the grace period
 	}
@@ -107,7 +107,7 @@ func (a API) Drain(ctx context.Context, d Drain) error {
 
 // podsToEvict fails if a pod needs Drain.Force. It asks the library with each permission taken away, because its own
 // messages name flags of kubectl.
-func (a API) podsToEvict(h *drain.Helper, d Drain) ([]v1.Pod, error) {
+func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 	evictable := func(bare, emptyDir bool) ([]v1.Pod, error) {
 		with := *h
 		with.Force, with.DeleteEmptyDirData = bare, emptyDir
@@ -155,7 +155,7 @@ func (a API) podsToEvict(h *drain.Helper, d Drain) ([]v1.Pod, error) {
 }
 
 // checkVolumes fails if a persistent volume can be used on the node, and on none of those that stay.
-func (a API) checkVolumes(ctx context.Context, d Drain, node *v1.Node) error {
+func (a API) checkVolumes(ctx context.Context, d DrainOptions, node *v1.Node) error {
 	volumes, err := a.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("list the persistent volumes: %w", err)
@@ -164,7 +164,7 @@ func (a API) checkVolumes(ctx context.Context, d Drain, node *v1.Node) error {
 	if err != nil {
 		return fmt.Errorf("list the Nodes: %w", err)
 	}
-	others := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(d.Others, n.Name) })
+	others := slices.DeleteFunc(nodes.Items, func(n v1.Node) bool { return !slices.Contains(d.RemainingNodes, n.Name) })
 	var bound []string
 	for _, pv := range volumes.Items {
 		fits := func(n v1.Node) bool { return storagehelpers.CheckNodeAffinity(&pv, n.Labels) == nil }
@@ -191,9 +191,9 @@ func (a API) podsOf(ctx context.Context, node string) ([]v1.Pod, error) {
 	return list.Items, nil
 }
 
-// Forget deletes the objects of a node whose kubelet and containers have ended. The controllers would delete its pods
-// only after a minute.
-func (a API) Forget(ctx context.Context, node string) error {
+// DeleteNode deletes the objects of a node whose kubelet and containers have ended. The controllers would delete its
+// pods only after a minute.
+func (a API) DeleteNode(ctx context.Context, node string) error {
 	now := *metav1.NewDeleteOptions(0)
 	errs := []error{ // the Node first, so that no DaemonSet replaces its pod
 		a.Client.CoreV1().Nodes().Delete(ctx, node, now),

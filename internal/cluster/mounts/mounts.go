@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RemoveBelow detaches everything that is mounted below the folders, the newest mount first. The folders themselves may
-// be mount points and stay mounted. RemoveBelow continues after errors and returns all of them.
-func RemoveBelow(dirs ...string) error {
+// UnmountBelow detaches everything that is mounted below the folders, the newest mount first. The folders themselves
+// may be mount points and stay mounted. UnmountBelow continues after errors and returns all of them.
+func UnmountBelow(dirs ...string) error {
 	dirs = slices.Clone(dirs)
 	for i, dir := range dirs { // the kernel lists mount points without symbolic links
 		if resolved, err := filepath.EvalSymlinks(dir); err == nil {

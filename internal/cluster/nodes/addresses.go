@@ -14,8 +14,8 @@ import (
 // The routes of a node to its pods are the only record of its allocated addresses. Adding a route allocates its
 // address: the kernel refuses to add a route that exists already.
 
-// ErrNoAddress marks an Attach error: the node's pod range has no free address left.
-var ErrNoAddress = errors.New("no pod address left")
+// ErrPodCIDRExhausted marks an Attach error: the node's pod range has no free address left.
+var ErrPodCIDRExhausted = errors.New("no pod address left")
 
 // claim returns the address of the i-th family behind a link. If there is none yet, it allocates the next free one. The
 // caller holds the node's mutex.
@@ -40,7 +40,7 @@ func (n *node) claim(i int, l netlink.Link) (netip.Addr, error) {
 		n.cursor[i] = addr
 		return addr, nil
 	}
-	return netip.Addr{}, fmt.Errorf("%w in %s", ErrNoAddress, pods)
+	return netip.Addr{}, fmt.Errorf("%w in %s", ErrPodCIDRExhausted, pods)
 }
 
 // taken returns the address behind a link, according to the kernel's routes, and the highest address behind any link.

@@ -49,8 +49,8 @@ type AttachResult struct {
 }
 
 // Attach links a sandbox to its node and allocates its addresses. A second call for the same container returns the same
-// result, and completes the first one if it was interrupted. Errors are ErrNoNode, ErrNoAddress or come from the
-// kernel. After an error, nothing of the link is left.
+// result, and completes the first one if it was interrupted. Errors are ErrNodeNotFound, ErrPodCIDRExhausted or come
+// from the kernel. After an error, nothing of the link is left.
 func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, error) {
 	node, err := n.node(req.Node)
 	if err != nil {
@@ -81,7 +81,7 @@ func (n *node) bind(req AttachRequest) (AttachResult, error) {
 	if path == "" {
 		path = "/proc/thread-self/ns/net"
 	}
-	return AttachResult{Addrs: n.prefixes()}, cni.BindNode(req.Netns, path)
+	return AttachResult{Addrs: n.prefixes()}, cni.BindNodeNetns(req.Netns, path)
 }
 
 // Detach removes the link and the port mappings that Attach has made. It is no error if they are gone already. Only
@@ -105,7 +105,7 @@ func (n *Network) Detach(ctx context.Context, req AttachRequest) error {
 
 // attach finds or creates the link and its addresses. The caller holds the node's mutex.
 func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, error) {
-	pod, err := openSpace(netns.At(req.Netns))
+	pod, err := openSpace(netns.FromPath(req.Netns))
 	if err != nil {
 		return AttachResult{}, err
 	}
@@ -116,7 +116,7 @@ func (n *node) attach(ctx context.Context, req AttachRequest) (AttachResult, err
 	if err != nil {
 		return AttachResult{}, err
 	}
-	if n.Host { // there, Delete finds the link by this mark
+	if n.IsHost { // there, Delete finds the link by this mark
 		if err := n.LinkSetAlias(near, owner(n.instance)); err != nil {
 			return AttachResult{}, err
 		}

@@ -60,7 +60,7 @@ func TestASandboxThatWasMadeAnewGetsALinkOfItsOwn(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	p := attach(t, n, "node1")
-	again := netnstest.Namespace(t, "pod")
+	again := netnstest.NewNamespace(t, "pod")
 	r, err := n.Attach(t.Context(), AttachRequest{Node: "node1", Netns: again.Path(), ContainerID: p.id})
 	if err != nil {
 		t.Fatal(err)
@@ -104,10 +104,10 @@ func TestAFullRangeIsSaidAndLeavesNothing(t *testing.T) {
 	n := up(t, c)
 	attach(t, n, "node1")
 	attach(t, n, "node1")
-	node, sandbox := nodeNetns(t, n, "node1"), netnstest.Namespace(t, "pod")
+	node, sandbox := nodeNetns(t, n, "node1"), netnstest.NewNamespace(t, "pod")
 	before := netnstest.Dump(t, node)
 	_, err := n.Attach(t.Context(), AttachRequest{Node: "node1", Netns: sandbox.Path(), ContainerID: "one too many"})
-	if !errors.Is(err, ErrNoAddress) {
+	if !errors.Is(err, ErrPodCIDRExhausted) {
 		t.Errorf("got %v", err)
 	}
 	if d := netnstest.Diff(before, netnstest.Dump(t, node)); d != "" {
@@ -118,7 +118,7 @@ func TestAFullRangeIsSaidAndLeavesNothing(t *testing.T) {
 func TestAttachToANodeThatIsNotThere(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
-	if _, err := n.Attach(t.Context(), AttachRequest{Node: "node9"}); !errors.Is(err, ErrNoNode) {
+	if _, err := n.Attach(t.Context(), AttachRequest{Node: "node9"}); !errors.Is(err, ErrNodeNotFound) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := n.Attach(t.Context(), AttachRequest{Node: "node1", Netns: "/nowhere", ContainerID: "x"}); !errors.Is(err,
@@ -152,7 +152,7 @@ func TestManyPodsAtOnce(t *testing.T) {
 	before := netnstest.Dump(t, node)
 	pods := make([]pod, 50)
 	for i := range pods {
-		pods[i] = pod{NS: netnstest.Namespace(t, "pod"), id: netnstest.Name("c")}
+		pods[i] = pod{NS: netnstest.NewNamespace(t, "pod"), id: netnstest.UniqueName("c")}
 	}
 	each := func(work func(p *pod)) {
 		var all sync.WaitGroup
@@ -187,7 +187,7 @@ func TestManyPodsAtOnce(t *testing.T) {
 	}
 	each(func(p *pod) { // over UDP, because a lost first packet is not sent again
 		s := netnstest.ServeUDP(t, p.NS, p.id, netip.AddrPortFrom(p.addr, 0).String())
-		if a, err := netnstest.Ask(node, "udp", s.Addr.String()); err != nil || a.Name != p.id {
+		if a, err := netnstest.Echo(node, "udp", s.Addr.String()); err != nil || a.Name != p.id {
 			t.Errorf("%s answered for %s: %v", a.Name, p.id, err)
 		}
 	})
@@ -199,7 +199,7 @@ func TestManyPodsAtOnce(t *testing.T) {
 
 // sandbox is a namespace held by a mount, as containerd makes it for a pod.
 func sandbox(t *testing.T) netns.NS {
-	ns := netnstest.Namespace(t, "sandbox")
+	ns := netnstest.NewNamespace(t, "sandbox")
 	t.Cleanup(func() { unix.Unmount(ns.Path(), unix.MNT_DETACH) })
 	return ns
 }

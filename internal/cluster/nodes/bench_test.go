@@ -12,7 +12,7 @@ import (
 func BenchmarkAttach(b *testing.B) {
 	w := netnstest.New(b)
 	n := up(b, config(b, w, 1))
-	s := netnstest.Namespace(b, "pod")
+	s := netnstest.NewNamespace(b, "pod")
 	req := AttachRequest{Node: "node1", Netns: s.Path(), ContainerID: "bench"}
 	for b.Loop() {
 		if _, err := n.Attach(context.Background(), req); err != nil {

@@ -21,7 +21,7 @@ const kubeletPort = 10250
 
 // crossing is a kind of connection that has to cross the host's firewalls.
 type crossing struct {
-	way     Way
+	way     TrafficPath
 	problem string // if it cannot
 	first   packet
 }
@@ -38,7 +38,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 	} else {
 		inside = idOf(link)
 	}
-	add := func(way Way, problem string, p packet) {
+	add := func(way TrafficPath, problem string, p packet) {
 		if p.protocol == 0 {
 			p.protocol = unix.IPPROTO_TCP
 		}
@@ -60,7 +60,7 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 		return all, nil
 	}
 	add(HostToNodes, "probes and Ingresses do not reach pods", packet{hook: nfnl.Output, out: inside, dst: from})
-	add(HostToItself, "`kubectl logs` and `exec` do not reach the kubelet", packet{hook: nfnl.Input,
+	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", packet{hook: nfnl.Input,
 		in: linkID{"lo", loopbackIndex}, src: single(api), dst: single(api), port: kubeletPort})
 	add(PodsToPods, "pods do not reach each other",
 		packet{hook: nfnl.Forward, in: inside, out: linkID{podLink("other"), inside.index - 1}, src: from, dst: from})
@@ -90,7 +90,7 @@ func (h *host) uplink(ipv6 bool) netlink.Link {
 
 // linkWith returns the link that has an address, or nil.
 func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
-	all, err := netns.Dump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
+	all, err := netns.RetryDump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
 	if i := slices.IndexFunc(all, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }); i >= 0 {
 		return h.LinkByIndex(all[i].LinkIndex)
 	}
@@ -99,8 +99,8 @@ func (h *host) linkWith(addr netip.Addr) (netlink.Link, error) {
 
 // findBlocking names the chains of other programs that certainly drop connections of the cluster. Only their owner may
 // change them.
-func (h *host) findBlocking(context.Context) (found []Finding, err error) {
-	err = h.eachBlocking(func(_ border, _ nfnl.Chain, f Finding) {
+func (h *host) findBlocking(context.Context) (found []HostProblem, err error) {
+	err = h.eachBlocking(func(_ border, _ nfnl.Chain, f HostProblem) {
 		if !slices.Contains(found, f) {
 			found = append(found, f)
 		}
@@ -112,7 +112,7 @@ func (h *host) findBlocking(context.Context) (found []Finding, err error) {
 }
 
 // eachBlocking calls visit for each chain of another program that drops connections of a border.
-func (h *host) eachBlocking(visit func(border, nfnl.Chain, Finding)) error {
+func (h *host) eachBlocking(visit func(border, nfnl.Chain, HostProblem)) error {
 	for _, b := range h.borders {
 		crossings, err := h.crossings(b)
 		if err != nil {
@@ -161,7 +161,7 @@ func (h *host) foreignChains(b border) (all []nfnl.Chain, err error) {
 }
 
 // blocks returns one finding about all crossings that a chain drops, or the zero value.
-func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f Finding, err error) {
+func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProblem, err error) {
 	var place string
 	var problems []string
 	for _, c := range crossings {
@@ -170,18 +170,18 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f Finding,
 			packets[1].hook = nfnl.Input
 		}
 		for _, p := range packets {
-			if p.hook != ch.Hook || f.Cuts&c.way != 0 {
+			if p.hook != ch.Hook || f.BlockedPaths&c.way != 0 {
 				continue
 			}
 			if at, err := newEvaluator(h.nft, b, ch, p).drops(ch); err != nil {
-				return Finding{}, err
+				return HostProblem{}, err
 			} else if at != "" {
-				place, problems, f.Cuts = at, append(problems, c.problem), f.Cuts|c.way
+				place, problems, f.BlockedPaths = at, append(problems, c.problem), f.BlockedPaths|c.way
 			}
 		}
 	}
-	if f.Broken = f.Cuts != 0; f.Broken {
-		f.Text = blockingText(place, ch, strings.Join(problems, ", and "), keepAdvice(ch), b.cure(ch, f.Cuts))
+	if f.Broken = f.BlockedPaths != 0; f.Broken {
+		f.Text = blockingText(place, ch, strings.Join(problems, ", and "), keepAdvice(ch), b.cure(ch, f.BlockedPaths))
 	}
 	return f, nil
 }
@@ -202,14 +202,14 @@ func (b border) passagesAt(hook nfnl.Hook) []passage {
 }
 
 // cure returns the commands that let the cluster's traffic pass a base chain, which cuts some ways.
-func (b border) cure(ch nfnl.Chain, cuts Way) string {
+func (b border) cure(ch nfnl.Chain, cuts TrafficPath) string {
 	if isFirewalld(ch.Table) {
 		return b.firewalld
 	}
 	passages := b.passagesAt(ch.Hook)
-	if cuts&HostToItself != 0 && ch.Hook == nfnl.Input {
+	if cuts&HostToKubelet != 0 && ch.Hook == nfnl.Input {
 		passages = append(passages, passage{in: "lo"})
-	} else if cuts&HostToItself != 0 {
+	} else if cuts&HostToKubelet != 0 {
 		passages = append(passages, passage{out: "lo"})
 	}
 	return acceptCommands(b, ch, passages)

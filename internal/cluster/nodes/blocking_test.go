@@ -60,8 +60,8 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 					c = hostConfig(t, w)
 				}
 				n := up(t, c)
-				p, s := attach(t, n, "node1"), netnstest.ServeTCP(t, w.Internet, "s", netnstest.FarAddr+":0")
-				look := func(change string) []Finding {
+				p, s := attach(t, n, "node1"), netnstest.ServeTCP(t, w.Internet, "s", netnstest.RemoteAddr+":0")
+				look := func(change string) []HostProblem {
 					netnstest.Run(t, w.Host, "sh", "-ec", change)
 					n.keeper.legacy = legacyResult{}
 					n.reconcile(t.Context(), allChanged)
@@ -69,10 +69,10 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 				}
 				found := look(tt.change)
 				if tt.named != "" {
-					if _, err := netnstest.AskBriefly(p.NS, "tcp", s.Addr.String()); err == nil {
+					if _, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String()); err == nil {
 						t.Error("the pod gets out")
 					}
-					if len(found) != 1 || !found[0].Broken || found[0].Cuts&PodsToOutside == 0 ||
+					if len(found) != 1 || !found[0].Broken || found[0].BlockedPaths&PodsToOutside == 0 ||
 						!strings.Contains(found[0].Text, tt.named) {
 						t.Fatalf("got %+v", found)
 					}
@@ -85,7 +85,7 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 				if len(found) > 0 {
 					t.Errorf("got %+v", found)
 				}
-				netnstest.MustAsk(t, p.NS, "tcp", s.Addr.String())
+				netnstest.MustEcho(t, p.NS, "tcp", s.Addr.String())
 			})
 		}
 	}
@@ -95,7 +95,7 @@ func TestAnOfflineLaptopHasNoFindings(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	netnstest.Run(t, w.Host, "sh", "-ec", "ip link set wan0 down; "+wall("policy drop"))
-	if n.Repair(t.Context()); len(n.Findings()) > 0 {
+	if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
 		t.Errorf("got %+v", n.Findings())
 	}
 }
@@ -109,7 +109,7 @@ func TestLegacyRulesGoWithDelete(t *testing.T) {
 	up(t, c).Close()
 	n := up(t, c)
 	p, _ := attach6(t, n, "node1")
-	seenBy(t, w.Internet, netip.MustParseAddr(netnstest.FarAddr), p.NS)
+	seenBy(t, w.Internet, netip.MustParseAddr(netnstest.RemoteAddr), p.NS)
 	seenBy(t, w.Internet, netip.MustParseAddr(farAddr6), p.NS)
 	n.Close()
 	deleteNow(t, c)
@@ -127,11 +127,11 @@ func TestKeepRepairsIPv6(t *testing.T) {
 	s := netnstest.ServeTCP(t, w.Internet, "s", "["+farAddr6+"]:0")
 	keep(t, n)
 	for _, change := range []string{"ip6tables -P FORWARD DROP", "nft flush ruleset", "ip6tables-legacy -P FORWARD DROP",
-		"sysctl net.ipv6.conf.all.forwarding=0", "ip -6 address flush scope global dev " + HostLink(c.Name),
-		"ip link set " + HostLink(c.Name) + " down"} {
+		"sysctl net.ipv6.conf.all.forwarding=0", "ip -6 address flush scope global dev " + HostLinkName(c.Name),
+		"ip link set " + HostLinkName(c.Name) + " down"} {
 		netnstest.Run(t, w.Host, "sh", "-ec", change)
 		await(t, "the way out after "+change, func() bool {
-			a, err := netnstest.AskBriefly(p.NS, "tcp", s.Addr.String())
+			a, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String())
 			return err == nil && a.Peer.String() == hostAddr6
 		})
 	}
@@ -170,7 +170,7 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 	netnstest.ServeTCP(t, w.Host, "api", netnstest.HostAddr+":6443")
 	walled := attach(t, n, "node1")
 	netnstest.Run(t, walled.NS, "iptables", "-P", "OUTPUT", "DROP")
-	try := func() (found []Finding) {
+	try := func() (found []HostProblem) {
 		for range probeFailures {
 			n.keeper.prober.last = n.keeper.prober.last.Add(-podInterval)
 			found, _ = n.probe(t.Context())
@@ -181,7 +181,7 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 		t.Fatalf("got %+v from %s", f, n.keeper.prober.pod)
 	}
 	netnstest.Run(t, w.Host, "iptables", "-t", "raw", "-A", "PREROUTING", "-p", "tcp", "--dport", "6443", "-j", "DROP")
-	if f := try(); len(f) != 1 || !f[0].Broken || f[0].Cuts != PodsToHost {
+	if f := try(); len(f) != 1 || !f[0].Broken || f[0].BlockedPaths != PodsToHost {
 		t.Errorf("got %+v", f)
 	}
 	n.config.PolicyDenies = func(pod netip.Addr, to netip.AddrPort) bool {
@@ -203,8 +203,8 @@ func TestPortsOfAHostNodeAreRestored(t *testing.T) {
 	for _, change := range []string{"flush ruleset", "flush table " + table, "flush map " + table + " " + portsSet} {
 		netnstest.Run(t, w.Host, "nft", change)
 		n.reconcile(t.Context(), ticked)
-		netnstest.MustAsk(t, w.Internet, "tcp", netnstest.HostAddr+":8080")
-		netnstest.MustAsk(t, w.Host, "udp", "127.0.0.1:5300")
+		netnstest.MustEcho(t, w.Internet, "tcp", netnstest.HostAddr+":8080")
+		netnstest.MustEcho(t, w.Host, "udp", "127.0.0.1:5300")
 	}
 	before, _ := n.host.nft.Generation()
 	n.reconcile(t.Context(), allChanged)
@@ -237,7 +237,7 @@ func TestChainsBetweenTheHostAndItsPodsAreNamedAndCured(t *testing.T) {
 				to = netnstest.ServeTCP(t, w.Host, "kubelet", netnstest.HostAddr+":10250").Addr.String()
 			}
 			netnstest.Run(t, w.Host, "nft", "table inet mine { chain wall { type filter "+tt.rules+"; }; }")
-			if _, err := netnstest.AskBriefly(w.Host, "tcp", to); err == nil {
+			if _, err := netnstest.EchoWithShortTimeout(w.Host, "tcp", to); err == nil {
 				t.Error("the way is open")
 			}
 			n.reconcile(t.Context(), allChanged)
@@ -247,7 +247,7 @@ func TestChainsBetweenTheHostAndItsPodsAreNamedAndCured(t *testing.T) {
 			}
 			_, cure, _ := strings.Cut(found[0].Text, "run: ")
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
-			netnstest.MustAsk(t, w.Host, "tcp", to)
+			netnstest.MustEcho(t, w.Host, "tcp", to)
 			if n.reconcile(t.Context(), allChanged); len(n.Findings()) > 0 {
 				t.Errorf("after the cure: %+v", n.Findings())
 			}
@@ -260,12 +260,12 @@ func TestLookNamesAChainThatWouldKeepTheNodesFromTheAPI(t *testing.T) {
 	c := config(t, w, 1)
 	netnstest.Run(t, w.Host, "sh", "-ec", "iptables -P INPUT DROP; "+
 		"nft 'table inet mine { chain door { type filter hook input priority 0; policy drop; }; }'")
-	seen, err := Look(c)
+	seen, err := Preflight(c)
 	if err != nil || len(seen.Notices) != 1 || !strings.Contains(seen.Notices[0].Problem, "chain door") {
 		t.Fatalf("got %+v, %v", seen, err)
 	}
 	netnstest.Run(t, w.Host, "sh", "-ec", seen.Notices[0].Command)
-	if seen, err = Look(c); err != nil || len(seen.Notices) > 0 {
+	if seen, err = Preflight(c); err != nil || len(seen.Notices) > 0 {
 		t.Errorf("after the cure: %+v, %v", seen, err)
 	}
 }

@@ -20,7 +20,7 @@ type border struct {
 	Family
 	link      string         // the host's link into the LAN
 	hostPorts []uint16       // Config.HostPorts
-	zonePort  uint16         // Config.ZonePort
+	zonePort  uint16         // Config.DNSZonePort
 	lanAccess bool           // Config.LANAccess
 	nodePods  []netip.Prefix // the pod ranges of the nodes
 	firewalld string         // the commands that open firewalld
@@ -39,8 +39,8 @@ type hostNode struct {
 func newBorders(c Config) (all []border) {
 	claims := newClaims(c)
 	for i, f := range c.Families {
-		b := border{Family: f, link: HostLink(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess,
-			zonePort: c.ZonePort, claims: claims, firewalld: openFirewalld(c)}
+		b := border{Family: f, link: HostLinkName(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess,
+			zonePort: c.DNSZonePort, claims: claims, firewalld: openFirewalld(c)}
 		for _, n := range c.Nodes {
 			b.nodePods = append(b.nodePods, n.PodCIDRs[i])
 		}
@@ -142,10 +142,10 @@ func (p passage) exprs() exprs {
 		x = append(x, toTCPPort(p.tcpPort)...)
 	}
 	if p.answers {
-		x = append(x, xtables.State(xtables.UnderWay).Expr())
+		x = append(x, xtables.MatchState(xtables.StateEstablishedRelated).Expr())
 	}
 	if p.translated {
-		x = append(x, xtables.State(xtables.Translated).Expr())
+		x = append(x, xtables.MatchState(xtables.StateDNAT).Expr())
 	}
 	return append(x, accept()...)
 }

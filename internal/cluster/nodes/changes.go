@@ -45,7 +45,7 @@ type changes struct {
 // watchChanges starts to collect events. Those of other programs' routes count only if concerns returns true, so that
 // a routing daemon with a full table does not keep the steps busy.
 func watchChanges(ns netns.NS, concerns func(dst netip.Prefix) bool) (*changes, error) {
-	socket, err := ns.RouteEvents(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+	socket, err := ns.SubscribeRouteEvents(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
 		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE,
 		unix.RTNLGRP_IPV6_RULE)
 	if err != nil {

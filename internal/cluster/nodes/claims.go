@@ -43,8 +43,8 @@ func newClaims(c Config) *claims {
 
 func (h *host) claims() *claims { return h.borders[0].claims }
 
-// SetRanges sets the ranges of all ServiceCIDR objects, and replaces Config.Resolvers. Failures become findings.
-func (n *Network) SetRanges(ctx context.Context, services []netip.Prefix, resolvers []netip.Addr) {
+// SetServiceRanges sets the ranges of all ServiceCIDR objects, and replaces Config.Resolvers. Failures become findings.
+func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix, resolvers []netip.Addr) {
 	c := n.host.claims()
 	n.keeper.mu.Lock()
 	c.added, c.resolvers = services, resolvers
@@ -148,7 +148,7 @@ func (n *Network) observeExtent() error {
 
 // repairClaims rewrites the host's tables if they do not match the claims, and reports ClusterIPs that other machines
 // may have too.
-func (n *Network) repairClaims(context.Context) (found []Finding, err error) {
+func (n *Network) repairClaims(context.Context) (found []HostProblem, err error) {
 	h, c := n.host, n.host.claims()
 	if c.stale {
 		h.written = ""
@@ -162,7 +162,7 @@ func (n *Network) repairClaims(context.Context) (found []Finding, err error) {
 		from = "pods and this machine"
 	}
 	report := func(a netip.Addr, also string) {
-		found = append(found, Finding{Text: fmt.Sprintf("Service %s has the ClusterIP %s, which is also %s, and hides "+
+		found = append(found, HostProblem{Text: fmt.Sprintf("Service %s has the ClusterIP %s, which is also %s, and hides "+
 			"another machine with this address from %s; create the Service again with another clusterIP",
 			c.clusterIPs[a], a, also, from)})
 	}
@@ -180,8 +180,8 @@ func (n *Network) repairClaims(context.Context) (found []Finding, err error) {
 	return found, nil
 }
 
-// Refuses reports whether the host refuses its own connections to an address, unless a route leads them to a node.
-func (n *Network) Refuses(a netip.Addr) bool {
+// HostRejects reports whether the host refuses its own connections to an address, unless a route leads them to a node.
+func (n *Network) HostRejects(a netip.Addr) bool {
 	n.keeper.mu.Lock()
 	defer n.keeper.mu.Unlock()
 	c := n.host.claims()

@@ -45,20 +45,20 @@ import (
 // Config describes the network of an instance. It must be free of contradictions, as instance.Config.Complete ensures.
 // This package does not modify it.
 type Config struct {
-	Name      string   // of the instance; the names of its namespaces start with it
-	StateDir  string   // folder of the journal; must exist for Up
-	HostNetns netns.NS // the host's namespace; the zero value is the process's own
-	Nodes     []Node   // with unique names and addresses
-	Families  []Family // one per IP family, IPv4 first
-	HostPorts []uint16 // TCP ports served on the host's address, to be opened in the host's firewall
-	ZonePort  uint16   // at which the host answers DNS queries of other machines; 0: none
-	LANAccess bool     // other machines may connect to the cluster too, not only the host
-	Log       *slog.Logger
+	Name        string   // of the instance; the names of its namespaces start with it
+	StateDir    string   // folder of the journal; must exist for Up
+	HostNetns   netns.NS // the host's namespace; the zero value is the process's own
+	Nodes       []Node   // with unique names and addresses
+	Families    []Family // one per IP family, IPv4 first
+	HostPorts   []uint16 // TCP ports served on the host's address, to be opened in the host's firewall
+	DNSZonePort uint16   // at which the host answers DNS queries of other machines; 0: none
+	LANAccess   bool     // other machines may connect to the cluster too, not only the host
+	Log         *slog.Logger
 	// DataPath lists what the data path of a Host node adds to the host's namespace. Delete removes it.
 	DataPath DataPath
-	// Established says that the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
+	// RangesFixed says that the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
 	// networks of the host, and Overlaps reports them.
-	Established bool
+	RangesFixed bool
 	// Resolvers are DNS servers that the host still has to reach if their addresses are in the pod or Service range.
 	Resolvers []netip.Addr
 	// PolicyDenies reports whether NetworkPolicies may deny a pod's TCP connection. nil: they deny none.
@@ -87,15 +87,15 @@ func (f Family) nft() nfnl.Family { return nfnl.FamilyOf(f.PodCIDR.Addr()) }
 
 // Node is one node. Its addresses and pod ranges are in the order of Config.Families.
 type Node struct {
-	Name     string
-	Addrs    []netip.Addr
-	PodCIDRs []netip.Prefix
-	Host     bool // the node is the host's namespace itself; then it is the only node
-	Unlinked bool // its link to the LAN is down, see Network.SetLinked
+	Name         string
+	Addrs        []netip.Addr
+	PodCIDRs     []netip.Prefix
+	IsHost       bool // the node is the host's namespace itself; then it is the only node
+	Disconnected bool // its link to the LAN is down, see Network.SetConnected
 }
 
 // ErrRangeInUse marks errors of Up about a range that the host already uses for something else.
 var ErrRangeInUse = errors.New("range in use")
 
 // onHost reports whether the instance's node is the host itself.
-func (c Config) onHost() bool { return len(c.Nodes) == 1 && c.Nodes[0].Host }
+func (c Config) onHost() bool { return len(c.Nodes) == 1 && c.Nodes[0].IsHost }

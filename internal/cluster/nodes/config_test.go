@@ -62,7 +62,7 @@ func TestAnotherInstanceIsNamedAsTheUserOfARange(t *testing.T) {
 	w := netnstest.New(t)
 	a, b := config(t, w, 1), config(t, w, 1)
 	up(t, a)
-	want := "range 172.30.0.0/24 is already used by link " + HostLink(a.Name) +
+	want := "range 172.30.0.0/24 is already used by link " + HostLinkName(a.Name) +
 		" (172.30.0.1/24); choose another one with --node-cidr"
 	if _, err := Up(t.Context(), b); !errors.Is(err, ErrRangeInUse) || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
@@ -73,14 +73,14 @@ func TestNamesOfLinksFitAndDiffer(t *testing.T) {
 	seen := map[string]string{}
 	for _, instance := range []string{"minato", "0", "a", "somewhat", "somewhat-longer-than-that",
 		"somewhat-longer-than-this"} {
-		link := HostLink(instance)
+		link := HostLinkName(instance)
 		if len(link) > 15 || seen[link] != "" {
 			t.Errorf("%s: link %s, taken by %q", instance, link, seen[link])
 		}
 		seen[link] = instance
 	}
-	if HostLink("minato") != "minato0" {
-		t.Errorf("the default instance has link %s", HostLink("minato"))
+	if HostLinkName("minato") != "minato0" {
+		t.Errorf("the default instance has link %s", HostLinkName("minato"))
 	}
 }
 

@@ -23,7 +23,7 @@ const upOf = "MINATO_TEST_UP_OF"
 
 func TestMain(m *testing.M) {
 	if args := strings.Fields(os.Getenv(upOf)); len(args) == 3 {
-		c := ranges(Config{Name: args[0], StateDir: args[1], HostNetns: netns.At(args[2])}, 2)
+		c := ranges(Config{Name: args[0], StateDir: args[1], HostNetns: netns.FromPath(args[2])}, 2)
 		if _, err := Up(context.Background(), c); err != nil {
 			fmt.Println(err)
 			os.Exit(1)

@@ -16,12 +16,12 @@ import (
 const hostAddr6, farAddr6 = "2001:db8:51::2", "2001:db8:51::1"
 
 // dual adds the default IPv6 ranges to an instance, and IPv6 addresses to its host and the internet.
-func dual(t testing.TB, w *netnstest.World, c Config) Config {
+func dual(t testing.TB, w *netnstest.Topology, c Config) Config {
 	t.Helper()
 	netnstest.Run(t, w.Host, "ip", "address", "add", hostAddr6+"/64", "dev", netnstest.HostUplink, "nodad")
 	netnstest.Run(t, w.Internet, "ip", "address", "add", farAddr6+"/64", "dev", farLink(t, w), "nodad")
-	netnstest.Settle(t, w.Host)
-	netnstest.Settle(t, w.Internet)
+	netnstest.WaitForIPv6Addrs(t, w.Host)
+	netnstest.WaitForIPv6Addrs(t, w.Internet)
 	c.Families = append(c.Families, Family{
 		NodeCIDR: netip.MustParsePrefix("fd00:172:30::/64"), PodCIDR: netip.MustParsePrefix("fd00:10:244::/56"),
 		ServiceCIDR: netip.MustParsePrefix("fd00:10:96::/112"), HostAddr: netip.MustParseAddr("fd00:172:30::1"),
@@ -35,7 +35,7 @@ func dual(t testing.TB, w *netnstest.World, c Config) Config {
 }
 
 // farLink returns the name of the internet's link to the host.
-func farLink(t testing.TB, w *netnstest.World) string {
+func farLink(t testing.TB, w *netnstest.Topology) string {
 	t.Helper()
 	fields := strings.Fields(netnstest.Run(t, w.Internet, "ip", "-oneline", "route", "get", netnstest.HostAddr))
 	for i, f := range fields {
@@ -106,7 +106,7 @@ func TestADualStackNetworkThatIsUpIsLeftAlone(t *testing.T) {
 		return netnstest.Dump(t, w.Host) + netnstest.Dump(t, nodeNetns(t, n, "node1")) + netnstest.Dump(t, p.NS)
 	}
 	for _, ns := range []netns.NS{w.Host, nodeNetns(t, n, "node1"), p.NS} {
-		netnstest.Settle(t, ns)
+		netnstest.WaitForIPv6Addrs(t, ns)
 	}
 	before := dump()
 	again := up(t, c)
@@ -161,7 +161,7 @@ func TestAHostKeepsTheRoutesThatItIsTold(t *testing.T) {
 	w := netnstest.New(t)
 	c := dual(t, w, config(t, w, 1))
 	up(t, c)
-	for name, want := range map[string]string{"wan0": "2", HostLink(c.Name): "0"} {
+	for name, want := range map[string]string{"wan0": "2", HostLinkName(c.Name): "0"} {
 		if got := strings.TrimSpace(netnstest.Run(t, w.Host, "cat",
 			"/proc/sys/net/ipv6/conf/"+name+"/accept_ra")); got != want {
 			t.Errorf("accept_ra of %s is %s, want %s", name, got, want)
@@ -176,7 +176,7 @@ func TestAPodTakesItsFirstAnswer(t *testing.T) {
 	server := netnstest.ServeUDP(t, nodeNetns(t, n, "node1"), "s", "[fd00:172:30::11]:0")
 	for range 100 {
 		p, addr := attach6(t, n, "node1")
-		if _, err := netnstest.Ask(p.NS, "udp", server.Addr.String()); err != nil {
+		if _, err := netnstest.Echo(p.NS, "udp", server.Addr.String()); err != nil {
 			t.Fatalf("%s: %v", addr, err)
 		}
 	}

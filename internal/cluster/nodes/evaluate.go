@@ -84,7 +84,7 @@ func newEvaluator(conn *nfnl.Conn, b border, ch nfnl.Chain, p packet) *evaluator
 func (e *evaluator) drops(ch nfnl.Chain) (string, error) {
 	o := e.chain(ch.Name)
 	switch {
-	case e.err != nil, o.accepts, o.returns && !ch.Drops:
+	case e.err != nil, o.accepts, o.returns && !ch.PolicyDrop:
 		return "", e.err
 	case o.returns:
 		return "the policy of the chain " + ch.Name, nil
@@ -144,7 +144,7 @@ func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
 	certain = true
 	for _, x := range r.Exprs {
-		number := func(kind uint16) uint32 { return nfnl.U32(nfnl.Attr(x.Data, kind)) }
+		number := func(kind uint16) uint32 { return nfnl.DecodeU32(nfnl.Attr(x.Data, kind)) }
 		data := func(kind uint16) []byte { b, _ := nfnl.DecodeData(nfnl.Attr(x.Data, kind)); return b }
 		matches, known := true, true
 		switch x.Name {
@@ -209,9 +209,9 @@ func (e *evaluator) meta(key uint32) bits {
 	case unix.NFT_META_OIFNAME:
 		return exactly(nfnl.InterfaceName(e.out.name))
 	case unix.NFT_META_IIF:
-		return exactly(nfnl.Number(uint32(e.in.index)))
+		return exactly(nfnl.NativeU32(uint32(e.in.index)))
 	case unix.NFT_META_OIF:
-		return exactly(nfnl.Number(uint32(e.out.index)))
+		return exactly(nfnl.NativeU32(uint32(e.out.index)))
 	case unix.NFT_META_NFPROTO:
 		return exactly([]byte{byte(e.ip)})
 	case unix.NFT_META_L4PROTO:
@@ -223,9 +223,9 @@ func (e *evaluator) meta(key uint32) bits {
 func (e *evaluator) conntrack(key uint32) bits {
 	switch key {
 	case unix.NFT_CT_STATE:
-		return exactly(nfnl.Number(e.state()))
+		return exactly(nfnl.NativeU32(e.state()))
 	case unix.NFT_CT_STATUS:
-		status := bits{make([]byte, 4), nfnl.Number(nfnl.CtStatusDNAT)}
+		status := bits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
 		if e.translated {
 			status.value = status.known
 		}
@@ -271,7 +271,7 @@ func (e *evaluator) lookup(name string, regs *registers, from uint32) (element n
 		return element, false, false
 	}
 	element, found, err = e.conn.Element(e.table.Family, e.table.Name, name, key.value)
-	return element, found && !element.End, err == nil
+	return element, found && !element.IntervalEnd, err == nil
 }
 
 // match evaluates a match of iptables.
@@ -285,12 +285,12 @@ func (e *evaluator) match(x nfnl.Expr) (matches, known bool) {
 		const matchFlags, stateMask, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
-		if nfnl.U32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMask+2 ||
+		if nfnl.DecodeU32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMask+2 ||
 			!bytes.Equal(info[matchFlags:stateMask], onlyState) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
-		matches = wanted&e.state() != 0 || e.translated && wanted&xtables.Translated != 0
+		matches = wanted&e.state() != 0 || e.translated && wanted&xtables.StateDNAT != 0
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false

@@ -120,7 +120,7 @@ func betweenNetworks(outside []string) (rules []exprs) {
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, all(throughLinks(nfnl.MetaIIFName, prefix), fromGuest, accept()))
 	}
-	untranslated := nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
+	untranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal)
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, all(throughLinks(nfnl.MetaOIFName, prefix), untranslated, drop()))
 	}

@@ -23,7 +23,7 @@ import (
 // street is a host with two networks besides the uplink: a second network card with a neighbour behind it, and a bridge
 // with a container.
 type street struct {
-	*netnstest.World
+	*netnstest.Topology
 	neighbour, container netns.NS
 }
 
@@ -36,12 +36,12 @@ func newStreet(t *testing.T, c *Config) street {
 	t.Helper()
 	w := netnstest.New(t)
 	*c = dual(t, w, config(t, w, 1))
-	s := street{w, netnstest.Namespace(t, "neighbour"), netnstest.Namespace(t, "container")}
-	netnstest.Link(t, w.Host, "lan1", "192.0.2.1/24", s.neighbour, "eth0", neighbourAddr+"/24")
+	s := street{w, netnstest.NewNamespace(t, "neighbour"), netnstest.NewNamespace(t, "container")}
+	netnstest.AddVethPair(t, w.Host, "lan1", "192.0.2.1/24", s.neighbour, "eth0", neighbourAddr+"/24")
 	netnstest.Run(t, w.Host, "ip", "link", "add", "docker0", "type", "bridge")
 	netnstest.Run(t, w.Host, "ip", "address", "add", "172.17.0.1/16", "dev", "docker0")
 	netnstest.Run(t, w.Host, "ip", "link", "set", "docker0", "up")
-	netnstest.Link(t, w.Host, "veth1", "", s.container, "eth0", containerAddr+"/16")
+	netnstest.AddVethPair(t, w.Host, "veth1", "", s.container, "eth0", containerAddr+"/16")
 	netnstest.Run(t, w.Host, "ip", "link", "set", "veth1", "master", "docker0")
 	for _, end := range []struct {
 		ns                  netns.NS
@@ -61,7 +61,7 @@ func newStreet(t *testing.T, c *Config) street {
 		netnstest.Run(t, ns, "ip", "route", "replace", "default", "via", gateway)
 	}
 	for _, ns := range []netns.NS{w.Host, w.Internet, s.neighbour, s.container} {
-		netnstest.Settle(t, ns)
+		netnstest.WaitForIPv6Addrs(t, ns)
 	}
 	return s
 }
@@ -70,13 +70,13 @@ func newStreet(t *testing.T, c *Config) street {
 // want is false.
 func expectReached(t *testing.T, what string, want bool, from, server netns.NS, addrs ...string) {
 	t.Helper()
-	ask := netnstest.Ask
+	ask := netnstest.Echo
 	if !want {
-		ask = netnstest.AskBriefly
+		ask = netnstest.EchoWithShortTimeout
 	}
 	for _, addr := range addrs {
 		at := netip.AddrPortFrom(netip.MustParseAddr(addr), 0).String()
-		for network, s := range map[string]netnstest.Server{"tcp": netnstest.ServeTCP(t, server, "s", at),
+		for network, s := range map[string]netnstest.EchoServer{"tcp": netnstest.ServeTCP(t, server, "s", at),
 			"udp": netnstest.ServeUDP(t, server, "s", at)} {
 			if _, err := ask(from, network, s.Addr.String()); (err == nil) != want {
 				t.Errorf("%s, %s over %s: %v, want an answer: %t", what, addr, network, err, want)
@@ -114,10 +114,10 @@ func TestWhatOthersTranslateIntoTheClusterIsKeptOutToo(t *testing.T) {
 		"80", "-j", "DNAT", "--to", "172.30.0.11:80")
 	n := up(t, c)
 	netnstest.ServeTCP(t, nodeNetns(t, n, "node1"), "s", "172.30.0.11:80")
-	if a, err := netnstest.AskBriefly(s.Internet, "tcp", netnstest.HostAddr+":80"); err == nil {
+	if a, err := netnstest.EchoWithShortTimeout(s.Internet, "tcp", netnstest.HostAddr+":80"); err == nil {
 		t.Errorf("the internet got %v", a)
 	}
-	if a := netnstest.MustAsk(t, attach(t, n, "node1").NS, "tcp",
+	if a := netnstest.MustEcho(t, attach(t, n, "node1").NS, "tcp",
 		netnstest.HostAddr+":80"); a.Peer != c.Families[0].HostAddr {
 		t.Errorf("what goes through the host and back comes from %s", a.Peer)
 	}
@@ -127,11 +127,11 @@ func TestPodsReachEveryNetworkOfTheHost(t *testing.T) {
 	var c Config
 	s := newStreet(t, &c)
 	p := attach(t, up(t, c), "node1")
-	expectReached(t, "the internet by a pod", true, p.NS, s.Internet, netnstest.FarAddr, farAddr6)
+	expectReached(t, "the internet by a pod", true, p.NS, s.Internet, netnstest.RemoteAddr, farAddr6)
 	expectReached(t, "the neighbour by a pod", true, p.NS, s.neighbour, neighbourAddr, neighbourAddr6)
 	expectReached(t, "a container by a pod", true, p.NS, s.container, containerAddr, containerAddr6)
-	for _, closed := range []string{netnstest.FarAddr + ":9", "[" + farAddr6 + "]:9"} {
-		if _, err := netnstest.Ask(p.NS, "udp", closed); !errors.Is(err, syscall.ECONNREFUSED) {
+	for _, closed := range []string{netnstest.RemoteAddr + ":9", "[" + farAddr6 + "]:9"} {
+		if _, err := netnstest.Echo(p.NS, "udp", closed); !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Errorf("the ICMP error of %s does not come back: %v", closed, err)
 		}
 	}
@@ -154,7 +154,7 @@ func TestNetworksAreJoinedOnlyWhereTheHostJoinedThemBefore(t *testing.T) {
 			var c Config
 			s := newStreet(t, &c)
 			netnstest.Run(t, s.Host, "sh", "-c", tt.prepare)
-			netnstest.Settle(t, s.Host)
+			netnstest.WaitForIPv6Addrs(t, s.Host)
 			up(t, c)
 			expectReached(t, "the neighbour by the internet", tt.joined, s.Internet, s.neighbour, neighbourAddr, neighbourAddr6)
 			expectReached(t, "the internet by the neighbour", tt.joined, s.neighbour, s.Internet,
@@ -165,7 +165,7 @@ func TestNetworksAreJoinedOnlyWhereTheHostJoinedThemBefore(t *testing.T) {
 			// Other programs than Docker expect the host to route into their bridges.
 			netnstest.Run(t, s.Host, "sh", "-ec", `sysctl net.ipv6.conf.docker0.keep_addr_on_down=1
 				ip link set docker0 down; ip link set docker0 name virbr0 up`)
-			netnstest.Settle(t, s.Host)
+			netnstest.WaitForIPv6Addrs(t, s.Host)
 			expectReached(t, "a guest by the internet", true, s.Internet, s.container, containerAddr, containerAddr6)
 		})
 	}
@@ -177,8 +177,8 @@ func TestAnUplinkThatComesLaterIsFilteredToo(t *testing.T) {
 	n := up(t, c)
 	p := attach(t, n, "node1")
 	netnstest.Run(t, s.Host, "ip", "link", "delete", netnstest.HostUplink)
-	later := netnstest.Namespace(t, "later")
-	netnstest.Link(t, s.Host, "eth7", "198.51.100.1/24", later, "lan0", "198.51.100.2/24")
+	later := netnstest.NewNamespace(t, "later")
+	netnstest.AddVethPair(t, s.Host, "eth7", "198.51.100.1/24", later, "lan0", "198.51.100.2/24")
 	netnstest.Run(t, s.Host, "ip", "route", "add", "default", "via", "198.51.100.2")
 	netnstest.Run(t, later, "ip", "route", "add", "default", "via", "198.51.100.1")
 	expectReached(t, "the new network by a pod", true, p.NS, later, "198.51.100.2")
@@ -187,7 +187,7 @@ func TestAnUplinkThatComesLaterIsFilteredToo(t *testing.T) {
 }
 
 // secondInstance returns an IPv4 instance whose LAN differs from that of config.
-func secondInstance(t *testing.T, w *netnstest.World) Config {
+func secondInstance(t *testing.T, w *netnstest.Topology) Config {
 	c := config(t, w, 1)
 	c.Families[0].NodeCIDR = netip.MustParsePrefix("172.31.0.0/24")
 	c.Families[0].HostAddr = netip.MustParseAddr("172.31.0.1")
@@ -198,12 +198,12 @@ func secondInstance(t *testing.T, w *netnstest.World) Config {
 func TestTwoInstancesKeepEachOthersWayOut(t *testing.T) {
 	var a Config
 	s := newStreet(t, &a)
-	b := secondInstance(t, s.World)
+	b := secondInstance(t, s.Topology)
 	before := netnstest.Dump(t, s.Host)
 	first := up(t, a)
 	second := up(t, b)
 	for _, n := range []*Network{first, second} {
-		expectReached(t, "the internet by a pod", true, attach(t, n, "node1").NS, s.Internet, netnstest.FarAddr)
+		expectReached(t, "the internet by a pod", true, attach(t, n, "node1").NS, s.Internet, netnstest.RemoteAddr)
 	}
 	expectReached(t, "one instance by the other", false, nodeNetns(t, second, "node1"), nodeNetns(t, first, "node1"),
 		"172.30.0.11")
@@ -224,13 +224,13 @@ func keepFilter(t *testing.T, n *Network, host netns.NS, right func(rules string
 	ctx, cancel := context.WithCancel(t.Context())
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		if err := n.Keep(ctx, func([]Finding) {}); err != nil {
+		if err := n.Run(ctx, func([]HostProblem) {}); err != nil {
 			t.Error(err)
 		}
 	})
 	defer keeping.Wait()
 	defer cancel()
-	for deadline := time.Now().Add(netnstest.Wait); !right(rules(t, host)); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(netnstest.LongTimeout); !right(rules(t, host)); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the filter stays\n%s", rules(t, host))
 		}
@@ -263,7 +263,7 @@ func TestAHostThatCannotFilterDoesNotForward(t *testing.T) {
 	w := netnstest.New(t)
 	c := config(t, w, 1)
 	// The kernel refuses to replace a table that another process owns.
-	owner := exec.Command(need.Program(t, "nft"), "--interactive")
+	owner := exec.Command(need.RequireBinary(t, "nft"), "--interactive")
 	in, err := owner.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -273,7 +273,8 @@ func TestAHostThatCannotFilterDoesNotForward(t *testing.T) {
 	}
 	t.Cleanup(func() { in.Close(); owner.Wait() })
 	fmt.Fprintf(in, "add table ip %s { flags owner; }\n", TableName(c.Name))
-	for deadline := time.Now().Add(netnstest.Wait); !strings.Contains(netnstest.Run(t, w.Host, "nft", "list", "tables"),
+	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(netnstest.Run(t,
+		w.Host, "nft", "list", "tables"),
 		TableName(c.Name)); {
 		if time.Now().After(deadline) {
 			t.Fatal("nft makes no table")

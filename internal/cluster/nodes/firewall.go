@@ -66,7 +66,7 @@ func (w firewall) openings() (all []opening, err error) {
 		for _, o := range []opening{{b.nft(), forward, b.forwarded()}, {b.nft(), inputChain, b.received()},
 			{b.nft(), outputChain, b.passagesAt(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
-			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.Drops) }
+			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.PolicyDrop) }
 			if slices.ContainsFunc(chains, needed) {
 				all = append(all, o)
 			}
@@ -75,7 +75,7 @@ func (w firewall) openings() (all []opening, err error) {
 	return all, nil
 }
 
-func jumpsToDocker(r nfnl.Rule) bool { return r.Jump() == dockerChain }
+func jumpsToDocker(r nfnl.Rule) bool { return r.JumpTarget() == dockerChain }
 
 // open inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
 // the nodes' packets.
@@ -175,7 +175,7 @@ func text(zeroTerminated []byte) string {
 func (w firewall) notices() (notices []Notice, err error) {
 	rejects := false // firewalld does, so its cure has not been run yet
 	h := &host{space: w.space, instance: w.instance, borders: w.borders}
-	err = h.eachBlocking(func(_ border, ch nfnl.Chain, _ Finding) { rejects = rejects || isFirewalld(ch.Table) })
+	err = h.eachBlocking(func(_ border, ch nfnl.Chain, _ HostProblem) { rejects = rejects || isFirewalld(ch.Table) })
 	rejects = rejects || err != nil // its rules may be changing just now
 	var families []nfnl.Family
 	for _, b := range w.borders {

@@ -28,13 +28,14 @@ func TestNodesGetThroughAFirewallThatDrops(t *testing.T) {
 			c := config(t, w, 1)
 			n := up(t, c)
 			p := attach(t, n, "node1")
-			if seen := seenBy(t, w.Internet, netip.MustParseAddr(netnstest.FarAddr), p.NS); seen.String() != netnstest.HostAddr {
+			if seen := seenBy(t, w.Internet, netip.MustParseAddr(netnstest.RemoteAddr),
+				p.NS); seen.String() != netnstest.HostAddr {
 				t.Errorf("seen as %s", seen)
 			}
 			api := netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443")
-			netnstest.MustAsk(t, p.NS, "tcp", api.Addr.String())
+			netnstest.MustEcho(t, p.NS, "tcp", api.Addr.String())
 			other := netnstest.ServeTCP(t, w.Host, "other", "172.30.0.1:22")
-			if _, err := netnstest.AskBriefly(p.NS, "tcp", other.Addr.String()); err == nil {
+			if _, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", other.Addr.String()); err == nil {
 				t.Error("a port that nobody asked for is open")
 			}
 			n.Close()
@@ -55,7 +56,7 @@ func TestIptablesListsOurRules(t *testing.T) {
 	netnstest.Run(t, w.Host, "iptables", "-P", "INPUT", "DROP")
 	c := config(t, w, 1)
 	up(t, c)
-	link, comment := HostLink(c.Name), `-m comment --comment "`+owner(c.Name)+`" -j ACCEPT`
+	link, comment := HostLinkName(c.Name), `-m comment --comment "`+owner(c.Name)+`" -j ACCEPT`
 	want := []string{
 		"-P INPUT DROP", "-P FORWARD DROP", "-P OUTPUT ACCEPT",
 		"-A INPUT -d 172.30.0.1/32 -i " + link + " -p tcp -m tcp --dport 6443 " + comment,
@@ -99,7 +100,7 @@ func TestAFirewallThatIsNotOursToChangeIsNamedWithTheCommand(t *testing.T) {
 				" forward { type filter hook forward priority 0; policy drop; }")
 			c := config(t, w, 1)
 			n := up(t, c)
-			want := strings.ReplaceAll(want, "LINK", HostLink(c.Name))
+			want := strings.ReplaceAll(want, "LINK", HostLinkName(c.Name))
 			if len(n.Notices) != 1 || n.Notices[0].Command != want || n.Notices[0].Problem == "" {
 				t.Fatalf("got  %+v\nwant %s", n.Notices, want)
 			}
@@ -107,7 +108,7 @@ func TestAFirewallThatIsNotOursToChangeIsNamedWithTheCommand(t *testing.T) {
 				return
 			}
 			netnstest.Run(t, w.Host, "sh", "-c", n.Notices[0].Command)
-			seenBy(t, w.Internet, netip.MustParseAddr(netnstest.FarAddr), nodeNetns(t, n, "node1"))
+			seenBy(t, w.Internet, netip.MustParseAddr(netnstest.RemoteAddr), nodeNetns(t, n, "node1"))
 		})
 	}
 }
@@ -118,7 +119,7 @@ func TestTheInternetReachesNoNodeThroughAFirewallThatDrops(t *testing.T) {
 	n := up(t, config(t, w, 1))
 	netnstest.Run(t, w.Internet, "ip", "route", "add", "172.30.0.0/24", "via", netnstest.HostAddr)
 	s := netnstest.ServeTCP(t, nodeNetns(t, n, "node1"), "s", "172.30.0.11:0")
-	if a, err := netnstest.AskBriefly(w.Internet, "tcp", s.Addr.String()); err == nil {
+	if a, err := netnstest.EchoWithShortTimeout(w.Internet, "tcp", s.Addr.String()); err == nil {
 		t.Errorf("got %v", a)
 	}
 }
@@ -131,7 +132,7 @@ func TestWithLANAccessOthersGetThroughAFirewallThatDrops(t *testing.T) {
 	c.LANAccess = true
 	n := up(t, c)
 	netnstest.Run(t, w.Internet, "ip", "route", "add", "172.30.0.0/24", "via", netnstest.HostAddr)
-	netnstest.MustAsk(t, w.Internet, "tcp",
+	netnstest.MustEcho(t, w.Internet, "tcp",
 		netnstest.ServeTCP(t, nodeNetns(t, n, "node1"), "s", "172.30.0.11:0").Addr.String())
-	netnstest.MustAsk(t, w.Internet, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
+	netnstest.MustEcho(t, w.Internet, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
 }

@@ -22,7 +22,7 @@ func firewallCmd(changes ...string) (all string) {
 // openFirewalld returns the commands that open firewalld for the cluster, in all IP families. firewalld accepts
 // translated connections by itself, so the Services of a Host node need nothing more.
 func openFirewalld(c Config) string {
-	link := HostLink(c.Name)
+	link := HostLinkName(c.Name)
 	trust := "--zone=trusted"
 	if c.onHost() {
 		for _, f := range c.Families {

@@ -196,7 +196,7 @@ func guardNotice(ipv6 bool, users []guestNetwork, original originalState) *Notic
 	family := tableFamily(ipv6)
 	return &Notice{
 		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
-			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.Label(),
+			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.MetricLabel(),
 			joinNames(users), guardTable),
 		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, guardTable),
 	}
@@ -208,7 +208,7 @@ func offNotice(ipv6 bool, guests []guestNetwork) *Notice {
 		return nil
 	}
 	return &Notice{Problem: fmt.Sprintf("%s forwarding is off again, as it was before. If %s has come to need it, "+
-		"restart its program", tableFamily(ipv6).Label(), joinNames(guests))}
+		"restart its program", tableFamily(ipv6).MetricLabel(), joinNames(guests))}
 }
 
 func joinNames(guests []guestNetwork) string {

@@ -28,7 +28,7 @@ func newStreetWithoutDocker(t *testing.T, c *Config) (s street, original string)
 func (s street) shell(t *testing.T, script string) string {
 	t.Helper()
 	out := netnstest.Run(t, s.Host, "sh", "-ec", script)
-	netnstest.Settle(t, s.Host)
+	netnstest.WaitForIPv6Addrs(t, s.Host)
 	return out
 }
 
@@ -77,7 +77,7 @@ func TestDockerThatStartsLaterKeepsItsNetworkUntilItStops(t *testing.T) {
 	if notices := down(t, n); len(notices) > 0 {
 		t.Errorf("without Docker, Delete says %v", notices)
 	}
-	expectNothing(t, s.World, c, original)
+	expectNothing(t, s.Topology, c, original)
 }
 
 func TestTheGuardEndsWithItsPrintedCommandOrWithAnotherDelete(t *testing.T) {
@@ -96,7 +96,7 @@ func TestTheGuardEndsWithItsPrintedCommandOrWithAnotherDelete(t *testing.T) {
 		} else {
 			deleteNow(t, c)
 		}
-		expectNothing(t, s.World, c, original)
+		expectNothing(t, s.Topology, c, original)
 	}
 }
 
@@ -161,16 +161,16 @@ func TestDockerThatStartsBetweenTwoInstancesKeepsItsNetwork(t *testing.T) {
 	s, original := newStreetWithoutDocker(t, &c)
 	older := up(t, c)
 	s.shell(t, startDocker)
-	younger := up(t, secondInstance(t, s.World))
+	younger := up(t, secondInstance(t, s.Topology))
 
 	down(t, older)
-	expectReached(t, "the internet by a pod", true, attach(t, younger, "node1").NS, s.Internet, netnstest.FarAddr)
+	expectReached(t, "the internet by a pod", true, attach(t, younger, "node1").NS, s.Internet, netnstest.RemoteAddr)
 	down(t, younger)
 	s.expectGuarded(t, "after both instances")
 
 	s.shell(t, stopDocker)
 	deleteNow(t, younger.config)
-	expectNothing(t, s.World, c, original)
+	expectNothing(t, s.Topology, c, original)
 }
 
 func TestASavedCopyOfTheGuardLoadsAndDoesNothing(t *testing.T) {
@@ -197,15 +197,15 @@ func TestTheLANReachesOnlyThePublishedPortsOfDockerAfterDelete(t *testing.T) {
 	down(t, n)
 
 	netnstest.ServeTCP(t, s.container, "web", containerAddr+":80")
-	netnstest.MustAsk(t, s.Internet, "tcp", netnstest.HostAddr+":8080")
+	netnstest.MustEcho(t, s.Internet, "tcp", netnstest.HostAddr+":8080")
 	expectReached(t, "an unpublished port by the internet", false, s.Internet, s.container, containerAddr)
 
-	guest := netnstest.Namespace(t, "guest")
-	netnstest.Link(t, s.Host, "vnet0", "", guest, "eth0", "192.168.122.2/24")
+	guest := netnstest.NewNamespace(t, "guest")
+	netnstest.AddVethPair(t, s.Host, "vnet0", "", guest, "eth0", "192.168.122.2/24")
 	s.shell(t, `ip link add virbr0 up type bridge; ip link set vnet0 master virbr0
 		ip address add 192.168.122.1/24 dev virbr0`)
 	netnstest.Run(t, guest, "ip", "route", "add", "default", "via", "192.168.122.1")
-	netnstest.MustAsk(t, guest, "tcp", netnstest.HostAddr+":8080")
+	netnstest.MustEcho(t, guest, "tcp", netnstest.HostAddr+":8080")
 	expectReached(t, "an unpublished port by a virtual machine", false, guest, s.container, containerAddr)
 }
 

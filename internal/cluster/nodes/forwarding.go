@@ -82,7 +82,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	}
 
 	err = f.ns.Do(func() (err error) {
-		before, err = observeForwarding(ipv6, HostLink(f.instance))
+		before, err = observeForwarding(ipv6, HostLinkName(f.instance))
 		return err
 	})
 	if err != nil || len(before) > 0 {

@@ -66,7 +66,7 @@ func (h *host) guard(j *journal) (err error) {
 
 // join creates the host's link into the LAN.
 func (h *host) join(ctx context.Context, l *lan) error {
-	name := HostLink(h.instance)
+	name := HostLinkName(h.instance)
 	have, err := h.link(name)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (h *host) deleteLinks() error {
 }
 
 // repairLink restores the host's link into the LAN, if there is a LAN.
-func (n *Network) repairLink(ctx context.Context) ([]Finding, error) {
+func (n *Network) repairLink(ctx context.Context) ([]HostProblem, error) {
 	if n.lan == nil {
 		return nil, nil
 	}
@@ -179,7 +179,7 @@ func (n *Network) repairLink(ctx context.Context) ([]Finding, error) {
 func (n *Network) repairRoutes() error {
 	err := n.host.setOwnRoutes()
 	for _, node := range n.nodes {
-		if node.Host {
+		if node.IsHost {
 			node.mu.Lock()
 			err = errors.Join(err, node.repairPodRoutes())
 			node.mu.Unlock()
@@ -191,7 +191,7 @@ func (n *Network) repairRoutes() error {
 // repairPorts restores the port mappings of a Host node.
 func (n *Network) repairPorts() (err error) {
 	for _, node := range n.nodes {
-		if node.Host {
+		if node.IsHost {
 			node.mu.Lock()
 			err = node.ports.repair()
 			node.mu.Unlock()

@@ -14,9 +14,9 @@ import (
 )
 
 // hostConfig returns an instance whose only node is the world's host.
-func hostConfig(t *testing.T, w *netnstest.World) Config {
+func hostConfig(t *testing.T, w *netnstest.Topology) Config {
 	c := config(t, w, 1)
-	c.Nodes[0].Host = true
+	c.Nodes[0].IsHost = true
 	c.Nodes[0].Addrs[0] = netip.MustParseAddr(netnstest.HostAddr)
 	c.Families[0].NodeCIDR = netip.MustParsePrefix("198.51.100.0/24")
 	c.Families[0].HostAddr = netip.Addr{}
@@ -32,7 +32,7 @@ func TestAHostNodeIsTheHostItself(t *testing.T) {
 	if ns := nodeNetns(t, n, "node1"); ns != w.Host {
 		t.Errorf("the node is in %s", ns)
 	}
-	host, far := netip.MustParseAddr(netnstest.HostAddr), netip.MustParseAddr(netnstest.FarAddr)
+	host, far := netip.MustParseAddr(netnstest.HostAddr), netip.MustParseAddr(netnstest.RemoteAddr)
 	a, b := attach(t, n, "node1"), attach(t, n, "node1")
 	if seen := seenBy(t, a.NS, a.addr, w.Host); seen != host {
 		t.Errorf("the node by its pod: %s", seen)
@@ -65,7 +65,7 @@ func TestAHostNodeConnectsToServicesWithoutAnyOtherRoute(t *testing.T) {
 	s := netnstest.ServeTCP(t, p.NS, "s", p.addr.String()+":0")
 	netnstest.Run(t, w.Host, "nft", `add table ip t; add chain ip t out { type nat hook output priority -100; };
 		add rule ip t out ip daddr 10.96.0.7 tcp dport 80 dnat to `+s.Addr.String())
-	if a := netnstest.MustAsk(t, w.Host, "tcp", "10.96.0.7:80"); a.Peer.String() != netnstest.HostAddr {
+	if a := netnstest.MustEcho(t, w.Host, "tcp", "10.96.0.7:80"); a.Peer.String() != netnstest.HostAddr {
 		t.Errorf("seen as %s", a.Peer)
 	}
 }
@@ -74,7 +74,7 @@ func TestAHostNodeReachesServicesThatAnotherInstanceCallsUnreachable(t *testing.
 	w := netnstest.New(t)
 	c, other := hostConfig(t, w), config(t, w, 1)
 	for metric(other.Name) > metric(c.Name) {
-		other.Name = netnstest.Name("i")
+		other.Name = netnstest.UniqueName("i")
 	}
 	up(t, other)
 	n := up(t, c)
@@ -82,7 +82,7 @@ func TestAHostNodeReachesServicesThatAnotherInstanceCallsUnreachable(t *testing.
 	s := netnstest.ServeTCP(t, p.NS, "s", p.addr.String()+":0")
 	netnstest.Run(t, w.Host, "nft", `add table ip t; add chain ip t out { type nat hook output priority -100; };
 		add rule ip t out ip daddr 10.96.0.7 tcp dport 80 dnat to `+s.Addr.String())
-	netnstest.MustAsk(t, w.Host, "tcp", "10.96.0.7:80")
+	netnstest.MustEcho(t, w.Host, "tcp", "10.96.0.7:80")
 }
 
 func TestWhatIsNoServiceLeavesNoHostNode(t *testing.T) {
@@ -92,10 +92,10 @@ func TestWhatIsNoServiceLeavesNoHostNode(t *testing.T) {
 	p := attach(t, n, "node1")
 	netnstest.Run(t, w.Internet, "ip", "address", "add", "10.96.0.9/32", "dev", "lo")
 	s := netnstest.ServeTCP(t, w.Internet, "leak", "10.96.0.9:0")
-	if a, err := netnstest.AskBriefly(p.NS, "tcp", s.Addr.String()); err == nil {
+	if a, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String()); err == nil {
 		t.Errorf("a pod got %v", a)
 	}
-	if a, err := netnstest.AskBriefly(w.Host, "tcp", s.Addr.String()); err == nil {
+	if a, err := netnstest.EchoWithShortTimeout(w.Host, "tcp", s.Addr.String()); err == nil {
 		t.Errorf("the node got %v", a)
 	}
 }
@@ -150,7 +150,7 @@ func TestDeleteRemovesWhatTheDataPathOfAHostNodeHasLeft(t *testing.T) {
 	}
 }
 
-func conntrackDump(t *testing.T, w *netnstest.World) string {
+func conntrackDump(t *testing.T, w *netnstest.Topology) string {
 	return netnstest.Run(t, w.Host, "sysctl", "--all", "--pattern", `^net\.netfilter\.nf_conntrack_(tcp|udp|icmp)`)
 }
 
@@ -173,11 +173,11 @@ func TestAFirewallThatDropsLetsThroughWhatServicesOfAHostNodeSend(t *testing.T) 
 		add rule ip t in ip daddr 198.51.100.100 tcp dport 80 dnat to %s; add rule ip t in ip daddr 198.51.100.101 tcp dport 80 dnat to %s`, web.Addr, proxy.Addr))
 	for _, addr := range []string{"198.51.100.100", "198.51.100.101"} {
 		netnstest.Run(t, w.Internet, "ip", "route", "add", addr, "via", netnstest.HostAddr)
-		netnstest.MustAsk(t, w.Internet, "tcp", addr+":80")
+		netnstest.MustEcho(t, w.Internet, "tcp", addr+":80")
 	}
-	netnstest.MustAsk(t, p.NS, "udp", dns.Addr.String())
+	netnstest.MustEcho(t, p.NS, "udp", dns.Addr.String())
 	for from, to := range map[netns.NS]string{w.Internet: secret.Addr.String(), p.NS: secret.Addr.String()} {
-		if a, err := netnstest.AskBriefly(from, "tcp", to); err == nil {
+		if a, err := netnstest.EchoWithShortTimeout(from, "tcp", to); err == nil {
 			t.Errorf("%s gets %v at a port that the firewall closes", from, a)
 		}
 	}
@@ -199,13 +199,13 @@ func TestOtherMachinesReachNoPodAndNoClusterIPOfAHostNode(t *testing.T) {
 		netnstest.Run(t, w.Internet, "ip", "route", "add", to, "via", netnstest.HostAddr)
 	}
 	for _, inside := range []string{web.Addr.String(), metrics.Addr.String(), "10.96.0.7:80"} {
-		if a, err := netnstest.AskBriefly(w.Internet, "tcp", inside); err == nil {
+		if a, err := netnstest.EchoWithShortTimeout(w.Internet, "tcp", inside); err == nil {
 			t.Errorf("another machine gets %v from %s", a, inside)
 		}
-		netnstest.MustAsk(t, neighbour.NS, "tcp", inside)
+		netnstest.MustEcho(t, neighbour.NS, "tcp", inside)
 	}
-	netnstest.MustAsk(t, w.Internet, "tcp", "198.51.100.100:80")
-	netnstest.MustAsk(t, w.Internet, "udp", dns.Addr.String())
+	netnstest.MustEcho(t, w.Internet, "tcp", "198.51.100.100:80")
+	netnstest.MustEcho(t, w.Internet, "udp", dns.Addr.String())
 }
 
 func TestAHostNodeNeedsAnAddressOfTheHost(t *testing.T) {
@@ -224,7 +224,7 @@ func TestTheIPv6AddressOfTheClustersDNSIsNoOverlap(t *testing.T) {
 	c.Nodes[0].Addrs[1] = netip.MustParseAddr(hostAddr6)
 	c.DataPath.Addrs = []netip.Addr{netip.MustParseAddr("fd00:10:96::a")}
 	netnstest.Run(t, w.Host, "ip", "address", "add", "fd00:10:96::a/128", "dev", "lo")
-	if seen, err := Look(c); err != nil || len(seen.Hidden) > 0 {
+	if seen, err := Preflight(c); err != nil || len(seen.Overlaps) > 0 {
 		t.Errorf("got %+v, %v", seen, err)
 	}
 }

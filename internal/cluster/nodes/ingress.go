@@ -14,35 +14,37 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Ingress says how other machines reach the Ingresses of a Host node. It is zero while there are none.
-type Ingress struct {
-	Ports    [2]uint16 // of the machine, for HTTP and HTTPS
-	Balanced bool      // a load balancer address leads to these ports too
+// IngressExposure says how other machines reach the Ingresses of a Host node. It is zero while there are none.
+type IngressExposure struct {
+	Ports           [2]uint16 // of the machine, for HTTP and HTTPS
+	HasLoadBalancer bool      // a load balancer address leads to these ports too
 }
 
 // WatchIngress makes Keep report the firewalls that block the ports of Ingresses. Keep calls current every second.
-func (n *Network) WatchIngress(current func() Ingress) { n.keeper.ingress.current.Store(&current) }
+func (n *Network) WatchIngress(current func() IngressExposure) {
+	n.keeper.ingress.current.Store(&current)
+}
 
 // ingressPorts finds the blocked ports. They are ports of the machine itself, so only the user may open them.
 type ingressPorts struct {
-	current atomic.Pointer[func() Ingress]
-	Ingress
+	current atomic.Pointer[func() IngressExposure]
+	IngressExposure
 }
 
 // refresh reports whether the Ingress has changed.
 func (in *ingressPorts) refresh() bool {
-	before := in.Ingress
+	before := in.IngressExposure
 	if current := in.current.Load(); current != nil {
-		in.Ingress = (*current)()
+		in.IngressExposure = (*current)()
 	}
-	return in.Ingress != before
+	return in.IngressExposure != before
 }
 
 // findBlocked returns a step of Keep.
-func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]Finding, error) {
-	return func(context.Context) (found []Finding, err error) {
+func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProblem, error) {
+	return func(context.Context) (found []HostProblem, err error) {
 		for _, b := range h.borders {
-			if b.onHost == nil || in.Ingress == (Ingress{}) {
+			if b.onHost == nil || in.IngressExposure == (IngressExposure{}) {
 				continue
 			}
 			lan, err := h.linkWith(b.onHost.addr)
@@ -67,7 +69,7 @@ func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]Finding, e
 
 // blockedBy returns a finding about the ports that a chain drops, or the zero value. It is only a warning while another
 // way is open, because the user may want that.
-func (in Ingress) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan linkID) (Finding, error) {
+func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan linkID) (HostProblem, error) {
 	var place string
 	var names []string
 	var passages []passage
@@ -81,21 +83,21 @@ func (in Ingress) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan linkID
 		if at != "" {
 			place, passed = at, e.done
 			names, passages = append(names, fmt.Sprintf("%d/tcp", port)), append(passages, passage{tcpPort: port})
-			if p.translated = in.Balanced; p.translated {
+			if p.translated = in.HasLoadBalancer; p.translated {
 				at, err = newEvaluator(conn, b, ch, p).drops(ch)
 			}
 		}
 		if err != nil {
-			return Finding{}, err
+			return HostProblem{}, err
 		}
 		broken = broken && at != ""
 	}
 	if place == "" {
-		return Finding{}, nil
+		return HostProblem{}, nil
 	}
 	advice, cure := openPorts(b, ch, passed, names, passages)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
-	return Finding{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil
+	return HostProblem{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }
 
 // openPorts returns the commands that open ports of the machine, which names lists as in "80/tcp". passed has the

@@ -37,10 +37,10 @@ func TestABlockedIngressPortIsNamedWithItsCure(t *testing.T) {
 			w := netnstest.New(t)
 			n := up(t, hostConfig(t, w))
 			netnstest.Run(t, w.Host, "sh", "-ec", tt.rules)
-			if n.Repair(t.Context()); len(n.Findings()) > 0 {
+			if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
 				t.Fatalf("without an Ingress: %+v", n.Findings())
 			}
-			n.WatchIngress(func() Ingress { return Ingress{[2]uint16{80, 443}, tt.balanced} })
+			n.WatchIngress(func() IngressExposure { return IngressExposure{[2]uint16{80, 443}, tt.balanced} })
 			n.reconcile(t.Context(), ticked)
 			found := n.Findings()
 			if len(found) != 1 || found[0].Broken != tt.broken || !strings.Contains(found[0].Text, "run: "+tt.cure) {
@@ -52,8 +52,8 @@ func TestABlockedIngressPortIsNamedWithItsCure(t *testing.T) {
 			_, cure, _ := strings.Cut(found[0].Text, "run: ")
 			netnstest.Run(t, w.Host, "sh", "-ec", cure)
 			s := netnstest.ServeTCP(t, w.Host, "proxy", netnstest.HostAddr+":443")
-			netnstest.MustAsk(t, w.Internet, "tcp", s.Addr.String())
-			if n.Repair(t.Context()); len(n.Findings()) > 0 {
+			netnstest.MustEcho(t, w.Internet, "tcp", s.Addr.String())
+			if n.Reconcile(t.Context()); len(n.Findings()) > 0 {
 				t.Errorf("after the cure: %+v", n.Findings())
 			}
 		})
@@ -68,7 +68,7 @@ func TestTheCureForFirewalldHasBothFamilies(t *testing.T) {
 		true:  "--permanent --zone=trusted --add-source=10.2.0.0/16 --add-source=fd02::/56; firewall-cmd --reload",
 		false: "address=10.1.0.0/24 accept' --add-rich-rule='rule family=ipv6 destination address=fd01::/64 accept'",
 	} {
-		if c.Nodes = []Node{{Host: host}}; !strings.Contains(openFirewalld(c), want) {
+		if c.Nodes = []Node{{IsHost: host}}; !strings.Contains(openFirewalld(c), want) {
 			t.Errorf("got %s, want %s", openFirewalld(c), want)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 type step struct {
 	what  string // completes "cannot repair ..."
 	after change // the step runs after these changes, at the start, and at every tick while it fails
-	run   func(ctx context.Context) ([]Finding, error)
+	run   func(ctx context.Context) ([]HostProblem, error)
 }
 
 // steps lists all steps in their order. The filter comes first, because it has to exist while the host forwards.
@@ -35,7 +35,7 @@ func (n *Network) steps() []step {
 		{"the link to the nodes", routing, n.repairLink},
 		{"the routes of the host", routing, repairs(n.repairRoutes)},
 		{"the policy rules of the host", policyChanged, repairs(n.host.repairPolicy)},
-		{"the ranges of the cluster", routing | policyChanged, n.Overlaps},
+		{"the ranges of the cluster", routing | policyChanged, n.FindOverlaps},
 		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
 		{"the parameters of the bridge", ticked, repairs(n.lan.repairParameters)},
 		{"the rules in iptables-legacy", ticked, n.repairLegacy},
@@ -48,30 +48,30 @@ func (n *Network) steps() []step {
 }
 
 // repairs makes a step of a function that has no findings.
-func repairs(repair func() error) func(context.Context) ([]Finding, error) {
-	return func(context.Context) ([]Finding, error) { return nil, repair() }
+func repairs(repair func() error) func(context.Context) ([]HostProblem, error) {
+	return func(context.Context) ([]HostProblem, error) { return nil, repair() }
 }
 
-// Finding is something about the host that only the user can change.
-type Finding struct {
-	Text   string // the cause, and then the cure
-	Broken bool   // false for a warning
-	Cuts   Way    // the ways that do not work because of it, as far as they are known
-	guess  bool   // the cause is unknown, so any other finding about the way replaces this one
+// HostProblem is something about the host that only the user can change.
+type HostProblem struct {
+	Text         string      // the cause, and then the cure
+	Broken       bool        // false for a warning
+	BlockedPaths TrafficPath // the ways that do not work because of it, as far as they are known
+	guess        bool        // the cause is unknown, so any other finding about the way replaces this one
 }
 
-// Way is a set of the ways that packets take through the host.
-type Way uint8
+// TrafficPath is a set of the ways that packets take through the host.
+type TrafficPath uint8
 
 // The ways.
 const (
-	HostToNodes   Way = 1 << iota // from the host to the nodes and load balancers, or to the pods of a Host node
-	PodsToHost                    // from pods and nodes to the API
-	PodsToOutside                 // from pods and nodes to other machines
-	LANToServices                 // from other machines to exposed Services
-	PodsToPods                    // between the pods of a Host node
-	PodsToDNS                     // from the pods of a Host node to the cluster's DNS
-	HostToItself                  // from the API to the kubelet of a Host node
+	HostToNodes   TrafficPath = 1 << iota // from the host to the nodes and load balancers, or to the pods of a Host node
+	PodsToHost                            // from pods and nodes to the API
+	PodsToOutside                         // from pods and nodes to other machines
+	LANToServices                         // from other machines to exposed Services
+	PodsToPods                            // between the pods of a Host node
+	PodsToDNS                             // from the pods of a Host node to the cluster's DNS
+	HostToKubelet                         // from the API to the kubelet of a Host node
 )
 
 const (
@@ -93,17 +93,17 @@ type keeper struct {
 	ingress    ingressPorts
 
 	findingsMu sync.Mutex
-	findings   []Finding
+	findings   []HostProblem
 }
 
 // stepResult is the outcome of a step's last run.
 type stepResult struct {
-	findings []Finding
+	findings []HostProblem
 	failures int // in a row
 }
 
-// Keep reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
-func (n *Network) Keep(ctx context.Context, report func([]Finding)) error {
+// Run reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
+func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 	events, err := watchChanges(n.host.ns, n.host.concerns)
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ func (n *Network) Keep(ctx context.Context, report func([]Finding)) error {
 	defer events.close()
 	tick := time.NewTicker(keepInterval)
 	defer tick.Stop()
-	var reported []Finding
+	var reported []HostProblem
 	for changed := allChanged; ; {
 		began := time.Now()
 		n.reconcile(ctx, changed)
@@ -134,14 +134,14 @@ func (n *Network) Keep(ctx context.Context, report func([]Finding)) error {
 	}
 }
 
-// Repair runs all steps of Keep once, without waiting for an event. Failures become findings.
-func (n *Network) Repair(ctx context.Context) error {
+// Reconcile runs all steps of Keep once, without waiting for an event. Failures become findings.
+func (n *Network) Reconcile(ctx context.Context) error {
 	n.reconcile(ctx, allChanged)
 	return ctx.Err()
 }
 
 // Findings returns what the steps have found in their last runs.
-func (n *Network) Findings() []Finding {
+func (n *Network) Findings() []HostProblem {
 	n.keeper.findingsMu.Lock()
 	defer n.keeper.findingsMu.Unlock()
 	return slices.Clone(n.keeper.findings)
@@ -162,7 +162,7 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 	if k.results == nil {
 		k.results = make([]stepResult, len(steps))
 	}
-	var all []Finding
+	var all []HostProblem
 	for i, s := range steps {
 		if ctx.Err() != nil {
 			return
@@ -171,7 +171,9 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 			r.update(ctx, s)
 		}
 		for _, f := range k.results[i].findings {
-			if !f.guess || !slices.ContainsFunc(all, func(other Finding) bool { return other.Cuts&f.Cuts != 0 }) {
+			if !f.guess || !slices.ContainsFunc(all, func(other HostProblem) bool {
+				return other.BlockedPaths&f.BlockedPaths != 0
+			}) {
 				all = append(all, f)
 			}
 		}
@@ -194,6 +196,6 @@ func (r *stepResult) update(ctx context.Context, s step) {
 	if err == nil {
 		*r = stepResult{findings: findings}
 	} else if r.failures++; r.failures > tolerated {
-		r.findings = append(findings, Finding{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
+		r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
 	}
 }

@@ -21,7 +21,7 @@ func keep(t *testing.T, n *Network) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var keeping sync.WaitGroup
 	keeping.Go(func() {
-		if err := n.Keep(ctx, func([]Finding) {}); err != nil {
+		if err := n.Run(ctx, func([]HostProblem) {}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -32,7 +32,7 @@ func keep(t *testing.T, n *Network) (stop func()) {
 
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(netnstest.Wait); !done(); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(netnstest.LongTimeout); !done(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("waited in vain for %s", what)
 		}
@@ -59,13 +59,13 @@ func TestKeepRepairsTheWayOut(t *testing.T) {
 			p := attach(t, n, "node1")
 			keep(t, n)
 			netnstest.Run(t, w.Host, "sh", "-ec",
-				strings.NewReplacer("TABLE", TableName(c.Name), "LINK", HostLink(c.Name)).Replace(change))
-			s := netnstest.ServeTCP(t, w.Internet, "s", netnstest.FarAddr+":0")
+				strings.NewReplacer("TABLE", TableName(c.Name), "LINK", HostLinkName(c.Name)).Replace(change))
+			s := netnstest.ServeTCP(t, w.Internet, "s", netnstest.RemoteAddr+":0")
 			await(t, "the way out", func() bool {
-				a, err := netnstest.AskBriefly(p.NS, "tcp", s.Addr.String())
+				a, err := netnstest.EchoWithShortTimeout(p.NS, "tcp", s.Addr.String())
 				return err == nil && a.Peer.String() == netnstest.HostAddr
 			})
-			netnstest.MustAsk(t, p.NS, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
+			netnstest.MustEcho(t, p.NS, "tcp", netnstest.ServeTCP(t, w.Host, "api", "172.30.0.1:6443").Addr.String())
 		})
 	}
 }
@@ -77,7 +77,7 @@ func TestTheRoutesToTheNodesComeBackAsTheKernelMadeThem(t *testing.T) {
 	ip := func(verb string) string {
 		return netnstest.Run(t, w.Host, "sh", "-ec",
 			`ip route $0 dev $1 exact 172.30.0.0/24; ip -6 route $0 dev $1 exact fd00:172:30::/64`,
-			verb, HostLink(c.Name))
+			verb, HostLinkName(c.Name))
 	}
 	want := ip("show")
 	ip("flush")
@@ -117,13 +117,13 @@ func TestForwardingThatTheUserTurnedOffIsOffAfterDelete(t *testing.T) {
 }
 
 func TestSegmentsFitAnUplinkThatShrinks(t *testing.T) {
-	for what, configure := range map[string]func(*testing.T, *netnstest.World) Config{
-		"nodes": func(t *testing.T, w *netnstest.World) Config { return config(t, w, 1) }, "host": hostConfig} {
+	for what, configure := range map[string]func(*testing.T, *netnstest.Topology) Config{
+		"nodes": func(t *testing.T, w *netnstest.Topology) Config { return config(t, w, 1) }, "host": hostConfig} {
 		t.Run(what, func(t *testing.T) {
 			w := netnstest.New(t)
 			p := attach(t, up(t, configure(t, w)), "node1")
 			netnstest.Run(t, w.Host, "ip", "link", "set", netnstest.HostUplink, "mtu", "1400")
-			at := netip.MustParseAddrPort(netnstest.FarAddr + ":80").String()
+			at := netip.MustParseAddrPort(netnstest.RemoteAddr + ":80").String()
 			l, err := w.Internet.Listen(t.Context(), "tcp", at)
 			if err != nil {
 				t.Fatal(err)
@@ -152,7 +152,7 @@ func TestSegmentsFitAnUplinkThatShrinks(t *testing.T) {
 }
 
 func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
-	for hook, way := range map[string]Way{"forward": PodsToOutside, "input": PodsToHost} {
+	for hook, way := range map[string]TrafficPath{"forward": PodsToOutside, "input": PodsToHost} {
 		t.Run(hook, func(t *testing.T) {
 			t.Parallel()
 			w := netnstest.New(t)
@@ -163,7 +163,7 @@ func TestAChainThatIsNotOursIsNamedUntilItsCureIsRun(t *testing.T) {
 				" priority 0; policy drop; ct state established,related accept; iifname eth9 accept; }")
 			await(t, "a finding", func() bool { return len(n.Findings()) > 0 })
 			f := n.Findings()[0]
-			if !f.Broken || f.Cuts&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
+			if !f.Broken || f.BlockedPaths&way == 0 || !strings.Contains(f.Text, "chain wall of the nftables table inet mine") {
 				t.Fatalf("got %+v", f)
 			}
 			_, cure, _ := strings.Cut(f.Text, "run: ")
@@ -177,7 +177,7 @@ func TestAddressesThatTheUserAddsToTheLinkStay(t *testing.T) {
 	w := netnstest.New(t)
 	c := config(t, w, 1)
 	n := up(t, c)
-	netnstest.Run(t, w.Host, "ip", "address", "add", "172.30.0.100/32", "dev", HostLink(c.Name))
+	netnstest.Run(t, w.Host, "ip", "address", "add", "172.30.0.100/32", "dev", HostLinkName(c.Name))
 	n.reconcile(t.Context(), allChanged)
 	if have := netnstest.Run(t, w.Host, "ip", "address"); !strings.Contains(have, "172.30.0.100/32") {
 		t.Errorf("the address is gone:\n%s", have)

@@ -12,7 +12,7 @@ import (
 )
 
 // repairForwarding turns forwarding on again after another program has turned it off, as `sysctl --system` may.
-func (h *host) repairForwarding(context.Context) (found []Finding, err error) {
+func (h *host) repairForwarding(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.borders {
 		var now []sysctlChange
 		err := h.ns.Do(func() (err error) {
@@ -55,7 +55,7 @@ func (h *host) forwardAgain(now []sysctlChange) error {
 
 // repairLinkForwarding turns on the IPv4 forwarding of the instance's link. It does so for the uplink only if the
 // instance has turned on forwarding; otherwise that parameter is the user's.
-func (h *host) repairLinkForwarding(b border) ([]Finding, error) {
+func (h *host) repairLinkForwarding(b border) ([]HostProblem, error) {
 	if b.onHost == nil {
 		if err := h.set(h.ns, []sysctl{linkForwarding(b.link)}); err != nil {
 			return nil, err
@@ -84,7 +84,7 @@ func linkForwarding(link string) sysctl {
 	return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true}
 }
 
-func (h *host) repairUplinkForwarding(name string) (found []Finding, err error) {
+func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err error) {
 	if slices.ContainsFunc(h.before, func(s sysctlChange) bool { return s.Name == forwarding4 }) {
 		return nil, h.set(h.ns, []sysctl{linkForwarding(name)})
 	}
@@ -96,7 +96,7 @@ func (h *host) repairUplinkForwarding(name string) (found []Finding, err error) 
 	if err != nil || value != "0" {
 		return nil, err
 	}
-	return []Finding{{Broken: true, Cuts: PodsToOutside | LANToServices, Text: fmt.Sprintf(
+	return []HostProblem{{Broken: true, BlockedPaths: PodsToOutside | LANToServices, Text: fmt.Sprintf(
 		"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
 		linkForwarding(name).name)}}, nil
 }

@@ -100,7 +100,7 @@ func (l legacy) deletions(rules []string, chain string) (lines []string) {
 
 // open inserts our rules into each chain that has too few or too many, or with anew into all. It returns findings about
 // rules that the user has inserted before them.
-func (l legacy) open(ctx context.Context, b border, anew bool) (found []Finding, err error) {
+func (l legacy) open(ctx context.Context, b border, anew bool) (found []HostProblem, err error) {
 	rules, err := l.rules(ctx)
 	if err != nil || rules == nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (l legacy) open(ctx context.Context, b border, anew bool) (found []Finding,
 }
 
 // findBlocking names a rule before ours that drops everything, or everything from the cluster.
-func (l legacy) findBlocking(b border, chain string, rules []string) []Finding {
+func (l legacy) findBlocking(b border, chain string, rules []string) []HostProblem {
 	hook, way, problem := nfnl.Forward, PodsToOutside|LANToServices, "pods do not reach the outside"
 	if b.onHost != nil {
 		way |= PodsToPods
@@ -145,15 +145,19 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []Finding {
 		}
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptables() {
 			cure := commands(cluster, l.command()+" -I "+chain+" ", passage.iptables)
-			return []Finding{{Broken: true, Cuts: way, Text: fmt.Sprintf("the rule `%s` of %s drops packets, so %s; "+
-				"change that, or run: %s", r, l.command(), problem, cure)}}
+			return []HostProblem{{
+				Broken:       true,
+				BlockedPaths: way,
+				Text: fmt.Sprintf("the rule `%s` of %s drops packets, so %s; "+
+					"change that, or run: %s", r, l.command(), problem, cure),
+			}}
 		}
 	}
 	return nil
 }
 
 // openLegacy opens iptables-legacy in all families.
-func (w firewall) openLegacy(ctx context.Context, anew bool) (found []Finding, err error) {
+func (w firewall) openLegacy(ctx context.Context, anew bool) (found []HostProblem, err error) {
 	for _, b := range w.borders {
 		some, failed := legacy{w.space, w.instance, b.ipv6()}.open(ctx, b, anew)
 		found, err = append(found, some...), errors.Join(err, failed)
@@ -183,7 +187,7 @@ func (w firewall) legacyNotices() (all []Notice) {
 }
 
 // repairLegacy is the step for iptables-legacy. It runs less often than others, because it starts a process.
-func (n *Network) repairLegacy(ctx context.Context) (found []Finding, err error) {
+func (n *Network) repairLegacy(ctx context.Context) (found []HostProblem, err error) {
 	last := &n.keeper.legacy
 	if time.Since(last.at) >= legacyInterval {
 		last.found, last.err = n.host.firewall().openLegacy(ctx, false)
@@ -195,6 +199,6 @@ func (n *Network) repairLegacy(ctx context.Context) (found []Finding, err error)
 // legacyResult is the outcome of the last look at iptables-legacy.
 type legacyResult struct {
 	at    time.Time
-	found []Finding
+	found []HostProblem
 	err   error
 }

@@ -35,7 +35,7 @@ func reaches(t *testing.T, from, to netns.NS, addr string) bool {
 // comesBack waits until is returns true. The kernel refuses connections at once for a while after it has failed to find
 // a neighbour.
 func comesBack(is func() bool) bool {
-	deadline := time.Now().Add(netnstest.Wait)
+	deadline := time.Now().Add(netnstest.LongTimeout)
 	for !is() {
 		if time.Now().After(deadline) {
 			return false
@@ -58,21 +58,21 @@ func TestANodeWithoutACableIsReachedByNobodyAndKeepsItsPods(t *testing.T) {
 		t.Fatal("not reached at first")
 	}
 	before := netnstest.Run(t, nodeNetns(t, n, "node1"), "ip", "-4", "route")
-	if err := n.SetLinked(t.Context(), "node1", false); err != nil {
+	if err := n.SetConnected(t.Context(), "node1", false); err != nil {
 		t.Fatal(err)
 	}
 	if other() || host() {
 		t.Error("packets still pass")
 	}
-	netnstest.MustAsk(t, p.NS, "tcp", netnstest.ServeTCP(t, q.NS, "neighbour", q.addr.String()+":0").Addr.String())
+	netnstest.MustEcho(t, p.NS, "tcp", netnstest.ServeTCP(t, q.NS, "neighbour", q.addr.String()+":0").Addr.String())
 
 	n.Close()
-	c.Nodes[0].Unlinked = true
+	c.Nodes[0].Disconnected = true
 	n = up(t, c)
 	if host() {
 		t.Error("another Up has plugged the cable in")
 	}
-	if err := n.SetLinked(t.Context(), "node1", true); err != nil {
+	if err := n.SetConnected(t.Context(), "node1", true); err != nil {
 		t.Fatal(err)
 	}
 	if !comesBack(other) || !comesBack(host) {
@@ -81,7 +81,7 @@ func TestANodeWithoutACableIsReachedByNobodyAndKeepsItsPods(t *testing.T) {
 	if d := netnstest.Diff(before, netnstest.Run(t, nodeNetns(t, n, "node1"), "ip", "-4", "route")); d != "" {
 		t.Errorf("routes before and after:\n%s", d)
 	}
-	far := netip.MustParseAddr(netnstest.FarAddr)
+	far := netip.MustParseAddr(netnstest.RemoteAddr)
 	if seen := seenBy(t, w.Internet, far, p.NS); seen.String() != netnstest.HostAddr {
 		t.Errorf("a pod is seen as %s", seen)
 	}
@@ -90,7 +90,7 @@ func TestANodeWithoutACableIsReachedByNobodyAndKeepsItsPods(t *testing.T) {
 func TestTheCableOfANodeThatIsNotThere(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
-	if err := n.SetLinked(t.Context(), "nobody", false); !errors.Is(err, ErrNoNode) {
+	if err := n.SetConnected(t.Context(), "nobody", false); !errors.Is(err, ErrNodeNotFound) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -8,39 +8,39 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Firewall lists the firewalls that were found on the host.
-type Firewall struct {
-	Opened  []string  // names of those that Up opens for the nodes by itself
-	Notices []Notice  // about those that only the user can open
-	Hidden  []Finding // about networks that the ranges of an established cluster hide
+// PreflightResult lists the firewalls that were found on the host.
+type PreflightResult struct {
+	OpenedFirewalls []string      // names of those that Up opens for the nodes by itself
+	Notices         []Notice      // about those that only the user can open
+	Overlaps        []HostProblem // about networks that the ranges of an established cluster hide
 }
 
-// Look checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
-func Look(cfg Config) (Firewall, error) {
+// Preflight checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
+func Preflight(cfg Config) (PreflightResult, error) {
 	host, err := openWithTables(cfg.HostNetns)
 	if err != nil {
-		return Firewall{}, err
+		return PreflightResult{}, err
 	}
 	defer host.Close()
 	if err := checkRanges(host, cfg); err != nil {
-		return Firewall{}, err
+		return PreflightResult{}, err
 	}
-	var f Firewall
-	if f.Hidden, err = overlaps(host, cfg); err != nil {
-		return Firewall{}, err
+	var f PreflightResult
+	if f.Overlaps, err = overlaps(host, cfg); err != nil {
+		return PreflightResult{}, err
 	}
 	chains, err := host.nft.Chains(nfnl.IPv4, filterTable)
 	if err != nil {
-		return Firewall{}, err
+		return PreflightResult{}, err
 	}
 	for _, known := range []struct{ chain, name string }{{dockerChain, "Docker"}, {"ufw-before-forward", "ufw"},
 		{forwardChain, "iptables"}} {
 		if hasChain(chains, known.chain) {
-			f.Opened = append(f.Opened, known.name)
+			f.OpenedFirewalls = append(f.OpenedFirewalls, known.name)
 		}
 	}
 	if f.Notices, err = closedToHost(host, cfg); err != nil {
-		return Firewall{}, err
+		return PreflightResult{}, err
 	}
 	forwarding, err := firewall{host, cfg.Name, newBorders(cfg)}.notices()
 	f.Notices = append(f.Notices, forwarding...)
@@ -51,10 +51,10 @@ func Look(cfg Config) (Firewall, error) {
 // does not open.
 func closedToHost(s *space, cfg Config) (all []Notice, err error) {
 	h := &host{space: s, instance: cfg.Name, borders: newBorders(cfg)}
-	err = h.eachBlocking(func(b border, ch nfnl.Chain, f Finding) {
+	err = h.eachBlocking(func(b border, ch nfnl.Chain, f HostProblem) {
 		if ch.Hook != nfnl.Forward && !isKnown(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
 			problem, _, _ := strings.Cut(f.Text, "; ")
-			all = append(all, Notice{problem, b.cure(ch, f.Cuts)})
+			all = append(all, Notice{problem, b.cure(ch, f.BlockedPaths)})
 		}
 	})
 	return all, err

@@ -21,12 +21,12 @@ import (
 
 // MachineNetwork is an address of this machine and the network around it, in one IP family.
 type MachineNetwork struct {
-	Link    string
-	Addr    netip.Prefix // of the machine, with the length of the network
-	Routers []netip.Addr // known routers in this network
-	// Guest says that the machine itself makes the network, for containers, virtual machines or a VPN.
-	Guest bool
-	spare bool // deprecated or link-local, so the node may keep the address but does not move to it
+	Interface string
+	Addr      netip.Prefix // of the machine, with the length of the network
+	Routers   []netip.Addr // known routers in this network
+	// IsVirtual says that the machine itself makes the network, for containers, virtual machines or a VPN.
+	IsVirtual bool
+	spare     bool // deprecated or link-local, so the node may keep the address but does not move to it
 }
 
 // ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
@@ -34,7 +34,7 @@ var ErrNoNetwork = errors.New("no network for the node")
 
 // FindMachineNetwork chooses the address of a Host node. At the first start, this is an address of the link with the
 // default route or, without a default route, of the only link with an address.
-func FindMachineNetwork(ns netns.NS, ipv6 bool, p Preference) (MachineNetwork, error) {
+func FindMachineNetwork(ns netns.NS, ipv6 bool, p AddrPreference) (MachineNetwork, error) {
 	s, err := openSpace(ns)
 	if err != nil {
 		return MachineNetwork{}, err
@@ -57,7 +57,7 @@ type defaultRoute struct {
 // defaultRoutes returns the default routes of the main table, the preferred one first. Those of a VPN are usually in a
 // table of its own, or use a link that is not Ethernet.
 func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
-	routes, err := netns.Dump(func() ([]netlink.Route, error) {
+	routes, err := netns.RetryDump(func() ([]netlink.Route, error) {
 		return s.RouteListFiltered(netlinkFamily(ipv6), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
@@ -110,7 +110,7 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 		if a.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addrs, err := netns.Dump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
+		addrs, err := netns.RetryDump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlinkFamily(ipv6)) })
 		if err != nil {
 			return m, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
 		}
@@ -119,7 +119,7 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 			if have.Scope != unix.RT_SCOPE_UNIVERSE || ipv6 && have.Flags&passing != 0 {
 				continue
 			}
-			n := MachineNetwork{Link: a.Name, Addr: prefixOf(have.IPNet), Guest: guest,
+			n := MachineNetwork{Interface: a.Name, Addr: prefixOf(have.IPNet), IsVirtual: guest,
 				spare: have.IP.IsLinkLocalUnicast() || ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0}
 			for _, way := range m.ways {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {

@@ -64,17 +64,17 @@ func TestTheAddressOfTheMachine(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			w := netnstest.New(t)
-			netnstest.Link(t, w.Host, "lan1", "", netnstest.Namespace(t, "other"), "lan0", "")
+			netnstest.AddVethPair(t, w.Host, "lan1", "", netnstest.NewNamespace(t, "other"), "lan0", "")
 			for _, line := range tt.setup {
 				netnstest.Run(t, w.Host, strings.Fields(line)...)
 			}
-			netnstest.Settle(t, w.Host)
+			netnstest.WaitForIPv6Addrs(t, w.Host)
 			var keep netip.Addr
 			if tt.keep != "" {
 				keep = netip.MustParseAddr(tt.keep)
 			}
-			n, err := FindMachineNetwork(w.Host, tt.ipv6, Preference{Addr: keep})
-			got := fmt.Sprintf("{%s %s %v}", n.Link, n.Addr, n.Routers)
+			n, err := FindMachineNetwork(w.Host, tt.ipv6, AddrPreference{Addr: keep})
+			got := fmt.Sprintf("{%s %s %v}", n.Interface, n.Addr, n.Routers)
 			if err != nil {
 				got = err.Error()
 			}
@@ -94,10 +94,10 @@ func TestTheNodeStaysWithTheLAN(t *testing.T) {
 		waits  = "wan0 has no IPv4 address"
 	)
 	addr := netip.MustParseAddr
-	home := Preference{Addr: addr("198.51.100.1"), Link: "wan0"}
+	home := AddrPreference{Addr: addr("198.51.100.1"), Interface: "wan0"}
 	for _, tt := range []struct {
 		name, setup string
-		was         Preference
+		was         AddrPreference
 		want        string // the address, or a part of the error
 	}{
 		{"beside Docker", docker + lost, home, waits},
@@ -105,23 +105,23 @@ func TestTheNodeStaysWithTheLAN(t *testing.T) {
 		{"beside a VPN", tap + lost + "ip route add default dev tap0", home, waits},
 		{"beside a second card", card + lost + "ip route add default via 192.0.2.9", home, waits},
 		{"a fallback address", lost + "ip address add 169.254.7.7/16 dev wan0", home, waits},
-		{"a first start before DHCP", docker + lost, Preference{}, "connect it to your network first"},
-		{"an older state before DHCP", card + lost, Preference{Addr: home.Addr}, "the link to the LAN has no"},
+		{"a first start before DHCP", docker + lost, AddrPreference{}, "connect it to your network first"},
+		{"an older state before DHCP", card + lost, AddrPreference{Addr: home.Addr}, "the link to the LAN has no"},
 		{"another subnet", docker + lost + "ip address add 203.0.113.5/24 dev wan0", home, "203.0.113.5/24"},
 		{"the same LAN by another card", lost + "ip address add 198.51.100.8/24 dev lan1", home, "198.51.100.8/24"},
-		{"the card was replaced", "", Preference{Addr: addr("192.0.2.1"), Link: "usb0"}, "198.51.100.1/24"},
-		{"back from Docker's bridge", docker, Preference{Addr: addr("172.17.0.1")}, "198.51.100.1/24"},
+		{"the card was replaced", "", AddrPreference{Addr: addr("192.0.2.1"), Interface: "usb0"}, "198.51.100.1/24"},
+		{"back from Docker's bridge", docker, AddrPreference{Addr: addr("172.17.0.1")}, "198.51.100.1/24"},
 		{"back to the network of --lb-range", card,
-			Preference{Addr: addr("192.0.2.1"), Served: []netip.Addr{addr("198.51.100.200")}}, "198.51.100.1/24"},
-		{"back to a former address", card, Preference{Addr: addr("192.0.2.1"), Link: "lan1",
-			Former: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/24")}}, "198.51.100.1/24"},
-		{"a chosen bridge", docker, Preference{Addr: addr("172.17.0.1"), Chosen: true}, "172.17.0.1/16"},
-		{"a chosen address is gone", "", Preference{Addr: addr("192.0.2.1"), Chosen: true}, "does not have the address"},
+			AddrPreference{Addr: addr("192.0.2.1"), LoadBalancerAddrs: []netip.Addr{addr("198.51.100.200")}}, "198.51.100.1/24"},
+		{"back to a former address", card, AddrPreference{Addr: addr("192.0.2.1"), Interface: "lan1",
+			PreviousAddrs: []netip.Prefix{netip.MustParsePrefix("198.51.100.1/24")}}, "198.51.100.1/24"},
+		{"a chosen bridge", docker, AddrPreference{Addr: addr("172.17.0.1"), Pinned: true}, "172.17.0.1/16"},
+		{"a chosen address is gone", "", AddrPreference{Addr: addr("192.0.2.1"), Pinned: true}, "does not have the address"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			w := netnstest.New(t)
-			netnstest.Link(t, w.Host, "lan1", "", netnstest.Namespace(t, "other"), "lan0", "")
+			netnstest.AddVethPair(t, w.Host, "lan1", "", netnstest.NewNamespace(t, "other"), "lan0", "")
 			netnstest.Run(t, w.Host, "sh", "-ec", tt.setup)
 			n, err := FindMachineNetwork(w.Host, false, tt.was)
 			if err == nil && n.Addr.String() != tt.want || err != nil && !strings.Contains(err.Error(), tt.want) {

@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// Preference says where a Host node was so far, in one IP family. The zero value is that of a first start.
-type Preference struct {
-	Addr   netip.Addr
-	Link   string         // on which Addr was; empty if unknown
-	Chosen bool           // the user has chosen Addr, so no other address will do
-	Former []netip.Prefix // addresses that the node has left, the newest first
-	Served []netip.Addr   // some addresses for load balancers, whose network is the one to serve
+// AddrPreference says where a Host node was so far, in one IP family. The zero value is that of a first start.
+type AddrPreference struct {
+	Addr              netip.Addr
+	Interface         string         // on which Addr was; empty if unknown
+	Pinned            bool           // the user has chosen Addr, so no other address will do
+	PreviousAddrs     []netip.Prefix // addresses that the node has left, the newest first
+	LoadBalancerAddrs []netip.Addr   // some addresses for load balancers, whose network is the one to serve
 }
 
 // machineView is what the machine has in one IP family.
@@ -28,29 +28,29 @@ type machineView struct {
 
 // choose returns the network of the node. The node stays on its link, and waits while that has no address: any other
 // link leads to other machines than those that use the Services.
-func (m machineView) choose(p Preference, family string) (MachineNetwork, error) {
+func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, error) {
 	kept, has := first(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
-	if p.Chosen {
+	if p.Pinned {
 		if !has {
 			return kept, fmt.Errorf("%w: this machine does not have the address %s on an Ethernet or wireless link; "+
 				"restore it, or choose another one with `minato up --node NAME[=ADDRESS]`", ErrNoNetwork, p.Addr)
 		}
 		return kept, nil
 	}
-	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.Served, n.Addr.Contains) }
+	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	lan := where(m.networks, func(n MachineNetwork) bool {
-		return !n.spare && (!n.Guest || n.Link == p.Link || n.Addr.Addr() == p.Addr && serves(n))
+		return !n.spare && (!n.IsVirtual || n.Interface == p.Interface || n.Addr.Addr() == p.Addr && serves(n))
 	})
 	served := where(lan, serves)
 	if len(served) > 0 && p.Addr.IsValid() {
 		lan = served
 	}
-	for _, a := range append(addrsOf(p.Former), p.Addr) {
+	for _, a := range append(addrsOf(p.PreviousAddrs), p.Addr) {
 		if n, ok := first(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
 			return n, nil
 		}
 	}
-	near := where(lan, func(n MachineNetwork) bool { return n.Link == p.Link })
+	near := where(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
 	if len(near) == 0 { // for example the wireless link, after the cable was pulled
 		near = where(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || p.Addr.IsValid() && serves(n) })
 	}
@@ -60,7 +60,7 @@ func (m machineView) choose(p Preference, family string) (MachineNetwork, error)
 	if len(near) > 0 {
 		return near[0], nil
 	}
-	waits := slices.Contains(m.cards, p.Link)
+	waits := slices.Contains(m.cards, p.Interface)
 	if n, ok := m.routed(lan); ok && !waits {
 		return n, nil
 	}
@@ -69,7 +69,7 @@ func (m machineView) choose(p Preference, family string) (MachineNetwork, error)
 		return kept, nil // until there is a better one
 	case waits || p.Addr.IsValid() && idle:
 		return kept, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
-			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Link, "the link to the LAN"), family)
+			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
 	case len(m.cards) == 0 && !p.Addr.IsValid():
 		lan = where(m.networks, func(n MachineNetwork) bool { return !n.spare })
 		if n, ok := m.routed(lan); ok {
@@ -91,7 +91,7 @@ func only(all []MachineNetwork, family string) (MachineNetwork, error) {
 	}
 	var choices []string
 	for _, n := range all {
-		choices = append(choices, n.Addr.Addr().String()+" on "+n.Link)
+		choices = append(choices, n.Addr.Addr().String()+" on "+n.Interface)
 	}
 	return MachineNetwork{}, fmt.Errorf(
 		"%w: this machine has no default route, and several %s addresses (%s); choose one with --node NAME=ADDRESS",
@@ -102,7 +102,7 @@ func only(all []MachineNetwork, family string) (MachineNetwork, error) {
 func (m machineView) routed(all []MachineNetwork) (MachineNetwork, bool) {
 	for _, way := range m.ways {
 		usable := where(all, func(n MachineNetwork) bool {
-			return n.Link == way.link && (!way.source.IsValid() || way.source == n.Addr.Addr())
+			return n.Interface == way.link && (!way.source.IsValid() || way.source == n.Addr.Addr())
 		})
 		if n, ok := first(usable, func(n MachineNetwork) bool { return n.Addr.Contains(way.gateway) }); ok {
 			return n, true
@@ -128,7 +128,7 @@ func first(all []MachineNetwork, is func(MachineNetwork) bool) (MachineNetwork, 
 func linksOf(all []MachineNetwork) map[string]bool {
 	links := map[string]bool{}
 	for _, n := range all {
-		links[n.Link] = true
+		links[n.Interface] = true
 	}
 	return links
 }

@@ -58,12 +58,12 @@ func toTCPPort(port uint16) exprs {
 
 // underWay matches packets of connections that exist already, and ICMP errors about them.
 func underWay() exprs {
-	return nfnl.HasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.NotEqual)
+	return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.NotEqual)
 }
 
 // translated matches packets of connections whose destination was translated.
 func translated() exprs {
-	return nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.NotEqual)
+	return nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.NotEqual)
 }
 
 // attribute encodes a netlink attribute, padded to 4 bytes.
@@ -73,8 +73,10 @@ func attribute(kind uint16, value []byte) []byte {
 	return append(b, make([]byte, -len(value)&3)...)
 }
 
-func accept() exprs { return exprs{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept})} }
-func drop() exprs   { return exprs{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop})} }
+func accept() exprs {
+	return exprs{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})}
+}
+func drop() exprs { return exprs{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})} }
 
 // all joins parts into one test that holds if every part does.
 func all(parts ...exprs) (x exprs) {

@@ -29,7 +29,7 @@ const (
 // its pods.
 const (
 	hostLinkPrefix = "minato"
-	podLinkPrefix  = model.PodLinkPrefix
+	podLinkPrefix  = model.PodInterfacePrefix
 )
 
 // NetnsPath returns the path at which the namespace of a node is mounted.
@@ -37,8 +37,8 @@ func NetnsPath(instance, node string) string {
 	return filepath.Join(netns.Dir, instance+"-"+node)
 }
 
-// HostLink returns the name of the host's link into the LAN of an instance.
-func HostLink(instance string) string {
+// HostLinkName returns the name of the host's link into the LAN of an instance.
+func HostLinkName(instance string) string {
 	if instance == "minato" {
 		return hostLinkPrefix + "0"
 	}

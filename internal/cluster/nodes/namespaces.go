@@ -52,7 +52,7 @@ func (n namespaces) make(name string) (*space, error) {
 			return nil, err
 		}
 	}
-	s, err := openWithTables(netns.At(path))
+	s, err := openWithTables(netns.FromPath(path))
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (n namespaces) owns(path string) (bool, error) {
 	if slices.Contains(n.Netns, path) {
 		return true, nil
 	}
-	s, err := openSpace(netns.At(path))
+	s, err := openSpace(netns.FromPath(path))
 	if err != nil {
 		return false, err
 	}
@@ -148,7 +148,7 @@ func deleteNetns(path string) error {
 	if !isNetns(path) {
 		return netns.Delete(path)
 	}
-	s, err := openSpace(netns.At(path))
+	s, err := openSpace(netns.FromPath(path))
 	if err != nil {
 		return err
 	}

@@ -31,8 +31,8 @@ type Notice struct {
 	Command string // the exact command to run
 }
 
-// ErrNoNode marks errors about a node that the network does not have.
-var ErrNoNode = errors.New("no such node")
+// ErrNodeNotFound marks errors about a node that the network does not have.
+var ErrNodeNotFound = errors.New("no such node")
 
 // Up creates the network. If parts of it exist already, Up keeps them and repairs the differences, without disturbing
 // running pods. Nodes that are no longer in cfg are removed. Only one Up or Delete may run at a time for a name. Errors
@@ -116,7 +116,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 // own namespace, so only its pods' routes and ports and the connection tracking are set up there.
 func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namespaces) (err error) {
 	var s *space
-	if wanted.Host {
+	if wanted.IsHost {
 		s, err = openWithTables(c.HostNetns)
 	} else {
 		s, err = own.make(wanted.Name)
@@ -126,7 +126,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	}
 	made := newNode(wanted, s, n.host.parameters, c)
 	n.nodes[wanted.Name] = made
-	if wanted.Host { // the parameters exist, because the host's table tracks connections
+	if wanted.IsHost { // the parameters exist, because the host's table tracks connections
 		err = n.host.setConntrack(own.journal)
 	} else {
 		err = made.repair(ctx, n.lan, c.Nodes)
@@ -166,23 +166,23 @@ func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 // ErrHostNode says that a node is the host itself, which has no link to a LAN of ours.
 var ErrHostNode = errors.New("the node is the host itself")
 
-// SetLinked disconnects a node from the LAN like a pulled cable, or connects it again and waits until the link is up.
-// The pods of a disconnected node keep running, but cannot be reached from outside the node. The next Up connects the
-// node again, unless Node.Unlinked is set.
-func (n *Network) SetLinked(ctx context.Context, name string, linked bool) error {
+// SetConnected disconnects a node from the LAN like a pulled cable, or connects it again and waits until the link is
+// up. The pods of a disconnected node keep running, but cannot be reached from outside the node. The next Up connects
+// the node again, unless Node.Disconnected is set.
+func (n *Network) SetConnected(ctx context.Context, name string, linked bool) error {
 	node, err := n.node(name)
 	if err != nil {
 		return err
 	}
-	if node.Host {
+	if node.IsHost {
 		return ErrHostNode
 	}
 	_, err = n.lan.plug(ctx, bridgePort(name), node.space, uplink, node.Addrs[0], linked)
 	return err
 }
 
-// Netns returns the namespace of a node, for sockets and processes. The error is ErrNoNode if the network has no such
-// node.
+// Netns returns the namespace of a node, for sockets and processes. The error is ErrNodeNotFound if the network has no
+// such node.
 func (n *Network) Netns(name string) (netns.NS, error) {
 	node, err := n.node(name)
 	if err != nil {
@@ -191,17 +191,17 @@ func (n *Network) Netns(name string) (netns.NS, error) {
 	return node.ns, nil
 }
 
-// IsNode reports whether a hardware address on the LAN belongs to a virtual node.
-func (c Config) IsNode(mac net.HardwareAddr) bool {
+// IsNodeMAC reports whether a hardware address on the LAN belongs to a virtual node.
+func (c Config) IsNodeMAC(mac net.HardwareAddr) bool {
 	return slices.ContainsFunc(c.Nodes,
-		func(node Node) bool { return !node.Host && slices.Equal(mac, hardwareAddr(node.Addrs[0])) })
+		func(node Node) bool { return !node.IsHost && slices.Equal(mac, hardwareAddr(node.Addrs[0])) })
 }
 
 func (n *Network) node(name string) (*node, error) {
 	if node, ok := n.nodes[name]; ok {
 		return node, nil
 	}
-	return nil, fmt.Errorf("%w: %q", ErrNoNode, name)
+	return nil, fmt.Errorf("%w: %q", ErrNodeNotFound, name)
 }
 
 // Close closes the netlink sockets of the Network, which must not be used afterwards. The network itself stays up.

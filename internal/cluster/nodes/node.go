@@ -36,7 +36,7 @@ func newNode(n Node, s *space, p *parameters, c Config) *node {
 
 // repair creates or repairs everything in a node's namespace except pods.
 func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
-	link, err := l.plug(ctx, bridgePort(n.Name), n.space, uplink, n.Addrs[0], !n.Unlinked)
+	link, err := l.plug(ctx, bridgePort(n.Name), n.space, uplink, n.Addrs[0], !n.Disconnected)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (n *node) setEgress(nodes []Node) error {
 		t.set(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
 		toNode := exprs{
 			nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(0)),
-			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept}),
+			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}
 		outside := all(within(source(addr), nfnl.Equal, pods), within(destination(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
@@ -120,7 +120,7 @@ func isPodRoute(r netlink.Route) bool {
 // podLinks returns the index of the link that leads to each address of a pod in one family. It reads the neighbour
 // entries, which outlive routes and tables.
 func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
-	known, err := netns.Dump(func() ([]netlink.Neigh, error) {
+	known, err := netns.RetryDump(func() ([]netlink.Neigh, error) {
 		return n.NeighList(0, netlinkFamily(n.families[family].ipv6()))
 	})
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 )
 
 // config returns an instance with n nodes on a world's host.
-func config(t testing.TB, w *netnstest.World, n int) Config {
-	return ranges(Config{Name: netnstest.Name("i"), StateDir: t.TempDir(), HostNetns: w.Host}, n)
+func config(t testing.TB, w *netnstest.Topology, n int) Config {
+	return ranges(Config{Name: netnstest.UniqueName("i"), StateDir: t.TempDir(), HostNetns: w.Host}, n)
 }
 
 // ranges adds the default ranges and n nodes to an instance. The name of the second node is an address, as in
@@ -62,7 +62,7 @@ type pod struct {
 
 func attach(t testing.TB, n *Network, node string) pod {
 	t.Helper()
-	p := pod{NS: netnstest.Namespace(t, "pod"), id: netnstest.Name("container")}
+	p := pod{NS: netnstest.NewNamespace(t, "pod"), id: netnstest.UniqueName("container")}
 	r, err := n.Attach(context.Background(), AttachRequest{Node: node, Netns: p.Path(), ContainerID: p.id})
 	if err != nil {
 		t.Fatal(err)
@@ -85,8 +85,8 @@ func nodeNetns(t testing.TB, n *Network, node string) netns.NS {
 func seenBy(t testing.TB, server netns.NS, at netip.Addr, client netns.NS) netip.Addr {
 	t.Helper()
 	address := netip.AddrPortFrom(at, 0).String()
-	tcp := netnstest.MustAsk(t, client, "tcp", netnstest.ServeTCP(t, server, "s", address).Addr.String())
-	udp := netnstest.MustAsk(t, client, "udp", netnstest.ServeUDP(t, server, "s", address).Addr.String())
+	tcp := netnstest.MustEcho(t, client, "tcp", netnstest.ServeTCP(t, server, "s", address).Addr.String())
+	udp := netnstest.MustEcho(t, client, "udp", netnstest.ServeUDP(t, server, "s", address).Addr.String())
 	if tcp.Peer != udp.Peer {
 		t.Errorf("TCP server saw %s, UDP server %s", tcp.Peer, udp.Peer)
 	}
@@ -99,7 +99,7 @@ func TestWhoIsSeenByWhom(t *testing.T) {
 	node1, node2 := nodeNetns(t, n, "node1"), nodeNetns(t, n, "192.168.0.12")
 	addr1, addr2, host := netip.MustParseAddr("172.30.0.11"), netip.MustParseAddr("172.30.0.12"), netip.MustParseAddr(
 		"172.30.0.1")
-	far := netip.MustParseAddr(netnstest.FarAddr)
+	far := netip.MustParseAddr(netnstest.RemoteAddr)
 	a, b, c := attach(t, n, "node1"), attach(t, n, "node1"), attach(t, n, "192.168.0.12")
 	for _, tt := range []struct {
 		what   string

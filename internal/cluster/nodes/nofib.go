@@ -37,7 +37,7 @@ func (s *space) ownAddrs(f nfnl.Family) (ownAddrs, error) {
 func (o ownAddrs) rules(then ...exprs) (rules []exprs) {
 	if !o.listed {
 		return []exprs{all(exprs{nfnl.DestinationType(nfnl.R(0)),
-			nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.Number(unix.RTN_LOCAL))}, all(then...))}
+			nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.NativeU32(unix.RTN_LOCAL))}, all(then...))}
 	}
 	for _, p := range o.list {
 		rules = append(rules, all(toRange(p), all(then...)))
@@ -90,7 +90,7 @@ func (t portTable) sourceRules(made table) []exprs {
 		return nil
 	}
 	made.set(nfnl.Set{Name: sourcesSet, KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
-		KeyLen: nfnl.InterfaceBytes + 16})
+		KeyLen: nfnl.InterfaceNameSize + 16})
 	from := source(t.node)
 	return []exprs{
 		all(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),

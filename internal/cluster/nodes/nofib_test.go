@@ -13,7 +13,7 @@ import (
 )
 
 func TestTheGuardsHoldWithoutFib(t *testing.T) {
-	t.Setenv(nfnl.LacksVariable, "fib")
+	t.Setenv(nfnl.UnsupportedExprsEnv, "fib")
 	t.Run("host ports", TestAPortOfTheNodeLeadsToThePod)
 	t.Run("a foreign hostIP", TestAPodDoesNotGetPortsOfAnotherMachineByItsHostIP)
 	t.Run("an own hostIP", TestAMappingIsAtTheAddressThatItNames)
@@ -25,7 +25,7 @@ func TestPodsOfARunWithFibKeepTheirSourcesWithoutIt(t *testing.T) {
 	w := netnstest.New(t)
 	c := dual(t, w, config(t, w, 1))
 	old, old6 := attach6(t, up(t, c), "node1")
-	t.Setenv(nfnl.LacksVariable, "fib")
+	t.Setenv(nfnl.UnsupportedExprsEnv, "fib")
 	server, server6 := attach6(t, up(t, c), "node1")
 	expectForgeriesDropped(t, old.NS, server.NS, old6, server6, []netip.Addr{netip.MustParseAddr(farAddr6)})
 }
@@ -33,9 +33,9 @@ func TestPodsOfARunWithFibKeepTheirSourcesWithoutIt(t *testing.T) {
 func TestAnIdleNodeOfARunWithoutFibServesPodsWithIt(t *testing.T) {
 	w := netnstest.New(t)
 	c := dual(t, w, config(t, w, 1))
-	t.Setenv(nfnl.LacksVariable, "fib")
+	t.Setenv(nfnl.UnsupportedExprsEnv, "fib")
 	up(t, c)
-	t.Setenv(nfnl.LacksVariable, "")
+	t.Setenv(nfnl.UnsupportedExprsEnv, "")
 	n := up(t, c)
 	client, client6 := attach6(t, n, "node1")
 	server, server6 := attach6(t, n, "node1")
@@ -43,7 +43,7 @@ func TestAnIdleNodeOfARunWithoutFibServesPodsWithIt(t *testing.T) {
 }
 
 func TestHostPortsFollowALocalRouteWithoutFib(t *testing.T) {
-	t.Setenv(nfnl.LacksVariable, "fib")
+	t.Setenv(nfnl.UnsupportedExprsEnv, "fib")
 	w := netnstest.New(t)
 	n := up(t, hostConfig(t, w))
 	withPorts(t, n, "pod")
@@ -56,11 +56,11 @@ func TestHostPortsFollowALocalRouteWithoutFib(t *testing.T) {
 	for events.take()&addressesChanged == 0 {
 		select {
 		case <-events.arrived:
-		case <-time.After(netnstest.Wait):
+		case <-time.After(netnstest.LongTimeout):
 			t.Fatal("a local route does not count as an address")
 		}
 	}
-	n.Repair(t.Context())
+	n.Reconcile(t.Context())
 	if rules := netnstest.Run(t, w.Host, "nft", "list", "table", "ip", n.nodes["node1"].ports.name); !strings.Contains(
 		rules, "192.0.2.77") {
 		t.Errorf("the rules lack the address:\n%s", rules)

@@ -47,7 +47,7 @@ func (h *host) removePolicy() error {
 }
 
 func (h *host) setPolicy(ipv6 bool, ranges []netip.Prefix) error {
-	rules, err := netns.Dump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
+	rules, err := netns.RetryDump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) { // a kernel without policy routing
 		return nil
 	}

@@ -20,7 +20,7 @@ import (
 // withPorts attaches a pod to the first node with ports 8080 (TCP) and 5300 (UDP), and serves 80 and 53 in it.
 func withPorts(t *testing.T, n *Network, name string) pod {
 	t.Helper()
-	p := pod{NS: netnstest.Namespace(t, "pod"), id: netnstest.Name("container")}
+	p := pod{NS: netnstest.NewNamespace(t, "pod"), id: netnstest.UniqueName("container")}
 	r, err := n.Attach(t.Context(), AttachRequest{Node: "node1", Netns: p.Path(), ContainerID: p.id, Ports: []PortMapping{
 		{Protocol: unix.IPPROTO_TCP, HostPort: 8080, PodPort: 80}, {Protocol: unix.IPPROTO_UDP, HostPort: 5300, PodPort: 53},
 	}})
@@ -55,13 +55,13 @@ func TestAPortOfTheNodeLeadsToThePod(t *testing.T) {
 	} {
 		t.Run(tt.from, func(t *testing.T) {
 			for _, to := range []struct{ network, port string }{{"tcp", ":8080"}, {"udp", ":5300"}} {
-				if a := netnstest.MustAsk(t, tt.client, to.network, tt.at+to.port); a.Name != "pod" || a.Peer.String() != tt.seen {
+				if a := netnstest.MustEcho(t, tt.client, to.network, tt.at+to.port); a.Name != "pod" || a.Peer.String() != tt.seen {
 					t.Errorf("%s: answered by %s, which saw %s, want %s", to.network, a.Name, a.Peer, tt.seen)
 				}
 			}
 		})
 	}
-	if _, err := netnstest.AskBriefly(w.Host, "tcp", "172.30.0.11:8081"); err == nil {
+	if _, err := netnstest.EchoWithShortTimeout(w.Host, "tcp", "172.30.0.11:8081"); err == nil {
 		t.Error("a port that was not mapped answers")
 	}
 }
@@ -70,10 +70,10 @@ func TestAPortBelongsToTheNewestPodAndGoesWithIt(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	first := withPorts(t, n, "first")
-	netnstest.MustAsk(t, w.Host, "udp", "172.30.0.11:5300") // leaves a tracked flow
+	netnstest.MustEcho(t, w.Host, "udp", "172.30.0.11:5300") // leaves a tracked flow
 	second := withPorts(t, n, "second")
 	for _, to := range []struct{ network, at string }{{"tcp", "172.30.0.11:8080"}, {"udp", "172.30.0.11:5300"}} {
-		if a := netnstest.MustAsk(t, w.Host, to.network, to.at); a.Name != "second" {
+		if a := netnstest.MustEcho(t, w.Host, to.network, to.at); a.Name != "second" {
 			t.Errorf("%s: %s answered", to.network, a.Name)
 		}
 	}
@@ -89,18 +89,19 @@ func TestAPodDoesNotGetPortsOfAnotherMachineByItsHostIP(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 2))
 	netnstest.ServeTCP(t, nodeNetns(t, n, "192.168.0.12"), "node2", "172.30.0.12:8080")
-	p := netnstest.Namespace(t, "pod")
-	r, err := n.Attach(t.Context(), AttachRequest{Node: "node1", Netns: p.Path(), ContainerID: netnstest.Name("container"),
-		Ports: []PortMapping{
-			{Protocol: unix.IPPROTO_TCP, HostAddr: netip.MustParseAddr("172.30.0.12"), HostPort: 8080, PodPort: 80},
-		}})
+	p := netnstest.NewNamespace(t, "pod")
+	r, err := n.Attach(t.Context(),
+		AttachRequest{Node: "node1", Netns: p.Path(), ContainerID: netnstest.UniqueName("container"),
+			Ports: []PortMapping{
+				{Protocol: unix.IPPROTO_TCP, HostAddr: netip.MustParseAddr("172.30.0.12"), HostPort: 8080, PodPort: 80},
+			}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	netnstest.ServeTCP(t, p, "thief", r.Addrs[0].Addr().String()+":80")
 	for from, client := range map[string]netns.NS{"the node": nodeNetns(t, n, "node1"),
 		"a pod": attach(t, n, "node1").NS} {
-		if a := netnstest.MustAsk(t, client, "tcp", "172.30.0.12:8080"); a.Name != "node2" {
+		if a := netnstest.MustEcho(t, client, "tcp", "172.30.0.12:8080"); a.Name != "node2" {
 			t.Errorf("%s is answered by %s", from, a.Name)
 		}
 	}
@@ -110,7 +111,7 @@ func TestFlowsToAPortEndWithItsPod(t *testing.T) {
 	w := netnstest.New(t)
 	n := up(t, config(t, w, 1))
 	p := withPorts(t, n, "pod")
-	netnstest.MustAsk(t, w.Host, "udp", "172.30.0.11:5300")
+	netnstest.MustEcho(t, w.Host, "udp", "172.30.0.11:5300")
 	flows := func() (all []nfnl.Flow) {
 		t.Helper()
 		conn, err := nfnl.Open(nodeNetns(t, n, "node1"))
@@ -154,7 +155,7 @@ func TestAPodDoesNotReachItsNodesLoopback(t *testing.T) {
 	if err := p.Do(func() error { return sendTo(loopback4, p.addr) }); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.Now().Add(netnstest.Wait)
+	deadline := time.Now().Add(netnstest.LongTimeout)
 	for {
 		chain := netnstest.Run(t, nodeNetns(t, n, "node1"), "nft", "list", "chain", "ip", portsTable(c.Name), "guard")
 		if strings.Contains(chain, "packets 1 ") && strings.Contains(chain, "drop") {

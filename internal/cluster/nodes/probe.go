@@ -33,15 +33,15 @@ const (
 // host as one from its pods, because the node translates those to its own address.
 type prober struct {
 	last     time.Time
-	found    []Finding
-	failures map[Way]int
+	found    []HostProblem
+	failures map[TrafficPath]int
 	next     int      // counts the rounds, so that the nodes take turns
 	served   bool     // the API has answered; until then, a refusal only means that it does not listen yet
 	pod      netns.NS // of a Host node: the pod that has last reached the API
 }
 
 // probe tries each way, and returns findings about those that keep failing.
-func (n *Network) probe(ctx context.Context) ([]Finding, error) {
+func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
 	p := &n.keeper.prober
 	interval := probeInterval
 	if n.lan == nil && p.failures[PodsToHost] == 0 {
@@ -51,7 +51,7 @@ func (n *Network) probe(ctx context.Context) ([]Finding, error) {
 		return p.found, nil
 	}
 	if p.failures == nil {
-		p.failures = map[Way]int{}
+		p.failures = map[TrafficPath]int{}
 	}
 	p.last, p.found = time.Now(), nil
 	p.next++
@@ -73,10 +73,10 @@ func (n *Network) probe(ctx context.Context) ([]Finding, error) {
 	return p.found, nil
 }
 
-// ReachesAPI tries whether a node can connect to the API. A Host node always can, over loopback.
-func (n *Network) ReachesAPI(ctx context.Context, name string) bool {
+// CanReachAPI tries whether a node can connect to the API. A Host node always can, over loopback.
+func (n *Network) CanReachAPI(ctx context.Context, name string) bool {
 	node, err := n.node(name)
-	return err == nil && (node.Host || tryTCP(ctx, node.ns, n.host.borders[0].api()) == nil)
+	return err == nil && (node.IsHost || tryTCP(ctx, node.ns, n.host.borders[0].api()) == nil)
 }
 
 // api returns where pods and nodes reach the API. The border must have hostPorts.
@@ -100,11 +100,11 @@ func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
 	return err
 }
 
-func (p *prober) judge(way Way, err error, problem string, cause func() string) {
+func (p *prober) judge(way TrafficPath, err error, problem string, cause func() string) {
 	if err == nil {
 		p.failures[way] = 0
 	} else if p.failures[way]++; p.failures[way] >= probeFailures {
-		p.found = append(p.found, Finding{Broken: true, Cuts: way, guess: true, Text: problem + "; " + cause()})
+		p.found = append(p.found, HostProblem{Broken: true, BlockedPaths: way, guess: true, Text: problem + "; " + cause()})
 	}
 }
 
@@ -169,7 +169,7 @@ func (h *host) suspects() string {
 	chains, _ := h.foreignChains(b) // after an error, the general advice is left
 	for _, ch := range chains {
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
-		if ch.Drops && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
+		if ch.PolicyDrop && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
 			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",
 				ch.Name, ch.Family, ch.Table, b.cure(ch, 0)))
 		}

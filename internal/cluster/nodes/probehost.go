@@ -20,7 +20,7 @@ import (
 
 // findDeadLinks reports the links of a Host node's addresses that are down or have no carrier. They announce the
 // addresses of load balancers. A missing address is not reported here, but where the node waits for it.
-func (h *host) findDeadLinks(context.Context) (found []Finding, err error) {
+func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.borders {
 		if b.onHost == nil {
 			continue
@@ -36,7 +36,7 @@ func (h *host) findDeadLinks(context.Context) (found []Finding, err error) {
 		if link.Attrs().Flags&net.FlagUp == 0 {
 			state, cure = "is down", "run: ip link set "+link.Attrs().Name+" up"
 		}
-		f := Finding{Broken: true, Cuts: LANToServices, Text: fmt.Sprintf(
+		f := HostProblem{Broken: true, BlockedPaths: LANToServices, Text: fmt.Sprintf(
 			"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure)}
 		if !slices.Contains(found, f) {
 			found = append(found, f)
@@ -66,7 +66,7 @@ func (h *host) podNamespaces() (all []netns.NS, err error) {
 		if err == nil && id >= 0 && slices.ContainsFunc(links, func(l netlink.Link) bool {
 			return l.Attrs().NetNsID == id && l.Attrs().Alias == owner(h.instance)
 		}) {
-			all = append(all, netns.At(fields[1]))
+			all = append(all, netns.FromPath(fields[1]))
 		}
 	}
 	return all, err

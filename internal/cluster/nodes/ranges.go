@@ -14,18 +14,18 @@ import (
 
 // RangeError names a range that is in use, its user, and the flag that chooses another range.
 type RangeError struct {
-	Wanted      netip.Prefix
-	User        string
+	Range       netip.Prefix
+	UsedBy      string
 	Flag        string // with its dashes
-	Established bool   // see Config.Established
+	RangesFixed bool   // see Config.RangesFixed
 }
 
 func (e *RangeError) Error() string {
-	if e.Established {
+	if e.RangesFixed {
 		return fmt.Sprintf("range %s is already used by %s; take that link down first, because another %s needs "+
-			"`minato delete`, which deletes the cluster's data", e.Wanted, e.User, e.Flag)
+			"`minato delete`, which deletes the cluster's data", e.Range, e.UsedBy, e.Flag)
 	}
-	return fmt.Sprintf("range %s is already used by %s; choose another one with %s", e.Wanted, e.User, e.Flag)
+	return fmt.Sprintf("range %s is already used by %s; choose another one with %s", e.Range, e.UsedBy, e.Flag)
 }
 
 // Is classifies the error as ErrRangeInUse.
@@ -70,11 +70,11 @@ func checkRanges(host *space, c Config) error {
 		for _, wanted := range f.ranges(c) {
 			// An established cluster cannot start only if the host has an address in the network of the nodes.
 			refused := func(u use) bool {
-				return u.prefix.Overlaps(wanted.Wanted) &&
-					(!c.Established || u.address && wanted.Wanted == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr()))
+				return u.prefix.Overlaps(wanted.Range) &&
+					(!c.RangesFixed || u.address && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr()))
 			}
 			if i := slices.IndexFunc(uses, refused); i >= 0 {
-				wanted.User, wanted.Established = uses[i].user, c.Established
+				wanted.UsedBy, wanted.RangesFixed = uses[i].user, c.RangesFixed
 				return &wanted
 			}
 		}

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Exit returns the source address that a server outside the cluster sees for connections from nodes. It is invalid if
-// the host does not translate them, so that the server sees the node's address, or if there is no route.
-func (n *Network) Exit(to netip.Addr) (exit netip.Addr, err error) {
+// EgressAddr returns the source address that a server outside the cluster sees for connections from nodes. It is
+// invalid if the host does not translate them, so that the server sees the node's address, or if there is no route.
+func (n *Network) EgressAddr(to netip.Addr) (exit netip.Addr, err error) {
 	err = n.host.ns.Do(func() error {
 		routes, err := netlink.RouteGet(to.AsSlice())
 		if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EHOSTUNREACH) {
@@ -24,7 +24,7 @@ func (n *Network) Exit(to netip.Addr) (exit netip.Addr, err error) {
 			return err
 		}
 		link, err := netlink.LinkByIndex(routes[0].LinkIndex)
-		if err == nil && link.Attrs().Name != HostLink(n.host.instance) {
+		if err == nil && link.Attrs().Name != HostLinkName(n.host.instance) {
 			exit, _ = netip.AddrFromSlice(routes[0].Src)
 		}
 		return err
@@ -35,8 +35,8 @@ func (n *Network) Exit(to netip.Addr) (exit netip.Addr, err error) {
 	return exit.Unmap(), nil
 }
 
-// Gateway returns the next hop of the host's route to an address. It is invalid if there is none.
-func (n *Network) Gateway(to netip.Addr) (gateway netip.Addr) {
+// NextHop returns the next hop of the host's route to an address. It is invalid if there is none.
+func (n *Network) NextHop(to netip.Addr) (gateway netip.Addr) {
 	_ = n.host.ns.Do(func() error { // the error says that there is no route
 		routes, err := netlink.RouteGet(to.AsSlice())
 		if len(routes) > 0 {
@@ -47,8 +47,8 @@ func (n *Network) Gateway(to netip.Addr) (gateway netip.Addr) {
 	return gateway.Unmap()
 }
 
-// Holder returns the node that has an address on one of its links; empty if none has.
-func (n *Network) Holder(a netip.Addr) string {
+// NodeWithAddr returns the node that has an address on one of its links; empty if none has.
+func (n *Network) NodeWithAddr(a netip.Addr) string {
 	for name, node := range n.nodes {
 		own, _ := node.AddrList(nil, netlink.FAMILY_ALL) // a node that cannot be asked does not answer either
 		if slices.ContainsFunc(own, func(o netlink.Addr) bool { return o.IP.Equal(a.AsSlice()) }) {
@@ -58,13 +58,13 @@ func (n *Network) Holder(a netip.Addr) string {
 	return ""
 }
 
-// Listens reports whether a program listens at an address of a node, over TCP or UDP.
-func (n *Network) Listens(node string, at netip.AddrPort, protocol uint8) (yes bool, err error) {
+// HasListener reports whether a program listens at an address of a node, over TCP or UDP.
+func (n *Network) HasListener(node string, at netip.AddrPort, protocol uint8) (yes bool, err error) {
 	ns, err := n.Netns(node)
 	if err != nil {
 		return false, err
 	}
-	if yes, err = ns.Listens(at, protocol); err != nil {
+	if yes, err = ns.IsListening(at, protocol); err != nil {
 		return false, fmt.Errorf("list the sockets of node %s: %w", node, err)
 	}
 	return yes, nil

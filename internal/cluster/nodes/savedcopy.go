@@ -19,7 +19,7 @@ import (
 func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 	return nfnl.Rule{Family: t.Family, Table: t.Name, Chain: chain, Comment: savedCopyComment, Exprs: exprs{
 		nfnl.Meta(unix.NFT_META_LEN, nfnl.R(1)), nfnl.Immediate(nfnl.R(0), make([]byte, 8)),
-		nfnl.Cmp(nfnl.NotEqual, nfnl.R(1), nfnl.Number(0)), nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept})}}
+		nfnl.Cmp(nfnl.NotEqual, nfnl.R(1), nfnl.NativeU32(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})}}
 }
 
 const savedCopyComment = "matches only in a saved copy of this table"

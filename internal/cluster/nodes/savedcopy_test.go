@@ -15,10 +15,10 @@ import (
 func TestASavedFirewallLoadsAndItsCopyOfTheTableDoesNothing(t *testing.T) {
 	w := netnstest.New(t)
 	c := dual(t, w, config(t, w, 1))
-	left, right := netnstest.Namespace(t, "left"), netnstest.Namespace(t, "right")
+	left, right := netnstest.NewNamespace(t, "left"), netnstest.NewNamespace(t, "right")
 	for i, ns := range []netns.NS{left, right} {
 		gateway := fmt.Sprintf("192.168.%d.1", 70+i)
-		netnstest.Link(t, w.Host, fmt.Sprint("lan", i), gateway+"/24", ns, "eth0", gateway+"0/24")
+		netnstest.AddVethPair(t, w.Host, fmt.Sprint("lan", i), gateway+"/24", ns, "eth0", gateway+"0/24")
 		netnstest.Run(t, ns, "ip", "route", "add", "default", "via", gateway)
 	}
 	routes := func() bool { return reaches(t, left, right, "192.168.71.10") }

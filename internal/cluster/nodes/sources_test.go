@@ -37,7 +37,7 @@ func TestAPodSendsFromItsOwnAddressesOnly(t *testing.T) {
 		{[]netip.Addr{forger.addr}, []netip.Addr{server.addr}, []netip.Addr{neighbour.addr, elsewhere.addr}},
 		{[]netip.Addr{forger6}, []netip.Addr{server6}, []netip.Addr{neighbour6, elsewhere6}},
 	} {
-		others := []string{"172.30.0.11", "172.30.0.12", "172.30.0.1", "10.96.0.10", netnstest.FarAddr}
+		others := []string{"172.30.0.11", "172.30.0.12", "172.30.0.1", "10.96.0.10", netnstest.RemoteAddr}
 		if forgedFamily := family.own[0]; forgedFamily.Is6() {
 			others = []string{"fd00:172:30::11", "fd00:172:30::12", "fd00:172:30::1", "fd00:10:96::a", farAddr6}
 		}
@@ -54,7 +54,7 @@ func TestAPodOfAHostNodeSendsFromItsOwnAddressDespiteALooseRPFilter(t *testing.T
 	n := up(t, hostConfig(t, w))
 	forger, neighbour, server := attach(t, n, "node1"), attach(t, n, "node1"), attach(t, n, "node1")
 	expectForgeriesDropped(t, forger.NS, server.NS, forger.addr, server.addr,
-		[]netip.Addr{neighbour.addr, netip.MustParseAddr(netnstest.FarAddr)})
+		[]netip.Addr{neighbour.addr, netip.MustParseAddr(netnstest.RemoteAddr)})
 }
 
 func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip.Addr, forged []netip.Addr) {
@@ -66,12 +66,12 @@ func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip
 	defer c.Close()
 	for _, source := range forged {
 		netnstest.Run(t, forger, "ip", "address", "add", single(source).String(), "dev", "lo")
-		netnstest.Settle(t, forger)
+		netnstest.WaitForIPv6Addrs(t, forger)
 		send(t, forger, source, c.LocalAddr(), "forged")
 		// The honest datagram arrives after the forged one, so its arrival proves that the forged one was dropped.
 		send(t, forger, own, c.LocalAddr(), "honest")
 		b := make([]byte, 10)
-		c.SetReadDeadline(time.Now().Add(netnstest.Wait))
+		c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 		if l, _, err := c.ReadFrom(b); err != nil || string(b[:l]) != "honest" {
 			t.Errorf("from %s: got %q, %v", source, b[:l], err)
 		}
@@ -82,7 +82,7 @@ func expectForgeriesDropped(t *testing.T, forger, server netns.NS, own, to netip
 // linkLocal waits until the link-local address of a link is usable, and returns it.
 func linkLocal(t *testing.T, ns netns.NS, link string) string {
 	t.Helper()
-	netnstest.Settle(t, ns)
+	netnstest.WaitForIPv6Addrs(t, ns)
 	for _, f := range strings.Fields(netnstest.Run(t, ns, "ip", "-6", "-br", "address", "show", "dev", link,
 		"scope", "link")) {
 		if p, err := netip.ParsePrefix(f); err == nil {
@@ -99,13 +99,13 @@ func TestNeighbourDiscoveryWorksBetweenAPodAndItsNode(t *testing.T) {
 	p, _ := attach6(t, n, "node1")
 	node, link := nodeNetns(t, n, "node1"), podLink(p.id)
 	s := netnstest.ServeTCP(t, p.NS, "s", net.JoinHostPort(linkLocal(t, p.NS, "eth0")+"%eth0", "0"))
-	netnstest.MustAsk(t, node, "tcp", netip.AddrPortFrom(s.Addr.Addr().WithZone(link), s.Addr.Port()).String())
+	netnstest.MustEcho(t, node, "tcp", netip.AddrPortFrom(s.Addr.Addr().WithZone(link), s.Addr.Port()).String())
 
 	// Duplicate address detection has no source address. The pod still has to learn that the node has this address.
 	taken := linkLocal(t, node, link)
 	netnstest.Run(t, p.NS, "sysctl", "net.ipv6.conf.eth0.accept_dad=1")
 	netnstest.Run(t, p.NS, "ip", "address", "add", taken+"/64", "dev", "eth0")
-	for deadline := time.Now().Add(netnstest.Wait); !strings.Contains(netnstest.Run(t, p.NS, "ip", "-6", "address",
+	for deadline := time.Now().Add(netnstest.LongTimeout); !strings.Contains(netnstest.Run(t, p.NS, "ip", "-6", "address",
 		"show", "dev", "eth0"), "dadfailed"); {
 		if time.Now().After(deadline) {
 			t.Fatal("the node does not defend its address")
@@ -128,12 +128,12 @@ func TestAPodCannotTakeTheAddressOfANeighbour(t *testing.T) {
 	// When the link comes up again, it announces its addresses.
 	netnstest.Run(t, forger.NS, "ip", "link", "set", "eth0", "down")
 	netnstest.Run(t, forger.NS, "ip", "link", "set", "eth0", "up")
-	netnstest.Settle(t, forger.NS)
+	netnstest.WaitForIPv6Addrs(t, forger.NS)
 	for _, a := range []netip.Addr{victim.addr, victim6} {
 		s := netnstest.ServeTCP(t, victim.NS, "victim", netip.AddrPortFrom(a, 0).String())
 		netnstest.ServeTCP(t, forger.NS, "forger", s.Addr.String())
 		for _, from := range []netns.NS{nodeNetns(t, n, "node1"), client.NS} {
-			if got := netnstest.MustAsk(t, from, "tcp", s.Addr.String()); got.Name != "victim" {
+			if got := netnstest.MustEcho(t, from, "tcp", s.Addr.String()); got.Name != "victim" {
 				t.Errorf("%s answers at %s", got.Name, s.Addr)
 			}
 		}

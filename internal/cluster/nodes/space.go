@@ -60,7 +60,7 @@ func openWithTables(ns netns.NS) (*space, error) {
 	}
 	s.noFib = map[nfnl.Family]func() bool{}
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		s.noFib[f] = sync.OnceValue(func() bool { return s.nft.LacksFib(f) })
+		s.noFib[f] = sync.OnceValue(func() bool { return s.nft.LacksFIB(f) })
 	}
 	return s, nil
 }
@@ -74,7 +74,7 @@ func (s *space) Close() {
 }
 
 func (s *space) links() ([]netlink.Link, error) {
-	all, err := netns.Dump(s.LinkList)
+	all, err := netns.RetryDump(s.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links in %s: %w", s.ns, err)
 	}
@@ -189,7 +189,7 @@ func (s *space) setAddresses(l netlink.Link, wanted []netip.Prefix) error {
 }
 
 func (s *space) addresses(l netlink.Link) (all []netip.Prefix, err error) {
-	have, err := netns.Dump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlink.FAMILY_ALL) })
+	have, err := netns.RetryDump(func() ([]netlink.Addr, error) { return s.AddrList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses of %s in %s: %w", l.Attrs().Name, s.ns, err)
 	}
@@ -249,7 +249,7 @@ func (s *space) routes() ([]netlink.Route, error) {
 // routesBy lists the routes of both families that match a filter.
 func (s *space) routesBy(filter *netlink.Route, mask uint64) (all []netlink.Route, err error) {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		some, err := netns.Dump(func() ([]netlink.Route, error) { return s.RouteListFiltered(family, filter, mask) })
+		some, err := netns.RetryDump(func() ([]netlink.Route, error) { return s.RouteListFiltered(family, filter, mask) })
 		if err != nil {
 			return nil, fmt.Errorf("list routes in %s: %w", s.ns, err)
 		}

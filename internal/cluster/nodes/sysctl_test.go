@@ -13,7 +13,7 @@ import (
 func TestAMissingFeatureIsTurnedOffSilently(t *testing.T) {
 	var log strings.Builder
 	p := newParameters(slog.New(slog.NewTextHandler(&log, nil)))
-	err := p.turnOff(netnstest.Namespace(t, "lan"), []sysctl{{"net/not-loaded/call-iptables", "0", false}})
+	err := p.turnOff(netnstest.NewNamespace(t, "lan"), []sysctl{{"net/not-loaded/call-iptables", "0", false}})
 	if err != nil || log.Len() > 0 {
 		t.Errorf("got %v, and the log %q", err, log.String())
 	}

@@ -50,7 +50,7 @@ func (t table) setOfNames(set string, names []string) {
 	for _, name := range names {
 		elements = append(elements, nfnl.Element{Key: nfnl.InterfaceName(name)})
 	}
-	t.set(nfnl.Set{Name: set, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceBytes}, elements...)
+	t.set(nfnl.Set{Name: set, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceNameSize}, elements...)
 }
 
 func tableFamily(ipv6 bool) nfnl.Family {
@@ -75,7 +75,7 @@ const (
 func (s *space) checkSources(t table) {
 	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
 		t.chain("sources", "filter", nfnl.Prerouting, rawPriority, all(throughLinks(nfnl.MetaIIFName, podLinkPrefix),
-			exprs{nfnl.SourceRouted(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0})}, drop()))
+			exprs{nfnl.ReversePathCheck(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0})}, drop()))
 	}
 }
 

@@ -26,7 +26,7 @@ func deleteNow(t testing.TB, c Config) {
 }
 
 // expectNothing expects that the host is as in the earlier dump, without namespaces and without a journal.
-func expectNothing(t testing.TB, w *netnstest.World, c Config, before string) {
+func expectNothing(t testing.TB, w *netnstest.Topology, c Config, before string) {
 	t.Helper()
 	if d := netnstest.Diff(before, netnstest.Dump(t, w.Host)); d != "" {
 		t.Errorf("the host before and after:\n%s", d)
@@ -117,7 +117,7 @@ func TestDeleteLeavesOtherInstancesAlone(t *testing.T) {
 	up(t, a).Close()
 	n := up(t, b)
 	deleteNow(t, a)
-	far := netip.MustParseAddr(netnstest.FarAddr)
+	far := netip.MustParseAddr(netnstest.RemoteAddr)
 	if seen := seenBy(t, w.Internet, far, attach(t, n, "node1").NS); seen.String() != netnstest.HostAddr {
 		t.Errorf("seen as %s", seen)
 	}
@@ -131,7 +131,7 @@ func TestASecondUpChangesNothing(t *testing.T) {
 	c := config(t, w, 2)
 	n := up(t, c)
 	p := attach(t, n, "node1")
-	spaces := []netns.NS{w.Host, netns.At(NetnsPath(c.Name, lanName)), nodeNetns(t, n, "node1"),
+	spaces := []netns.NS{w.Host, netns.FromPath(NetnsPath(c.Name, lanName)), nodeNetns(t, n, "node1"),
 		nodeNetns(t, n, "192.168.0.12"), p.NS}
 	var before []string
 	for _, ns := range spaces {
@@ -147,13 +147,13 @@ func TestASecondUpChangesNothing(t *testing.T) {
 }
 
 func TestUpRepairs(t *testing.T) {
-	for what, break_ := range map[string]func(t *testing.T, w *netnstest.World, c Config){
-		"a node's namespace unmounted": func(t *testing.T, w *netnstest.World, c Config) {
+	for what, break_ := range map[string]func(t *testing.T, w *netnstest.Topology, c Config){
+		"a node's namespace unmounted": func(t *testing.T, w *netnstest.Topology, c Config) {
 			if err := netns.Delete(NetnsPath(c.Name, "192.168.0.12")); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"the bridge's namespace unmounted": func(t *testing.T, w *netnstest.World, c Config) {
+		"the bridge's namespace unmounted": func(t *testing.T, w *netnstest.Topology, c Config) {
 			if err := netns.Delete(NetnsPath(c.Name, lanName)); err != nil {
 				t.Fatal(err)
 			}
@@ -169,19 +169,19 @@ func TestUpRepairs(t *testing.T) {
 		"a node's lo down":         inNetns("node1", "ip", "link", "set", "lo", "down"),
 		"a node's rules gone":      inNetns("node1", "nft", "flush", "ruleset"),
 		"a node does not forward":  inNetns("192.168.0.12", "sysctl", "net.ipv4.ip_forward=0"),
-		"the host's link deleted": func(t *testing.T, w *netnstest.World,
+		"the host's link deleted": func(t *testing.T, w *netnstest.Topology,
 			c Config) {
-			run(t, w, "ip", "link", "delete", HostLink(c.Name))
+			run(t, w, "ip", "link", "delete", HostLinkName(c.Name))
 		},
-		"the host's link down": func(t *testing.T, w *netnstest.World, c Config) {
-			run(t, w, "ip", "link", "set", HostLink(c.Name), "down")
+		"the host's link down": func(t *testing.T, w *netnstest.Topology, c Config) {
+			run(t, w, "ip", "link", "set", HostLinkName(c.Name), "down")
 		},
-		"the host's rules gone": func(t *testing.T, w *netnstest.World, c Config) { run(t, w, "nft", "flush", "ruleset") },
-		"the host's routes gone": func(t *testing.T, w *netnstest.World,
+		"the host's rules gone": func(t *testing.T, w *netnstest.Topology, c Config) { run(t, w, "nft", "flush", "ruleset") },
+		"the host's routes gone": func(t *testing.T, w *netnstest.Topology,
 			c Config) {
 			run(t, w, "ip", "route", "flush", "proto", "77")
 		},
-		"the host does not forward": func(t *testing.T, w *netnstest.World, c Config) {
+		"the host does not forward": func(t *testing.T, w *netnstest.Topology, c Config) {
 			run(t, w, "sysctl", "net.ipv4.ip_forward=0")
 		},
 	} {
@@ -195,7 +195,7 @@ func TestUpRepairs(t *testing.T) {
 			n.Close()
 			break_(t, w, c)
 			n = up(t, c)
-			far := netip.MustParseAddr(netnstest.FarAddr)
+			far := netip.MustParseAddr(netnstest.RemoteAddr)
 			q := attach(t, n, "192.168.0.12")
 			if seen := seenBy(t, q.NS, q.addr, p.NS); seen != p.addr {
 				t.Errorf("pod to pod: seen as %s, want %s", seen, p.addr)
@@ -212,18 +212,18 @@ func TestUpRepairs(t *testing.T) {
 	}
 }
 
-func run(t *testing.T, w *netnstest.World, argv ...string) { netnstest.Run(t, w.Host, argv...) }
+func run(t *testing.T, w *netnstest.Topology, argv ...string) { netnstest.Run(t, w.Host, argv...) }
 
-func inNetns(name string, argv ...string) func(*testing.T, *netnstest.World, Config) {
-	return func(t *testing.T, w *netnstest.World, c Config) {
-		netnstest.Run(t, netns.At(NetnsPath(c.Name, name)), argv...)
+func inNetns(name string, argv ...string) func(*testing.T, *netnstest.Topology, Config) {
+	return func(t *testing.T, w *netnstest.Topology, c Config) {
+		netnstest.Run(t, netns.FromPath(NetnsPath(c.Name, name)), argv...)
 	}
 }
 
 // expectUnreachable expects that a route refuses a connection, so that the client need not wait for a timeout.
 func expectUnreachable(t testing.TB, from netns.NS, address string) {
 	t.Helper()
-	if _, err := netnstest.Ask(from, "tcp", address); !errors.Is(err, syscall.EHOSTUNREACH) {
+	if _, err := netnstest.Echo(from, "tcp", address); !errors.Is(err, syscall.EHOSTUNREACH) {
 		t.Errorf("%s from %s: got %v, want no route to host", address, from, err)
 	}
 }
@@ -269,10 +269,10 @@ func TestUpTakesNoNamespaceThatIsNotItsOwn(t *testing.T) {
 func TestUpTakesNoLinkThatIsNotItsOwn(t *testing.T) {
 	w := netnstest.New(t)
 	c := config(t, w, 1)
-	netnstest.Run(t, w.Host, "ip", "link", "add", HostLink(c.Name), "type", "veth", "peer", "name", "other")
-	expectRefusal(t, c, "link "+HostLink(c.Name)+" does not belong to instance "+c.Name)
+	netnstest.Run(t, w.Host, "ip", "link", "add", HostLinkName(c.Name), "type", "veth", "peer", "name", "other")
+	expectRefusal(t, c, "link "+HostLinkName(c.Name)+" does not belong to instance "+c.Name)
 	deleteNow(t, c)
-	netnstest.Run(t, w.Host, "ip", "link", "show", HostLink(c.Name))
+	netnstest.Run(t, w.Host, "ip", "link", "show", HostLinkName(c.Name))
 }
 
 // expectRefusal expects that Up refuses a Config with an error for the user.

@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/netns/netnstest"
 )
 
-func ipCommands(t *testing.T, w *netnstest.World, lines ...string) {
+func ipCommands(t *testing.T, w *netnstest.Topology, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
 		netnstest.Run(t, w.Host, strings.Fields("ip "+line)...)
@@ -25,7 +25,7 @@ func TestASplitDefaultRouteUsesNoRange(t *testing.T) {
 		for p := range strings.FieldsSeq(parts) {
 			ipCommands(t, w, "route add "+p+" dev wan0")
 		}
-		if _, err := Look(c); err != nil {
+		if _, err := Preflight(c); err != nil {
 			t.Errorf("%s: %v", parts, err)
 		}
 		ipCommands(t, w, "route add 10.100.0.0/16 dev wan0")
@@ -38,14 +38,14 @@ func TestAnEstablishedClusterStartsAndSaysWhatItHides(t *testing.T) {
 	c := config(t, w, 1)
 	ipCommands(t, w, "route add 10.0.0.0/8 via "+netnstest.InternetAddr)
 	expectRefusal(t, c, "--pod-cidr")
-	c.Established = true
+	c.RangesFixed = true
 	n := up(t, c)
-	n.Repair(t.Context())
+	n.Reconcile(t.Context())
 	if f := n.Findings(); len(f) != 2 || f[0].Broken || !strings.Contains(f[0].Text, "10.0.0.0/8") {
 		t.Errorf("got %v", f)
 	}
 	ipCommands(t, w, "route add 172.30.0.0/25 via "+netnstest.InternetAddr)
-	if f, err := n.Overlaps(t.Context()); len(f) != 4 || !f[3].Broken {
+	if f, err := n.FindOverlaps(t.Context()); len(f) != 4 || !f[3].Broken {
 		t.Errorf("with a route that hides the nodes: got %v, %v", f, err)
 	}
 }
@@ -57,20 +57,20 @@ func TestPodsGoThroughTheVPNOfAPolicyRule(t *testing.T) {
 		if !onHost {
 			c = dual(t, w, config(t, w, 1))
 		}
-		netnstest.Link(t, w.Host, "vpn0", "100.64.0.1/24", w.Internet, "vpn1", "100.64.0.2/24")
+		netnstest.AddVethPair(t, w.Host, "vpn0", "100.64.0.1/24", w.Internet, "vpn1", "100.64.0.2/24")
 		ipCommands(t, w, "route add default via 100.64.0.2 table 52", "rule add pref 5270 lookup 52",
 			"-6 route add default dev vpn0 table 52", "-6 rule add pref 5270 lookup 52")
 		n := up(t, c)
 		p := attach(t, n, "node1")
 		for range 2 { // the second time with a later rule, which the kernel puts before ours
-			if seen := seenBy(t, w.Internet, netip.MustParseAddr(netnstest.FarAddr), p.NS); seen.String() != "100.64.0.1" {
+			if seen := seenBy(t, w.Internet, netip.MustParseAddr(netnstest.RemoteAddr), p.NS); seen.String() != "100.64.0.1" {
 				t.Errorf("seen as %s", seen)
 			}
 			for _, a := range c.Nodes[0].Addrs {
 				seenBy(t, nodeNetns(t, n, "node1"), a, w.Host)
 			}
 			ipCommands(t, w, "rule add not fwmark 51820 lookup 52")
-			n.Repair(t.Context())
+			n.Reconcile(t.Context())
 		}
 		deleteNow(t, c)
 		rules := netnstest.Run(t, w.Host, "ip", "rule") + netnstest.Run(t, w.Host, "ip", "-6", "rule")

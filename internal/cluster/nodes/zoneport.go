@@ -12,9 +12,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findBlockedZone names the firewalls that keep other machines from Config.ZonePort. As with Ingresses, it is a port of
-// the machine itself, so only the user may open it.
-func (h *host) findBlockedZone(context.Context) (found []Finding, err error) {
+// findBlockedZone names the firewalls that keep other machines from Config.DNSZonePort. As with Ingresses, it is a port
+// of the machine itself, so only the user may open it.
+func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.borders {
 		if b.zonePort == 0 || b.onHost == nil && !b.lanAccess {
 			continue
@@ -47,15 +47,15 @@ func (h *host) findBlockedZone(context.Context) (found []Finding, err error) {
 
 // zoneBlockedBy returns a finding if a chain drops queries over UDP, or the zero value. The cure opens TCP too, which
 // clients need only for long answers.
-func zoneBlockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, query packet) (Finding, error) {
+func zoneBlockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, query packet) (HostProblem, error) {
 	query.protocol = unix.IPPROTO_UDP
 	e := newEvaluator(conn, b, ch, query)
 	place, err := e.drops(ch)
 	if place == "" || err != nil {
-		return Finding{}, err
+		return HostProblem{}, err
 	}
 	names := []string{fmt.Sprintf("%d/udp", query.port), fmt.Sprintf("%d/tcp", query.port)}
 	advice, cure := openPorts(b, ch, e.done, names, []passage{{udpPort: query.port}, {tcpPort: query.port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.port)
-	return Finding{Broken: true, Text: blockingText(place, ch, problem, advice, cure)}, nil
+	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }

@@ -17,15 +17,15 @@ import (
 
 // Config configures the scheduler.
 type Config struct {
-	// API is a client configuration for system:kube-scheduler.
-	API *rest.Config
+	// RESTConfig is a client configuration for system:kube-scheduler.
+	RESTConfig *rest.Config
 	// Informers are shared with the process's other components.
 	Informers informers.SharedInformerFactory
 }
 
 // Run schedules until ctx ends.
 func Run(ctx context.Context, cfg Config) error {
-	api := rest.CopyConfig(cfg.API)
+	api := rest.CopyConfig(cfg.RESTConfig)
 	api.QPS = -1
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Connections calls yield for each open connection that a node has translated for one of the Services. has reports
+// ListConnections calls yield for each open connection that a node has translated for one of the Services. has reports
 // whether the kernel has a frontend.
-func Connections(ns netns.NS, services map[model.ServiceName]*model.Service, node *model.Node,
+func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service, node *model.Node,
 	has func(nftables.Key) bool, yield func(model.Connection)) error {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -34,10 +34,10 @@ func Connections(ns netns.NS, services map[model.ServiceName]*model.Service, nod
 		}
 	}
 	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
-		if protocol := model.Protocol(f.Protocol); f.ReplySrc != f.Dst && !nfnl.Closed(f.State) {
+		if protocol := model.Protocol(f.Protocol); f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {
 			yield(model.Connection{Service: p.service, Via: p.via, ID: f.ID, Client: f.Src, Frontend: f.Dst,
-				BackendKey: model.BackendKey{Backend: f.ReplySrc, Protocol: protocol}, SeenAs: f.ReplyDst,
-				Answered: protocol == model.TCP && f.State != nfnl.SYNSent})
+				BackendKey: model.BackendKey{Backend: f.ReplySrc, Protocol: protocol}, TranslatedClient: f.ReplyDst,
+				Established: protocol == model.TCP && f.State != nfnl.SYNSent})
 		}
 	})
 }

@@ -65,12 +65,12 @@ type Cleaner struct {
 	stale   map[model.ServiceName]bool // Services whose flows have to be checked
 	ended   map[destination]bool       // frontends that the kernel may no longer have
 	lost    map[model.ServiceName]unanswered
-	pending map[model.ServiceName]bool // Services that could not be programmed yet
-	work    wake.Signal                // for Run: lost has new entries
-	waiting []nfnl.Flow                // stale, but maybe about to be answered
-	late    wake.Signal                // for Run: waiting has new entries
-	opened  map[nfnl.Family]Frontends  // see Opened
-	early   wake.Signal                // for Run: opened has new entries
+	pending map[model.ServiceName]bool     // Services that could not be programmed yet
+	work    wake.Signal                    // for Run: lost has new entries
+	waiting []nfnl.Flow                    // stale, but maybe about to be answered
+	late    wake.Signal                    // for Run: waiting has new entries
+	opened  map[nfnl.Family]FrontendLookup // see Opened
+	early   wake.Signal                    // for Run: opened has new entries
 
 	terminated  map[netip.AddrPort]time.Time // TCP endpoints, and when they were removed
 	termination wake.Signal                  // for Run: terminated has entries
@@ -85,7 +85,7 @@ func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
 		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted."}, []string{"ip_family"}),
 		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, lost: map[model.ServiceName]unanswered{},
-		opened: map[nfnl.Family]Frontends{}, work: wake.New(), late: wake.New(), early: wake.New(),
+		opened: map[nfnl.Family]FrontendLookup{}, work: wake.New(), late: wake.New(), early: wake.New(),
 		terminated: map[netip.AddrPort]time.Time{}, termination: wake.New()}
 }
 
@@ -107,9 +107,9 @@ func leavesFlows(c model.ServiceChange) bool {
 	for _, f := range c.New.Frontends {
 		switch {
 		case !endless(f.Protocol):
-		case !slices.Equal(old.Shadowed, c.New.Shadowed):
+		case !slices.Equal(old.ShadowingFrontends, c.New.ShadowingFrontends):
 			return true
-		case !slices.Contains(old.Frontends, f), excludes(old.Clients(f, nil), c.New.Clients(f, nil)):
+		case !slices.Contains(old.Frontends, f), excludes(old.AllowedSourceRanges(f, nil), c.New.AllowedSourceRanges(f, nil)):
 			return true
 		case same:
 		case left(serving(&old, f), serving(c.New, f)):
@@ -126,7 +126,7 @@ func sameBackends(a, b *model.Service) bool {
 
 // excludes reports whether some clients lose access. An empty list of ranges admits all clients.
 func excludes(before, after []netip.Prefix) bool {
-	return len(after) > 0 && (len(before) == 0 || !model.Covers(after, before))
+	return len(after) > 0 && (len(before) == 0 || !model.PrefixesCover(after, before))
 }
 
 func left(before, after map[netip.AddrPort]bool) bool {
@@ -144,7 +144,7 @@ func left(before, after map[netip.AddrPort]bool) bool {
 // serving returns the endpoints of a frontend that accept packets, on all nodes, including terminating ones.
 func serving(s *model.Service, f model.Frontend) map[netip.AddrPort]bool {
 	out := map[netip.AddrPort]bool{}
-	for b := range s.Reachable(f.PortName, f.Protocol) {
+	for b := range s.ReachableBackends(f.PortName, f.Protocol) {
 		if (b.Ready || b.Serving) && b.Addr.Addr().Is6() == f.Addr.Addr().Is6() {
 			out[b.Addr] = true
 		}
@@ -169,11 +169,11 @@ func (a admission) keeps(f nfnl.Flow) bool {
 	if a.ended {
 		return f.ReplySrc == f.Dst
 	}
-	return a.endpoints[f.ReplySrc] && (len(a.clients) == 0 || model.Within(a.clients, f.Src.Addr()))
+	return a.endpoints[f.ReplySrc] && (len(a.clients) == 0 || model.PrefixesContain(a.clients, f.Src.Addr()))
 }
 
-// End records that a frontend was deleted or replaced. Clean then asks whether the kernel still has it.
-func (c *Cleaner) End(k nftables.Key) {
+// MarkFrontendRemoved records that a frontend was deleted or replaced. Clean then asks whether the kernel still has it.
+func (c *Cleaner) MarkFrontendRemoved(k nftables.Key) {
 	if endless(k.Protocol) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -181,9 +181,9 @@ func (c *Cleaner) End(k nftables.Key) {
 	}
 }
 
-// Note records the Services whose flows must be cleaned up once next is programmed. The first call records all Services
-// with UDP or SCTP ports, because it is unknown what has changed since the previous process ended.
-func (c *Cleaner) Note(next *model.Snapshot) {
+// MarkChangedServices records the Services whose flows must be cleaned up once next is programmed. The first call
+// records all Services with UDP or SCTP ports, because it is unknown what has changed since the previous process ended.
+func (c *Cleaner) MarkChangedServices(next *model.Snapshot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.table == nil || !next.Complete {
@@ -199,41 +199,41 @@ func (c *Cleaner) Note(next *model.Snapshot) {
 	c.seen = next
 }
 
-// Reached describes how much of a snapshot the kernel has.
-type Reached struct {
-	Snapshot *model.Snapshot
-	Except   map[model.ServiceName]bool // Services that another program on the node serves
-	Pending  map[model.ServiceName]bool // Services that could not be programmed
-	Closed   map[model.ServiceName]bool // pending Services that are closed to excluded clients
-	Has      func(nftables.Key) bool    // reports whether the kernel has a frontend
+// ProgrammedState describes how much of a snapshot the kernel has.
+type ProgrammedState struct {
+	Snapshot     *model.Snapshot
+	Excluded     map[model.ServiceName]bool // Services that another program on the node serves
+	Pending      map[model.ServiceName]bool // Services that could not be programmed
+	FailedClosed map[model.ServiceName]bool // pending Services that are closed to excluded clients
+	HasFrontend  func(nftables.Key) bool    // reports whether the kernel has a frontend
 }
 
 // Clean deletes the recorded flows. It skips Services that could not be programmed, because their clients would create
 // the same flows again. Services that are closed to excluded clients are not skipped: these clients cannot come back.
-func (c *Cleaner) Clean(r Reached) {
+func (c *Cleaner) Clean(r ProgrammedState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	admitted := map[destination]admission{}
 	for d := range c.ended {
-		if k := (nftables.Key{Addr: d.addr.Addr(), Protocol: d.protocol, Port: d.addr.Port()}); !r.Has(k) {
+		if k := (nftables.Key{Addr: d.addr.Addr(), Protocol: d.protocol, Port: d.addr.Port()}); !r.HasFrontend(k) {
 			admitted[d] = admission{ended: true}
 		}
 	}
 	for n := range c.stale {
 		s := r.Snapshot.Service(n)
-		if s == nil || !s.Proxied || r.Except[n] || r.Pending[n] && !r.Closed[n] {
+		if s == nil || !s.Proxied || r.Excluded[n] || r.Pending[n] && !r.FailedClosed[n] {
 			continue
 		}
 		for _, f := range s.Frontends {
 			if endless(f.Protocol) {
-				a := admission{endpoints: serving(s, f), clients: s.Clients(f, r.Snapshot.Node)}
+				a := admission{endpoints: serving(s, f), clients: s.AllowedSourceRanges(f, r.Snapshot.Node)}
 				for _, d := range destinations(s, f, r.Snapshot.Node) {
 					admitted[d] = a
 				}
 			}
 		}
 	}
-	if c.table == nil || c.delete(admitted, r.Has) {
+	if c.table == nil || c.delete(admitted, r.HasFrontend) {
 		c.ended = map[destination]bool{} // Go maps never shrink, so ranging over the old one would stay slow
 		stale := c.stale
 		c.stale = map[model.ServiceName]bool{}
@@ -252,7 +252,7 @@ func (c *Cleaner) Clean(r Reached) {
 // destinations returns the addresses to which clients of a frontend send. The unspecified address stands for all
 // addresses of the machine.
 func destinations(s *model.Service, f model.Frontend, node *model.Node) (all []destination) {
-	for _, a := range nftables.Addrs(s, f, node) {
+	for _, a := range nftables.FrontendAddrs(s, f, node) {
 		all = append(all, destination{f.Protocol, netip.AddrPortFrom(a, f.Addr.Port())})
 	}
 	return all
@@ -321,7 +321,7 @@ func findFlows[V any](ns netns.NS, t Table, to map[destination]V, has func(nftab
 			v, ok := to[destination{k.protocol, f.Dst}]
 			if !ok {
 				key := nftables.Key{Addr: f.Dst.Addr(), Protocol: k.protocol, Port: f.Dst.Port()}
-				v, ok = to[destination{k.protocol, netip.AddrPortFrom(key.AtAllAddrs().Addr, key.Port)}]
+				v, ok = to[destination{k.protocol, netip.AddrPortFrom(key.WithUnspecifiedAddr().Addr, key.Port)}]
 				if _, asked := shadowed[key]; ok && !asked {
 					shadowed[key] = has(key)
 				}
@@ -339,7 +339,7 @@ func (c *Cleaner) deleteAll(t Table, flows []nfnl.Flow) error {
 	var errs []error
 	for _, f := range flows {
 		errs = append(errs, t.DeleteFlow(f))
-		c.deleted.WithLabelValues(f.Family.Label()).Inc()
+		c.deleted.WithLabelValues(f.Family.MetricLabel()).Inc()
 	}
 	return errors.Join(errs...)
 }

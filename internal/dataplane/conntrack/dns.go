@@ -23,7 +23,7 @@ func (c *Cleaner) deleteDNS(flows []nfnl.Flow) (err error) {
 	timeouts := []time.Duration{c.timeout("udp_timeout", 30*time.Second), c.timeout("udp_timeout_stream", 2*time.Minute)}
 	for _, f := range flows {
 		now, _ := c.table.FlowOfReply(f.Protocol, f.ReplySrc, f.ReplyDst) // after an error, it has no time left
-		if slices.ContainsFunc(timeouts, func(t time.Duration) bool { return t-answerTime <= now.Left && now.Left <= t }) {
+		if slices.ContainsFunc(timeouts, func(t time.Duration) bool { return t-answerTime <= now.TTL && now.TTL <= t }) {
 			c.postpone(f)
 		} else {
 			err = errors.Join(err, c.deleteAll(c.table, []nfnl.Flow{f}))

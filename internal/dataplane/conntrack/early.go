@@ -14,13 +14,13 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Frontends reports whether a table has a frontend, and returns its endpoints if it masquerades.
-type Frontends func(nftables.Key) (masqueraded []netip.AddrPort, ok bool)
+// FrontendLookup reports whether a table has a frontend, and returns its endpoints if it masquerades.
+type FrontendLookup func(nftables.Key) (masqueraded []netip.AddrPort, ok bool)
 
-// Opened records that a new table has got all Services: after a boot, a flush of the rules, or in place of another
-// version's table. A TCP flow lacks a translation if it is older, or if its first packet met parts of both tables. For
-// two minutes, it would fail every connection from the same port.
-func (c *Cleaner) Opened(f nfnl.Family, frontends Frontends) {
+// MarkTableInstalled records that a new table has got all Services: after a boot, a flush of the rules, or in place of
+// another version's table. A TCP flow lacks a translation if it is older, or if its first packet met parts of both
+// tables. For two minutes, it would fail every connection from the same port.
+func (c *Cleaner) MarkTableInstalled(f nfnl.Family, frontends FrontendLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.table != nil {
@@ -29,8 +29,9 @@ func (c *Cleaner) Opened(f nfnl.Family, frontends Frontends) {
 	}
 }
 
-// Finish does what Run has left of the work for Opened, because the next process cannot know that the table is new.
-func (c *Cleaner) Finish() { c.searchOpened(c.table) }
+// FlushUntranslated does what Run has left of the work for Opened, because the next process cannot know that the table
+// is new.
+func (c *Cleaner) FlushUntranslated() { c.searchOpened(c.table) }
 
 func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
 	for {
@@ -49,7 +50,7 @@ func (c *Cleaner) deleteEarly(ctx context.Context, t Table) {
 func (c *Cleaner) searchOpened(t Table) {
 	c.mu.Lock()
 	opened := c.opened
-	c.opened = map[nfnl.Family]Frontends{}
+	c.opened = map[nfnl.Family]FrontendLookup{}
 	c.mu.Unlock()
 	for family, frontends := range opened {
 		if err := c.deleteAstray(t, family, frontends); err != nil {
@@ -60,7 +61,7 @@ func (c *Cleaner) searchOpened(t Table) {
 
 // deleteAstray deletes the unanswered TCP flows to frontends that lack a translation. A flow of UDP may be unanswered
 // and healthy, so Clean alone judges those.
-func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends Frontends) error {
+func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends FrontendLookup) error {
 	waiting := map[netip.AddrPort][]nfnl.Flow{}
 	err := t.Flows(family, uint8(model.TCP), func(f nfnl.Flow) {
 		if f.State == nfnl.SYNSent {
@@ -73,7 +74,7 @@ func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends Frontends)
 		k := nftables.Key{Scope: model.Inside, Addr: to.Addr(), Protocol: model.TCP, Port: to.Port()}
 		masqueraded, isFrontend := frontends(k)
 		if !isFrontend { // maybe a NodePort; there, the node itself has refused what was not translated
-			masqueraded, _ = frontends(k.AtAllAddrs())
+			masqueraded, _ = frontends(k.WithUnspecifiedAddr())
 		}
 		for _, f := range flows {
 			needsSource := slices.Contains(masqueraded, f.ReplySrc) || isFrontend && f.ReplySrc.Addr() == f.Src.Addr()

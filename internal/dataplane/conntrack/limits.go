@@ -19,8 +19,15 @@ import (
 // one minute; a client that has closed its direction and waits longer for the answer would lose it. The kernel's
 // default for established connections is five days; connections that were never closed would fill the table.
 func defaultLimits() Limits {
-	return Limits{MaxPerCore: new(32 << 10), Min: new(128 << 10), Established: new(24 * time.Hour),
-		CloseWait: new(time.Hour), UDP: new(time.Duration), UDPStream: new(time.Duration), BeLiberal: new(bool)}
+	return Limits{
+		MaxPerCore:         new(32 << 10),
+		Min:                new(128 << 10),
+		EstablishedTimeout: new(24 * time.Hour),
+		CloseWaitTimeout:   new(time.Hour),
+		UDPTimeout:         new(time.Duration),
+		UDPStreamTimeout:   new(time.Duration),
+		BeLiberal:          new(bool),
+	}
 }
 
 // SetLimits sets the limits in the node's namespace. A setting that may not be changed stays, and the log says so.
@@ -31,9 +38,9 @@ func (c *Cleaner) SetLimits(l Limits) {
 	})
 }
 
-// Liberal reports whether conntrack accepts TCP packets outside of the window, now or after SetLimits.
-func (c *Cleaner) Liberal(l Limits) bool {
-	return *l.Or(defaultLimits()).BeLiberal || c.setting("nf_conntrack_tcp_be_liberal") == "1"
+// IsLiberal reports whether conntrack accepts TCP packets outside of the window, now or after SetLimits.
+func (c *Cleaner) IsLiberal(l Limits) bool {
+	return *l.WithDefaults(defaultLimits()).BeLiberal || c.setting("nf_conntrack_tcp_be_liberal") == "1"
 }
 
 // machineCPUs counts the CPUs that are online, also those that this process may not use.
@@ -73,15 +80,15 @@ func (l Limits) set(folder string, cpus int, log *slog.Logger) {
 		return err == nil
 	}
 	chosen := l.MaxPerCore != nil || l.Min != nil // a mere default does not lower what the administrator has raised
-	l = l.Or(defaultLimits())
+	l = l.WithDefaults(defaultLimits())
 	const entriesPerBucket = 4
 	if n := l.entries(cpus); (chosen || read("max") < n) && set("max", n) && read("buckets") < n/entriesPerBucket {
 		set("buckets", n/entriesPerBucket)
 	}
-	set("tcp_timeout_established", int(*l.Established/time.Second))
-	set("tcp_timeout_close_wait", int(*l.CloseWait/time.Second))
-	set("udp_timeout", int(*l.UDP/time.Second))
-	set("udp_timeout_stream", int(*l.UDPStream/time.Second))
+	set("tcp_timeout_established", int(*l.EstablishedTimeout/time.Second))
+	set("tcp_timeout_close_wait", int(*l.CloseWaitTimeout/time.Second))
+	set("udp_timeout", int(*l.UDPTimeout/time.Second))
+	set("udp_timeout_stream", int(*l.UDPStreamTimeout/time.Second))
 	if *l.BeLiberal {
 		set("tcp_be_liberal", 1)
 	}

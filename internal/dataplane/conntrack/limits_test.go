@@ -26,8 +26,9 @@ func TestLimitsAreThoseOfKubeProxy(t *testing.T) {
 		"no default lowers":   {Limits{}, 2, large, "4000000 262144 86400 3600 30 120 0"},
 		"a choice lowers":     {Limits{Min: new(200000)}, 2, large, "200000 262144 86400 3600 30 120 0"},
 		"zero leaves the max": {Limits{MaxPerCore: new(0), Min: new(200000)}, 2, small, "65536 16384 86400 3600 30 120 0"},
-		"timeouts": {Limits{Established: new(time.Duration(0)), CloseWait: new(time.Minute * 2), UDP: new(time.Minute),
-			UDPStream: new(time.Hour), BeLiberal: new(true)}, 2, large, "4000000 262144 432000 120 60 3600 1"},
+		"timeouts": {Limits{EstablishedTimeout: new(time.Duration(0)), CloseWaitTimeout: new(time.Minute * 2),
+			UDPTimeout:       new(time.Minute),
+			UDPStreamTimeout: new(time.Hour), BeLiberal: new(true)}, 2, large, "4000000 262144 432000 120 60 3600 1"},
 	} {
 		folder := t.TempDir() + "/"
 		for i, value := range strings.Fields(c.before) {

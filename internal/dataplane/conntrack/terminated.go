@@ -18,7 +18,7 @@ const quiet = time.Second
 // over reports whether a flow has unacknowledged data, and has seen no retransmission for a second. This is how a flow
 // looks when conntrack has ignored its reset.
 func over(f nfnl.Flow, timeout time.Duration) bool {
-	return f.State == nfnl.Established && f.Unacknowledged && f.Left < timeout-quiet
+	return f.State == nfnl.Established && f.Unacknowledged && f.TTL < timeout-quiet
 }
 
 // busyTimeout returns the least time that a packet gives to a flow with unacknowledged data.

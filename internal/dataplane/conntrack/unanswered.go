@@ -23,7 +23,7 @@ type unanswered map[destination]map[netip.AddrPort]bool
 // know about endpoints that disappeared while no process was running.
 func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
 	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied ||
-		sameBackends(change.Old, change.New) && slices.Equal(change.Old.Silent, change.New.Silent) {
+		sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes) {
 		return
 	}
 	lost := c.lost[change.Name]
@@ -69,12 +69,12 @@ func (u unanswered) change(d destination, gone []netip.AddrPort, there map[netip
 // a silent node count as gone.
 func changes(before, after *model.Service, f model.Frontend) (gone []netip.AddrPort, there map[netip.AddrPort]bool) {
 	there = map[netip.AddrPort]bool{}
-	for b := range after.Reachable(f.PortName, f.Protocol) {
-		if (b.Ready || b.Serving || b.Terminating) && !slices.Contains(after.Silent, b.NodeName) {
+	for b := range after.ReachableBackends(f.PortName, f.Protocol) {
+		if (b.Ready || b.Serving || b.Terminating) && !slices.Contains(after.DeadNodes, b.NodeName) {
 			there[b.Addr] = true
 		}
 	}
-	for b := range before.Reachable(f.PortName, f.Protocol) {
+	for b := range before.ReachableBackends(f.PortName, f.Protocol) {
 		if (b.Ready || b.Serving) && !b.Terminating && !there[b.Addr] {
 			gone = append(gone, b.Addr)
 		}

@@ -41,10 +41,14 @@ type opening struct {
 func openings(ports []uint16) []opening {
 	input := opening{from: "INPUT", chain: "MINATO-NODEPORTS", protocol: unix.IPPROTO_TCP}
 	for _, p := range ports {
-		input.accepts = append(input.accepts, xtables.TCPPort(p))
+		input.accepts = append(input.accepts, xtables.MatchTCPPort(p))
 	}
-	return []opening{input, {from: "FORWARD", chain: "MINATO-FORWARD",
-		accepts: []xtables.Match{xtables.Mark(rules.MasqueradeMark), xtables.State(xtables.UnderWay)}}}
+	return []opening{input, {
+		from:  "FORWARD",
+		chain: "MINATO-FORWARD",
+		accepts: []xtables.Match{xtables.MatchMark(rules.MasqueradeMark),
+			xtables.MatchState(xtables.StateEstablishedRelated)},
+	}}
 }
 
 // position returns how many rules of a chain stay before our jump, given the chains to which they lead. It comes first,
@@ -60,8 +64,8 @@ func position(jumps []string) (n int) {
 	return n
 }
 
-// Keeper keeps the openings of one node in place. It is an apply.Publisher.
-type Keeper struct {
+// Reconciler keeps the openings of one node in place. It is an apply.Publisher.
+type Reconciler struct {
 	ns  netns.NS
 	log *slog.Logger
 
@@ -75,26 +79,26 @@ type Keeper struct {
 
 // New returns a Keeper. commit changes nf_tables; the data path provides it, so that it does not take the change for
 // that of another program.
-func New(ns netns.NS, commit func(*nfnl.Batch) error, log *slog.Logger) (*Keeper, error) {
+func New(ns netns.NS, commit func(*nfnl.Batch) error, log *slog.Logger) (*Reconciler, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
 	}
-	return &Keeper{ns: ns, log: log, nft: nft{conn, commit}, ports: map[model.ServiceName]uint16{}}, nil
+	return &Reconciler{ns: ns, log: log, nft: nft{conn, commit}, ports: map[model.ServiceName]uint16{}}, nil
 }
 
 // Close leaves the openings in place.
-func (k *Keeper) Close() error { return k.nft.Close() }
+func (k *Reconciler) Close() error { return k.nft.Close() }
 
 // Name names the component in the status.
-func (k *Keeper) Name() string { return "firewall" }
+func (k *Reconciler) Name() string { return "firewall" }
 
 // Withdraw does nothing: Publish closes the ports that are gone.
-func (k *Keeper) Withdraw(context.Context, *model.Snapshot) error { return nil }
+func (k *Reconciler) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish opens the health check node ports of next. A failure is logged and Run tries again, because most machines do
 // not need the openings.
-func (k *Keeper) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
+func (k *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	changed := k.seen == nil
@@ -117,7 +121,7 @@ func (k *Keeper) Publish(_ context.Context, next *model.Snapshot, _ func(model.S
 
 // Run looks at iptables every second, but for at most a hundredth of the time, because Docker and ufw may start later
 // and remove rules when they reload. It returns nil when ctx ends.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Reconciler) Run(ctx context.Context) error {
 	for pause := time.Second; ; {
 		select {
 		case <-ctx.Done():
@@ -138,7 +142,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 const longestPause = 30 * time.Second
 
 // repair adds what is missing. The mutex is held.
-func (k *Keeper) repair() {
+func (k *Reconciler) repair() {
 	all := openings(slices.Compact(slices.Sorted(maps.Values(k.ports))))
 	generation, err := k.nft.Generation()
 	if err == nil && generation != k.checked {

@@ -41,7 +41,7 @@ COMMIT
 var programs = []string{"iptables-nft", "ip6tables-nft", "iptables-legacy", "ip6tables-legacy"}
 
 func withPorts(ports ...uint16) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for i, p := range ports {
 			e.SetService(&model.Service{Name: model.ServiceName{Name: string(rune('a' + i))}, Proxied: true,
 				HealthCheckNodePort: p})
@@ -50,7 +50,7 @@ func withPorts(ports ...uint16) *model.Snapshot {
 }
 
 // keeper returns a Keeper, and a function that publishes health check node ports.
-func keeper(t *testing.T, ns netns.NS) (*firewall.Keeper, func(...uint16)) {
+func keeper(t *testing.T, ns netns.NS) (*firewall.Reconciler, func(...uint16)) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		t.Fatal(err)
@@ -81,8 +81,8 @@ func saved(t *testing.T, ns netns.NS, program string) string {
 // iptables-legacy.
 func await(t *testing.T, ns netns.NS, program, chain string, lines ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(netnstest.Wait); ; time.Sleep(50 * time.Millisecond) {
-		got, err := netnstest.Try(ns, need.Program(t, program), "-w", "-S", chain)
+	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(50 * time.Millisecond) {
+		got, err := netnstest.TryRun(ns, need.RequireBinary(t, program), "-w", "-S", chain)
 		if _, rules, _ := strings.Cut(got, "\n"); err == nil && strings.TrimSpace(rules) == strings.Join(lines, "\n") {
 			return
 		} else if time.Now().After(deadline) {
@@ -92,7 +92,7 @@ func await(t *testing.T, ns netns.NS, program, chain string, lines ...string) {
 }
 
 func TestOpeningsComeAndGoWithoutTouchingOtherRules(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	file := filepath.Join(t.TempDir(), "rules")
 	if err := os.WriteFile(file, []byte(others), 0o600); err != nil {
 		t.Fatal(err)
@@ -146,7 +146,7 @@ func TestOpeningsComeAndGoWithoutTouchingOtherRules(t *testing.T) {
 }
 
 func TestOpeningsThatAreThereAreNotWrittenAgain(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	netnstest.Run(t, ns, "iptables-nft", "-P", "FORWARD", "DROP")
 	netnstest.Run(t, ns, "iptables-nft", "-P", "INPUT", "DROP")
 	var handles [2]string
@@ -161,7 +161,7 @@ func TestOpeningsThatAreThereAreNotWrittenAgain(t *testing.T) {
 }
 
 func TestIptablesThatDropsNothingIsLeftAlone(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	netnstest.Run(t, ns, "iptables-legacy", "-w", "-S") // creates the table
 	netnstest.Run(t, ns, "iptables-nft", "-P", "FORWARD", "ACCEPT")
 	_, publish := keeper(t, ns)

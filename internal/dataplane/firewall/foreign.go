@@ -12,9 +12,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Closed lists the chains of other programs that stop all forwarded packets which they do not name, and have no rule
-// about translated connections. The agent opens only iptables.
-func Closed(ns netns.NS) (names []string, err error) {
+// ListBlockingChains lists the chains of other programs that stop all forwarded packets which they do not name, and
+// have no rule about translated connections. The agent opens only iptables.
+func ListBlockingChains(ns netns.NS) (names []string, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func Closed(ns netns.NS) (names []string, err error) {
 				if err != nil {
 					return nil, err
 				}
-				if (c.Drops || slices.ContainsFunc(rules, stopsAll)) && !slices.ContainsFunc(rules, readsStatus) {
+				if (c.PolicyDrop || slices.ContainsFunc(rules, stopsAll)) && !slices.ContainsFunc(rules, readsStatus) {
 					names = append(names, fmt.Sprint(f, " ", t.Name, " ", c.Name))
 				}
 			}
@@ -64,6 +64,6 @@ func stopsAll(r nfnl.Rule) bool {
 
 func readsStatus(r nfnl.Rule) bool {
 	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "ct" && nfnl.CtKey(nfnl.U32(nfnl.Attr(e.Data, unix.NFTA_CT_KEY))) == nfnl.CtStatus
+		return e.Name == "ct" && nfnl.CtKey(nfnl.DecodeU32(nfnl.Attr(e.Data, unix.NFTA_CT_KEY))) == nfnl.CtStatus
 	})
 }

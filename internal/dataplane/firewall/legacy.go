@@ -12,21 +12,21 @@ import (
 func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 	for _, o := range all {
 		from := t.Chain(o.from)
-		if from == nil || !t.Drops(from) && len(from.Rules) == 0 {
+		if from == nil || !t.HasDropPolicy(from) && len(from.Rules) == 0 {
 			continue
 		}
-		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.Matches) {
+		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.RuleHasMatch) {
 			c.Rules, changed = nil, true
 			for _, m := range o.accepts {
-				c.Rules = append(c.Rules, t.Accept(o.protocol, m))
+				c.Rules = append(c.Rules, t.AcceptRule(o.protocol, m))
 			}
 		}
 		var jumps []string
 		for _, r := range from.Rules {
-			jumps = append(jumps, r.Jump)
+			jumps = append(jumps, r.JumpTarget)
 		}
 		if !slices.Contains(jumps, o.chain) {
-			from.Rules, changed = slices.Insert(from.Rules, position(jumps), t.JumpTo(o.chain)), true
+			from.Rules, changed = slices.Insert(from.Rules, position(jumps), t.JumpRule(o.chain)), true
 		}
 	}
 	return changed
@@ -37,7 +37,7 @@ func removeLegacy(t *xtables.Table) (changed bool) {
 		changed = changed || t.Chain(o.chain) != nil
 		t.Chains = slices.DeleteFunc(t.Chains, func(c *xtables.Chain) bool { return c.Name == o.chain })
 		for _, c := range t.Chains {
-			c.Rules = slices.DeleteFunc(c.Rules, func(r xtables.Rule) bool { return r.Jump == o.chain })
+			c.Rules = slices.DeleteFunc(c.Rules, func(r xtables.Rule) bool { return r.JumpTarget == o.chain })
 		}
 	}
 	return changed

@@ -46,7 +46,7 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 		return err
 	}
 	before, err := n.Rules(f, filterTable, o.from)
-	if err != nil || !from.Drops && len(before) == 0 {
+	if err != nil || !from.PolicyDrop && len(before) == 0 {
 		return err
 	}
 	have, err := n.Rules(f, filterTable, o.chain)
@@ -55,7 +55,7 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 	}
 	var jumps []string
 	for _, r := range before {
-		jumps = append(jumps, r.Jump())
+		jumps = append(jumps, r.JumpTarget())
 	}
 	jumped := slices.Contains(jumps, o.chain)
 	if jumped && slices.EqualFunc(have, o.accepts, matches) {
@@ -69,11 +69,11 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 			r.Exprs = []nfnl.Expr{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 				nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{o.protocol})}
 		}
-		r.Exprs = append(r.Exprs, m.Expr(), nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept}))
+		r.Exprs = append(r.Exprs, m.Expr(), nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}))
 		b.AddRule(r)
 	}
 	jump := nfnl.Rule{Family: f, Table: filterTable, Chain: o.from,
-		Exprs: []nfnl.Expr{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})}}
+		Exprs: []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})}}
 	switch at := position(jumps); {
 	case jumped:
 	case at == 0:
@@ -88,7 +88,7 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 // expressions instead; then it is replaced once more.
 func matches(r nfnl.Rule, m xtables.Match) bool {
 	return slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "match" && nfnl.Text(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == m.Name &&
+		return e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == m.Name &&
 			bytes.Equal(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO), m.Info)
 	})
 }
@@ -101,7 +101,7 @@ func (n nft) remove(f nfnl.Family) error {
 	b := nfnl.NewBatch()
 	for _, o := range openings(nil) {
 		for _, r := range rules {
-			if r.Jump() == o.chain {
+			if r.JumpTarget() == o.chain {
 				b.DeleteRule(r)
 			}
 		}

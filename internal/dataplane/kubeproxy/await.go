@@ -15,9 +15,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Await waits until kube-proxy translates connections in a namespace, or until ctx ends. If its rules appear meanwhile,
-// Await waits a little longer, because kube-proxy writes those of each IP family separately.
-func Await(ctx context.Context, ns netns.NS) error {
+// WaitForRules waits until kube-proxy translates connections in a namespace, or until ctx ends. If its rules appear
+// meanwhile, WaitForRules waits a little longer, because kube-proxy writes those of each IP family separately.
+func WaitForRules(ctx context.Context, ns netns.NS) error {
 	for first := true; ; first = false {
 		var ready bool
 		err := within(ns, func(conn *nfnl.Conn) (err error) { ready, err = translates(conn); return err })

@@ -27,12 +27,12 @@ func TestAwaitNeedsRulesThatTranslate(t *testing.T) {
 			"nft 'add table ip kube-proxy; add chain ip kube-proxy service-2QRHZV4L-default/kubernetes/tcp/https'"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ns := netnstest.Namespace(t, "node")
+			ns := netnstest.NewNamespace(t, "node")
 			ended, cancel := context.WithCancel(t.Context())
 			cancel() // Await looks once
 			for i, step := range steps {
 				sh(t, ns, step)
-				if err := Await(ended, ns); (err == nil) != (i == len(steps)-1) {
+				if err := WaitForRules(ended, ns); (err == nil) != (i == len(steps)-1) {
 					t.Errorf("after %s: %v", step, err)
 				}
 			}

@@ -22,11 +22,11 @@ import (
 
 // Config is what minato follows of kube-proxy's configuration. The zero value sets nothing.
 type Config struct {
-	Mode        string // iptables, ipvs or nftables
-	Proxy       model.ProxySettings
-	Conntrack   conntrack.Limits
-	Localhost   bool       // NodePorts answer at the loopback
-	MetricsAddr netip.Addr // invalid: not set
+	Mode               string // iptables, ipvs or nftables
+	Proxy              model.KubeProxySettings
+	Conntrack          conntrack.Limits
+	LocalhostNodePorts bool       // NodePorts answer at the loopback
+	MetricsAddr        netip.Addr // invalid: not set
 	// Ignored has the settings that minato does not follow, with their values.
 	Ignored []string
 }
@@ -52,16 +52,17 @@ func ParseConfig(text string) (Config, error) {
 	}
 	c := Config{Mode: mode, Proxy: f.proxy(mode), MetricsAddr: parse(f, "metricsBindAddress", metricsAddr),
 		Conntrack: conntrack.Limits{MaxPerCore: f.count("conntrack.maxPerCore"), Min: f.count("conntrack.min"),
-			Established: f.duration("conntrack.tcpEstablishedTimeout"),
-			CloseWait:   f.duration("conntrack.tcpCloseWaitTimeout"), UDP: f.duration("conntrack.udpTimeout"),
-			UDPStream: f.duration("conntrack.udpStreamTimeout"), BeLiberal: take[*bool](f, "conntrack.tcpBeLiberal")}}
+			EstablishedTimeout: f.duration("conntrack.tcpEstablishedTimeout"),
+			CloseWaitTimeout:   f.duration("conntrack.tcpCloseWaitTimeout"), UDPTimeout: f.duration("conntrack.udpTimeout"),
+			UDPStreamTimeout: f.duration("conntrack.udpStreamTimeout"), BeLiberal: take[*bool](f, "conntrack.tcpBeLiberal")}}
 	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
 	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
 	gate := take[*bool](f, "featureGates."+localhostGate)
 	inIPTables, inNFTables := on("iptables.localhostNodePorts"), gate != nil && *gate
-	c.Localhost = mode == "iptables" && inIPTables || mode == "nftables" && inNFTables && c.Proxy.NodePorts.NamesLoopback()
+	c.LocalhostNodePorts = mode == "iptables" && inIPTables ||
+		mode == "nftables" && inNFTables && c.Proxy.NodePorts.IncludesLoopback()
 	if !on("featureGates.AllowServiceExternalIPs") {
 		c.Proxy.RefuseExternalIPs = new(true)
 	}
@@ -76,9 +77,10 @@ func ParseConfig(text string) (Config, error) {
 
 const localhostGate = "KubeProxyNFTablesLocalhostNodePorts"
 
-// ForVersion writes the defaults of a Kubernetes version into a configuration, so that a stored copy has them too.
-func ForVersion(text, kubernetes string) string {
-	if kubernetes == "" || version.Older(kubernetes, "1.38") {
+// AddVersionDefaults writes the defaults of a Kubernetes version into a configuration, so that a stored copy has them
+// too.
+func AddVersionDefaults(text, kubernetes string) string {
+	if kubernetes == "" || version.IsOlder(kubernetes, "1.38") {
 		return text
 	}
 	var config, given map[string]json.RawMessage
@@ -93,17 +95,17 @@ func ForVersion(text, kubernetes string) string {
 }
 
 // proxy reads the settings of the data path.
-func (f *file) proxy(mode string) model.ProxySettings {
+func (f *file) proxy(mode string) model.KubeProxySettings {
 	section := "iptables" // also for IPVS
 	if mode == "nftables" {
 		section = mode
 	}
-	s := model.ProxySettings{ClusterCIDRs: parse(f, "clusterCIDR", prefixes),
-		DetectLocal:     cmp.Or(parse(f, "detectLocalMode", model.ParseLocalMode), model.LocalByClusterCIDR),
+	s := model.KubeProxySettings{ClusterCIDRs: parse(f, "clusterCIDR", prefixes),
+		DetectLocal:     cmp.Or(parse(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
 		BridgeInterface: take[string](f, "detectLocal.bridgeInterface"),
 		InterfacePrefix: take[string](f, "detectLocal.interfaceNamePrefix"),
 		MasqueradeAll:   take[*bool](f, section+".masqueradeAll")}
-	if err := s.Check(); err != nil {
+	if err := s.Validate(); err != nil {
 		f.ignored = append(f.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
 		s.DetectLocal = model.LocalByClusterCIDR
 	}

@@ -11,7 +11,8 @@ import (
 func summary(c Config) string {
 	proxy, _ := json.Marshal(c.Proxy)
 	limits, _ := json.Marshal(c.Conntrack)
-	return fmt.Sprintf("%s %s localhost=%t metrics=%s ignored=%q", proxy, limits, c.Localhost, c.MetricsAddr, c.Ignored)
+	return fmt.Sprintf("%s %s localhost=%t metrics=%s ignored=%q", proxy, limits,
+		c.LocalhostNodePorts, c.MetricsAddr, c.Ignored)
 }
 
 // The file is what kube-proxy --write-config-to writes, with all its defaults.
@@ -94,14 +95,14 @@ func TestTheArgumentsOfK3sAreFollowedOrReported(t *testing.T) {
 		`["agent"]`:                           {"localhost=true", `"MaxPerCore":0`, "ignored=[]"},
 		`["server","--cluster-cidr","10.42.0.0/16","--cluster-cidr","fd42::/56"]`: {`["10.42.0.0/16","fd42::/56"]`},
 	} {
-		c, err := ParseConfig(ConfigOfNodeArgs(NodeArgs(map[string]string{"k3s.io/node-args": args})))
+		c, err := ParseConfig(ConfigFromNodeArgs(NodeArgs(map[string]string{"k3s.io/node-args": args})))
 		for _, want := range wants {
 			if got := summary(c); err != nil || !strings.Contains(got, want) {
 				t.Errorf("%s\nlacks %s: %s, %v", args, want, got, err)
 			}
 		}
 	}
-	if got := ConfigOfNodeArgs(NodeArgs(nil)); got != "" {
+	if got := ConfigFromNodeArgs(NodeArgs(nil)); got != "" {
 		t.Errorf("on another distribution, the configuration is %s", got)
 	}
 }
@@ -120,8 +121,8 @@ func TestLocalhostInNFTablesModeFollowsTheVersionAndTheGate(t *testing.T) {
 		{"v1.38.0", named + "featureGates: {" + localhostGate + ": false}", false},
 		{"v1.38.0", "", false},
 	} {
-		got, err := ParseConfig(ForVersion("kind: KubeProxyConfiguration\nmode: nftables\n"+c.text, c.version))
-		if err != nil || got.Localhost != c.want || len(got.Ignored) > 0 {
+		got, err := ParseConfig(AddVersionDefaults("kind: KubeProxyConfiguration\nmode: nftables\n"+c.text, c.version))
+		if err != nil || got.LocalhostNodePorts != c.want || len(got.Ignored) > 0 {
 			t.Errorf("%s with %q: %s, %v", c.version, c.text, summary(got), err)
 		}
 	}

@@ -27,8 +27,8 @@ var keysOfFlags = map[string]string{
 // ownFlags only say how kube-proxy reaches the API and writes its log.
 var ownFlags = []string{"kubeconfig", "master", "hostname-override", "logtostderr", "alsologtostderr", "log-file"}
 
-// Flags returns the last value of each flag in a command line. That of a flag without a value is "true".
-func Flags(words []string) map[string]string {
+// ParseFlags returns the last value of each flag in a command line. That of a flag without a value is "true".
+func ParseFlags(words []string) map[string]string {
 	all := map[string]string{}
 	for i, word := range words {
 		name, value, joined := strings.Cut(strings.Trim(word, `"'`), "=")
@@ -44,8 +44,8 @@ func Flags(words []string) map[string]string {
 	return all
 }
 
-// Repeated returns all values of a flag in a command line.
-func Repeated(words []string, name string) (values []string) {
+// FlagValues returns all values of a flag in a command line.
+func FlagValues(words []string, name string) (values []string) {
 	for i, word := range words {
 		if value, joined := strings.CutPrefix(word, "--"+name+"="); joined {
 			values = append(values, value)
@@ -56,8 +56,8 @@ func Repeated(words []string, name string) (values []string) {
 	return values
 }
 
-// ConfigOfFlags writes the flags of a kube-proxy as a configuration file.
-func ConfigOfFlags(flags map[string]string) string {
+// ConfigFromFlags writes the flags of a kube-proxy as a configuration file.
+func ConfigFromFlags(flags map[string]string) string {
 	sections := map[string]map[string]json.RawMessage{"": {"kind": json.RawMessage(`"KubeProxyConfiguration"`)}}
 	set := func(key string, value json.RawMessage) {
 		dot := strings.IndexByte(key, '.')
@@ -113,20 +113,20 @@ func NodeArgs(annotations map[string]string) (words []string) {
 	return words
 }
 
-// ConfigOfNodeArgs returns the configuration of the kube-proxy that k3s or RKE2 starts on a node: their defaults and
+// ConfigFromNodeArgs returns the configuration of the kube-proxy that k3s or RKE2 starts on a node: their defaults and
 // kube-proxy-arg. It is empty on other nodes.
-func ConfigOfNodeArgs(words []string) string {
+func ConfigFromNodeArgs(words []string) string {
 	if len(words) == 0 {
 		return ""
 	}
 	var given []string
-	for _, arg := range Repeated(words, "kube-proxy-arg") {
+	for _, arg := range FlagValues(words, "kube-proxy-arg") {
 		given = append(given, "--"+strings.TrimLeft(arg, "-"))
 	}
 	defaults := []string{"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0s",
 		"--conntrack-tcp-timeout-close-wait=0s"}
-	if pods := strings.Join(Repeated(words, "cluster-cidr"), ","); pods != "" { // only servers publish it
+	if pods := strings.Join(FlagValues(words, "cluster-cidr"), ","); pods != "" { // only servers publish it
 		defaults = append(defaults, "--cluster-cidr="+pods)
 	}
-	return ConfigOfFlags(Flags(append(defaults, given...)))
+	return ConfigFromFlags(ParseFlags(append(defaults, given...)))
 }

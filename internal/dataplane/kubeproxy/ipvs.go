@@ -126,7 +126,7 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 		removed++
 	}
 	if removed > 0 {
-		c.report("removed %s of IPVS", plural.Of(removed, "virtual server"))
+		c.report("removed %s of IPVS", plural.Count(removed, "virtual server"))
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (c *cleanup) ipsets() error {
 		}
 	}
 	if removed > 0 {
-		c.report("removed %s", plural.Of(removed, "ipset"))
+		c.report("removed %s", plural.Count(removed, "ipset"))
 	}
 	return nil
 }

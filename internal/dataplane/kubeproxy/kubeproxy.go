@@ -28,8 +28,8 @@ import (
 
 var families = []nfnl.Family{nfnl.IPv4, nfnl.IPv6}
 
-// Leftovers names the places where kube-proxy has rules in a namespace, whether or not it still runs.
-func Leftovers(ns netns.NS) (places []string, err error) {
+// FindLeftovers names the places where kube-proxy has rules in a namespace, whether or not it still runs.
+func FindLeftovers(ns netns.NS) (places []string, err error) {
 	err = within(ns, func(conn *nfnl.Conn) error {
 		tables, err := iptables(conn)
 		if err != nil {
@@ -60,7 +60,7 @@ const transit = 50 * time.Millisecond
 // Cleanup removes the leftovers of all modes from a namespace, and writes a line for each to out. It refuses while
 // kube-proxy runs there. After an error or an interruption, it can be run again.
 func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
-	if sign := Running(ctx, ns); sign != "" {
+	if sign := DetectRunning(ctx, ns); sign != "" {
 		return fmt.Errorf("kube-proxy still runs on this node (%s); stop it first", sign)
 	}
 	c := cleanup{out: out}
@@ -134,7 +134,7 @@ func (c *cleanup) iptables(conn *nfnl.Conn, plan func(*table, []rule) change) er
 			continue
 		}
 		if len(change.deleted) > 0 {
-			c.report("removed %s from %s", plural.Of(len(change.deleted), "chain"), t)
+			c.report("removed %s from %s", plural.Count(len(change.deleted), "chain"), t)
 		}
 		for _, chain := range change.kept {
 			c.report("kept chain %s of %s, because rules of another program need it", chain, t)

@@ -81,7 +81,7 @@ func sh(t *testing.T, ns netns.NS, script string) string {
 
 // fill makes a node with the rules in all kinds of iptables.
 func fill(t *testing.T, rules string, withProxy bool) netns.NS {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	script := "ipset create KUBE-SRC-ROUTER hash:ip; nft add table ip other\n"
 	if withProxy { // the link is a bridge, because not all kernels have dummy links
 		script += `ipset create KUBE-IPVS-IPS hash:ip; ipset create KUBE-6-IPVS-IPS hash:ip family inet6
@@ -122,7 +122,7 @@ func TestCleanupLeavesOnlyWhatIsNotKubeProxys(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			ns := fill(t, c.rules, true)
-			if places, err := Leftovers(ns); len(places) != 3*len(programs)+3 {
+			if places, err := FindLeftovers(ns); len(places) != 3*len(programs)+3 {
 				t.Errorf("leftovers: %q, %v", places, err)
 			}
 			var out strings.Builder
@@ -132,7 +132,7 @@ func TestCleanupLeavesOnlyWhatIsNotKubeProxys(t *testing.T) {
 			if got, want := dump(t, ns), dump(t, fill(t, c.rules, false)); got != want {
 				t.Error(netnstest.Diff(want, got))
 			}
-			if places, err := Leftovers(ns); err != nil || len(places) > 0 {
+			if places, err := FindLeftovers(ns); err != nil || len(places) > 0 {
 				t.Errorf("leftovers after the cleanup: %q, %v", places, err)
 			}
 		})
@@ -140,7 +140,7 @@ func TestCleanupLeavesOnlyWhatIsNotKubeProxys(t *testing.T) {
 }
 
 func TestCleanupCreatesNothing(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	var out strings.Builder
 	if err := Cleanup(t.Context(), ns, &out); err != nil || !strings.Contains(out.String(), "left nothing") {
 		t.Fatalf("%v\n%s", err, &out)
@@ -164,7 +164,7 @@ func TestCleanupRefusesWhileKubeProxyRuns(t *testing.T) {
 		"an agent": {map[string]string{"127.0.0.1:10256/healthz": health, "127.0.0.1:10256/readyz": "ok"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ns := netnstest.Namespace(t, "node")
+			ns := netnstest.NewNamespace(t, "node")
 			sh(t, ns, "nft add table ip kube-proxy")
 			l := map[string]bool{}
 			for url := range c.answers {
@@ -194,7 +194,7 @@ func TestCleanupRefusesWhileKubeProxyRuns(t *testing.T) {
 }
 
 func TestAProcessCountsOnlyInItsOwnNamespace(t *testing.T) {
-	ns, other := netnstest.Namespace(t, "node"), netnstest.Namespace(t, "other")
+	ns, other := netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "other")
 	sleep, err := exec.LookPath("sleep")
 	program := filepath.Join(t.TempDir(), "kube-proxy")
 	if err != nil || os.Symlink(sleep, program) != nil {
@@ -206,14 +206,14 @@ func TestAProcessCountsOnlyInItsOwnNamespace(t *testing.T) {
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	if here, there := Running(t.Context(), ns), Running(t.Context(), other); here == "" || there != "" {
+	if here, there := DetectRunning(t.Context(), ns), DetectRunning(t.Context(), other); here == "" || there != "" {
 		t.Errorf("in its namespace: %q; in another: %q", here, there)
 	}
 }
 
 // IPVS is imitated, because not all kernels have it.
 func TestOnlyKubeProxysVirtualServersAreRemoved(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	sh(t, ns, `ip link add kube-ipvs0 type bridge; ip address add 10.96.0.1 dev kube-ipvs0
 		ip address add fd00::1 dev kube-ipvs0
 		ipset create KUBE-NODE-PORT-TCP bitmap:port range 0-65535; ipset add KUBE-NODE-PORT-TCP 30080`)

@@ -54,9 +54,9 @@ func (s legacyStore) edit(plan func([]rule) change) (c change, err error) {
 				commented := slices.Contains(builtIn, chain.Name) && slices.ContainsFunc(comments, func(text string) bool {
 					info := make([]byte, 256) // struct xt_comment_info
 					copy(info, text)
-					return x.Matches(r, xtables.Match{Name: "comment", Info: info})
+					return x.RuleHasMatch(r, xtables.Match{Name: "comment", Info: info})
 				})
-				rules = append(rules, rule{id: uint64(i), chain: chain.Name, target: r.Jump, commented: commented})
+				rules = append(rules, rule{id: uint64(i), chain: chain.Name, target: r.JumpTarget, commented: commented})
 			}
 		}
 		c = plan(rules)

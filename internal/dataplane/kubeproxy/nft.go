@@ -35,7 +35,7 @@ type nftStore struct {
 // commented reports whether a rule has one of kube-proxy's comments. Versions of iptables store them in two ways.
 func commented(r nfnl.Rule) bool {
 	return slices.Contains(comments, r.Comment) || slices.ContainsFunc(r.Exprs, func(e nfnl.Expr) bool {
-		return e.Name == "match" && slices.Contains(comments, nfnl.Text(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO)))
+		return e.Name == "match" && slices.Contains(comments, nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO)))
 	})
 }
 
@@ -46,7 +46,7 @@ func (s nftStore) edit(plan func([]rule) change) (change, error) {
 	}
 	var rules []rule
 	for _, r := range all {
-		rules = append(rules, rule{id: r.Handle, chain: r.Chain, target: r.Jump(), commented: commented(r)})
+		rules = append(rules, rule{id: r.Handle, chain: r.Chain, target: r.JumpTarget(), commented: commented(r)})
 	}
 	c := plan(rules)
 	b := nfnl.NewBatch()

@@ -16,9 +16,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Running says how it is known that kube-proxy runs in a namespace; it is empty if there is no sign. A container that
-// does not see the node's processes misses a kube-proxy whose ports an agent has taken.
-func Running(ctx context.Context, ns netns.NS) (sign string) {
+// DetectRunning says how it is known that kube-proxy runs in a namespace; it is empty if there is no sign. A container
+// that does not see the node's processes misses a kube-proxy whose ports an agent has taken.
+func DetectRunning(ctx context.Context, ns netns.NS) (sign string) {
 	if port := answersAt(ctx, ns); port != 0 {
 		return fmt.Sprintf("it answers at port %d", port)
 	}

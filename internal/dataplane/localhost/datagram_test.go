@@ -59,7 +59,7 @@ func (c client) ask(question string) (seenAs netip.AddrPort) {
 	if _, err := c.Write([]byte(question)); err != nil {
 		c.t.Fatal(err)
 	}
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.Wait))
+	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 	buf := make([]byte, 2048)
 	n, err := c.Read(buf)
 	if err != nil {
@@ -78,7 +78,7 @@ func TestDatagramsGoToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 	w := newWorld(t)
 	w.server(addr4 + ":30080")
 	w.server("[" + addr6 + "]:30080")
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	for _, at := range []string{here4, here6} {
 		w.client(at).ask("short")
 		big := make([]byte, 60000)
@@ -87,10 +87,10 @@ func TestDatagramsGoToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 		}
 		w.client(at).ask(string(big))
 	}
-	w.must(func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "dns"}) })
+	w.must(func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "dns"}) })
 	c := w.client(here4)
 	_, _ = c.Write([]byte("gone"))
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.Wait))
+	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("after the Service went: got %v, want connection refused", err)
 	}
@@ -100,7 +100,7 @@ func TestDatagramsGoToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 func TestClientsOfUDPAreToldApart(t *testing.T) {
 	w := newWorld(t)
 	w.server(addr4 + ":30080")
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	a, b := w.client(here4), w.client(here4)
 	first := map[string]netip.AddrPort{"a": a.ask("a"), "b": b.ask("b")}
 	if first["a"] == first["b"] {
@@ -117,9 +117,9 @@ func TestClientsOfUDPAreToldApart(t *testing.T) {
 
 func TestAClientOfUDPThatIsQuietIsForgotten(t *testing.T) {
 	const idle = time.Second
-	w := newWorldOf(t, localhost.Config{Idle: idle})
+	w := newWorldOf(t, localhost.Config{UDPIdleTimeout: idle})
 	w.server(addr4 + ":30080")
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	quiet, busy := w.client(here4), w.client(here4)
 	first := quiet.ask("first")
 	var always netip.AddrPort
@@ -141,9 +141,9 @@ func TestAClientOfUDPThatIsQuietIsForgotten(t *testing.T) {
 // If there are more clients than the limit, each still gets a reply, and those that were idle longest are forgotten.
 func TestClientsOfUDPAreBounded(t *testing.T) {
 	const room = 4
-	w := newWorldOf(t, localhost.Config{Sessions: room})
+	w := newWorldOf(t, localhost.Config{MaxUDPSessions: room})
 	w.server(addr4 + ":30080")
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	var all []client
 	seen := map[int]netip.AddrPort{}
 	for i := range 3 * room {
@@ -163,7 +163,7 @@ func TestClientsOfUDPAreBounded(t *testing.T) {
 // If an endpoint does not listen yet, only the datagrams sent before it does are lost.
 func TestWhatIsRefusedDoesNotEndThePort(t *testing.T) {
 	w := newWorld(t)
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	c := w.client(here4)
 	for range 10 {
 		if _, err := c.Write([]byte("nobody")); err != nil {
@@ -173,7 +173,7 @@ func TestWhatIsRefusedDoesNotEndThePort(t *testing.T) {
 	w.server(addr4 + ":30080")
 	_ = c.SetReadDeadline(time.Time{})
 	buf := make([]byte, 100)
-	for deadline := time.Now().Add(netnstest.Wait); ; {
+	for deadline := time.Now().Add(netnstest.LongTimeout); ; {
 		if _, err := c.Write([]byte("somebody")); err != nil {
 			t.Fatal(err)
 		}

@@ -38,9 +38,9 @@ type Config struct {
 	Netns   netns.NS
 	Sockets *handover.Set // handed over to the next process; nil: none are
 	Log     *slog.Logger
-	// Idle and Sessions limit the clients of UDP; see portforward.Config.
-	Idle     time.Duration
-	Sessions int
+	// UDPIdleTimeout and Sessions limit the clients of UDP; see portforward.Config.
+	UDPIdleTimeout time.Duration
+	MaxUDPSessions int
 }
 
 // Server has the listeners of one node. Create it with New and start it with Run. Withdraw and Publish may be called
@@ -77,8 +77,8 @@ type port struct {
 func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, again: map[model.ServiceName]bool{}, ports: map[address]port{},
 		of: map[model.ServiceName][]address{}, over: make(chan struct{})}
-	s.forwarder = portforward.New(portforward.Config{Idle: cfg.Idle, Sessions: cfg.Sessions,
-		Failed: func(at net.Addr, err error) {
+	s.forwarder = portforward.New(portforward.Config{IdleTimeout: cfg.UDPIdleTimeout, MaxSessions: cfg.MaxUDPSessions,
+		OnError: func(at net.Addr, err error) {
 			cfg.Log.Warn("a connection to a NodePort at the loopback was not taken", "address", at, "error", err)
 		}})
 	return s
@@ -98,7 +98,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	close(s.over)
-	s.forwarder.Finish(s.cfg.Sockets.Handed())
+	s.forwarder.Shutdown(s.cfg.Sockets.HasSuccessor())
 	return nil
 }
 
@@ -112,7 +112,7 @@ func wanted(svc *model.Service, n *model.Node) (at []address) {
 		return nil
 	}
 	for _, f := range svc.Frontends {
-		if local, ok := loopbackOf(f); ok && n.AnswersNodePorts(local.Addr()) {
+		if local, ok := loopbackOf(f); ok && n.ServesNodePortsAt(local.Addr()) {
 			at = append(at, local)
 		}
 	}
@@ -237,7 +237,7 @@ func (s *Server) openTCP(ctx context.Context, to *route) (io.Closer, error) {
 		return s.cfg.Netns.Listen(ctx, "tcp", at.String())
 	})
 	if err == nil {
-		s.forwarder.TCP(l, to.dial)
+		s.forwarder.ServeTCP(l, to.dial)
 	}
 	return l, err
 }
@@ -251,5 +251,5 @@ func (s *Server) openUDP(ctx context.Context, to *route) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.forwarder.UDP(c, to.dial), nil
+	return s.forwarder.ServeUDP(c, to.dial), nil
 }

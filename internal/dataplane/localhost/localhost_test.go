@@ -38,12 +38,12 @@ type world struct {
 func newWorld(t *testing.T) *world { return newWorldOf(t, localhost.Config{}) }
 
 func newWorldOf(t *testing.T, cfg localhost.Config) *world {
-	w := &world{t: t, ns: netnstest.Namespace(t, "node"), snap: model.Empty(),
+	w := &world{t: t, ns: netnstest.NewNamespace(t, "node"), snap: model.EmptySnapshot(),
 		self: &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)}}}
 	for _, a := range []string{addr4 + "/32", addr6 + "/128"} {
 		netnstest.Run(t, w.ns, "ip", "address", "add", a, "dev", "lo")
 	}
-	netnstest.Settle(t, w.ns)
+	netnstest.WaitForIPv6Addrs(t, w.ns)
 	cfg.Netns, cfg.Log = w.ns, slog.New(slog.DiscardHandler)
 	w.run(localhost.New(cfg))
 	return w
@@ -76,16 +76,16 @@ func service(name string, p model.Protocol) *model.Service {
 func nothing(model.ServiceName) bool { return false }
 
 // apply publishes the next snapshot. The Services for which held reports true could not be programmed.
-func (w *world) apply(held func(model.ServiceName) bool, edit func(*model.Edit)) error {
+func (w *world) apply(held func(model.ServiceName) bool, edit func(*model.Editor)) error {
 	w.t.Helper()
-	w.snap = w.snap.With(func(e *model.Edit) { e.SetComplete(); edit(e) }).On(w.self)
+	w.snap = w.snap.Edit(func(e *model.Editor) { e.SetComplete(); edit(e) }).ForNode(w.self)
 	if err := w.s.Withdraw(w.t.Context(), w.snap); err != nil {
 		w.t.Fatal(err)
 	}
 	return w.s.Publish(w.t.Context(), w.snap, held)
 }
 
-func (w *world) must(edit func(*model.Edit)) {
+func (w *world) must(edit func(*model.Editor)) {
 	w.t.Helper()
 	if err := w.apply(nothing, edit); err != nil {
 		w.t.Fatal(err)
@@ -94,7 +94,7 @@ func (w *world) must(edit func(*model.Edit)) {
 
 func (w *world) refused(at string) {
 	w.t.Helper()
-	if _, err := netnstest.Ask(w.ns, "tcp", at); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := netnstest.Echo(w.ns, "tcp", at); !errors.Is(err, syscall.ECONNREFUSED) {
 		w.t.Errorf("%s: got %v, want connection refused", at, err)
 	}
 }
@@ -103,13 +103,13 @@ func TestLoopbackLeadsToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 	w := newWorld(t)
 	netnstest.ServeTCP(t, w.ns, "four", addr4+":30080")
 	netnstest.ServeTCP(t, w.ns, "six", "["+addr6+"]:30080")
-	w.must(func(e *model.Edit) { e.SetService(service("web", model.TCP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
 	for at, want := range map[string]string{here4: "four", here6: "six"} {
-		if a := netnstest.MustAsk(t, w.ns, "tcp", at); a.Name != want {
+		if a := netnstest.MustEcho(t, w.ns, "tcp", at); a.Name != want {
 			t.Errorf("%s: answered by %s, want %s", at, a.Name, want)
 		}
 	}
-	w.must(func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
+	w.must(func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
 	w.refused(here4)
 	w.refused(here6)
 }
@@ -117,7 +117,7 @@ func TestLoopbackLeadsToTheNodesOwnAddressOfTheFamily(t *testing.T) {
 func TestOnlyNodePortsOfNodesThatAnswerThere(t *testing.T) {
 	w := newWorld(t)
 	for _, p := range []model.Protocol{model.UDP, model.SCTP} {
-		w.must(func(e *model.Edit) { e.SetService(service("web", p)) })
+		w.must(func(e *model.Editor) { e.SetService(service("web", p)) })
 		w.refused(here4)
 	}
 	netnstest.ServeTCP(t, w.ns, "four", addr4+":30080")
@@ -129,8 +129,8 @@ func TestOnlyNodePortsOfNodesThatAnswerThere(t *testing.T) {
 			self.NodePorts = append(self.NodePorts, netip.MustParsePrefix(r))
 		}
 		w.self = &self
-		w.must(func(e *model.Edit) { e.SetService(service("web", model.TCP)) })
-		if _, err := netnstest.Ask(w.ns, "tcp", here4); (err == nil) != answered {
+		w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
+		if _, err := netnstest.Echo(w.ns, "tcp", here4); (err == nil) != answered {
 			t.Errorf("--nodeport-addresses %s: %v", ranges, err)
 		}
 	}
@@ -144,16 +144,16 @@ func TestWithoutAnotherAddressTheLoopbackLeadsToTheBackends(t *testing.T) {
 		for i, ready := range []bool{true, true, false} {
 			at := netip.AddrPortFrom(netip.MustParseAddr(addr4), uint16(8080+i))
 			slice.Backends = append(slice.Backends, model.Backend{Addr: at, Protocol: protocol, Ready: ready})
-			map[string]func(testing.TB, netns.NS, string, string) netnstest.Server{"tcp": netnstest.ServeTCP,
+			map[string]func(testing.TB, netns.NS, string, string) netnstest.EchoServer{"tcp": netnstest.ServeTCP,
 				"udp": netnstest.ServeUDP}[network](t, w.ns, at.String(), at.String())
 		}
 		for affinity, want := range map[time.Duration]int{0: 2, time.Hour: 1} {
 			s := service("web", protocol)
 			s.Slices, s.SessionAffinity = []*model.BackendSlice{slice}, affinity
-			w.must(func(e *model.Edit) { e.SetService(s) })
+			w.must(func(e *model.Editor) { e.SetService(s) })
 			answered := map[string]bool{}
 			for range 40 {
-				answered[netnstest.MustAsk(t, w.ns, network, here4).Name] = true
+				answered[netnstest.MustEcho(t, w.ns, network, here4).Name] = true
 			}
 			if len(answered) != want || answered[addr4+":8082"] {
 				t.Errorf("%s with affinity %v: %v answered, want %d of the ready backends", network, affinity, answered, want)
@@ -167,12 +167,12 @@ func TestWhatIsNotProgrammedIsNotAnswered(t *testing.T) {
 	netnstest.ServeTCP(t, w.ns, "four", addr4+":30080")
 	name := model.ServiceName{Namespace: "default", Name: "web"}
 	if err := w.apply(func(n model.ServiceName) bool { return n == name },
-		func(e *model.Edit) { e.SetService(service("web", model.TCP)) }); err != nil {
+		func(e *model.Editor) { e.SetService(service("web", model.TCP)) }); err != nil {
 		t.Fatal(err)
 	}
 	w.refused(here4)
-	w.must(func(*model.Edit) {}) // it is programmed now, and has not changed
-	netnstest.MustAsk(t, w.ns, "tcp", here4)
+	w.must(func(*model.Editor) {}) // it is programmed now, and has not changed
+	netnstest.MustEcho(t, w.ns, "tcp", here4)
 }
 
 func TestAPortInUseIsReportedAndTakenWhenItIsFree(t *testing.T) {
@@ -182,25 +182,25 @@ func TestAPortInUseIsReportedAndTakenWhenItIsFree(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = w.apply(nothing, func(e *model.Edit) { e.SetService(service("web", model.TCP)) })
+	err = w.apply(nothing, func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
 	if !errors.Is(err, syscall.EADDRINUSE) || !errors.Is(err, apply.ErrWithdrawn) ||
 		!strings.HasPrefix(fmt.Sprint(err), "the NodePort of Service default/web is not answered at 127.0.0.1:30080") {
 		t.Errorf("got %v", err)
 	}
 	other.Close()
-	w.must(func(*model.Edit) {})
-	netnstest.MustAsk(t, w.ns, "tcp", here4)
+	w.must(func(*model.Editor) {})
+	netnstest.MustEcho(t, w.ns, "tcp", here4)
 }
 
 func TestAPortGoesToTheServiceThatHasItNext(t *testing.T) {
 	w := newWorld(t)
 	netnstest.ServeTCP(t, w.ns, "four", addr4+":30080")
-	w.must(func(e *model.Edit) { e.SetService(service("b", model.TCP)) })
-	w.must(func(e *model.Edit) {
+	w.must(func(e *model.Editor) { e.SetService(service("b", model.TCP)) })
+	w.must(func(e *model.Editor) {
 		e.DeleteService(model.ServiceName{Namespace: "default", Name: "b"})
 		e.SetService(service("a", model.TCP))
 	})
-	netnstest.MustAsk(t, w.ns, "tcp", here4)
+	netnstest.MustEcho(t, w.ns, "tcp", here4)
 }
 
 // Each direction can be closed by itself, as in a direct connection. A refused connection does not look like an empty
@@ -219,7 +219,7 @@ func TestEndsArePassedOn(t *testing.T) {
 			c.Close()
 		}
 	}()
-	w.must(func(e *model.Edit) { e.SetService(service("web", model.TCP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
 	dial := func() (net.Conn, error) {
 		c, err := w.ns.DialContext(t.Context(), "tcp", here4)
 		if err == nil {

@@ -24,13 +24,13 @@ func takeover(t *testing.T, w *world, old *handover.Set, meanwhile func()) (next
 	stop, closed := w.stop, w.s.Closed()
 	go func() {
 		defer close(ended)
-		if _, err := old.Serve(serving, path, func() {}, func() { stop(); <-closed }); err != nil {
+		if _, err := old.AwaitSuccessor(serving, path, func() {}, func() { stop(); <-closed }); err != nil {
 			t.Error(err)
 		}
 	}()
-	deadline := time.Now().Add(netnstest.Wait)
-	next, err := handover.Take(t.Context(), path)
-	for ; err != nil && time.Now().Before(deadline); next, err = handover.Take(t.Context(), path) {
+	deadline := time.Now().Add(netnstest.LongTimeout)
+	next, err := handover.Inherit(t.Context(), path)
+	for ; err != nil && time.Now().Before(deadline); next, err = handover.Inherit(t.Context(), path) {
 		time.Sleep(time.Millisecond)
 	}
 	if err != nil {
@@ -42,7 +42,7 @@ func takeover(t *testing.T, w *world, old *handover.Set, meanwhile func()) (next
 		t.Fatal(err)
 	}
 	meanwhile()
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Fatal(err)
 	}
 	return next
@@ -52,7 +52,7 @@ func TestClientsOfUDPAreAnsweredDuringAndAfterATakeover(t *testing.T) {
 	sockets := handover.New()
 	w := newWorldOf(t, localhost.Config{Sockets: sockets})
 	w.server(addr4 + ":30080")
-	w.must(func(e *model.Edit) { e.SetService(service("dns", model.UDP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("dns", model.UDP)) })
 	c := w.client(here4)
 	c.ask("before")
 	for range 3 {
@@ -69,7 +69,7 @@ func TestATakeoverCutsNoConnectionThatEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	w.must(func(e *model.Edit) { e.SetService(service("web", model.TCP)) })
+	w.must(func(e *model.Editor) { e.SetService(service("web", model.TCP)) })
 	c, err := w.ns.DialContext(t.Context(), "tcp", here4)
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestATakeoverCutsNoConnectionThatEnds(t *testing.T) {
 	takeover(t, w, sockets, func() {})
 	_, _ = io.WriteString(endpoint, "answer")
 	endpoint.Close()
-	_ = c.SetReadDeadline(time.Now().Add(netnstest.Wait))
+	_ = c.SetReadDeadline(time.Now().Add(netnstest.LongTimeout))
 	if text, err := io.ReadAll(c); string(text) != "answer" || err != nil {
 		t.Errorf("read %q, %v", text, err)
 	}

@@ -37,7 +37,7 @@ func (r *route) target() (to netip.AddrPort, ok bool) {
 
 	for _, own := range *r.s.own.Load() {
 		at := netip.AddrPortFrom(own, r.at.Port())
-		shadowed := svc != nil && svc.IsShadowed(at, r.at.protocol)
+		shadowed := svc != nil && svc.IsNodePortShadowed(at, r.at.protocol)
 		if own.Is6() == r.at.Addr().Is6() && !shadowed {
 			return at, true
 		}
@@ -75,9 +75,9 @@ func (s *Server) targets(n *model.Node) []netip.Addr {
 	}
 	all := slices.Clone(n.Addrs)
 	var own []netip.Addr
-	if n.Proxy != nil && s.cfg.Netns.Do(func() (err error) { own, err = netns.OwnAddrs(); return err }) == nil {
+	if n.Proxy != nil && s.cfg.Netns.Do(func() (err error) { own, err = netns.HostAddrs(); return err }) == nil {
 		all = slices.DeleteFunc(append(all, own...),
 			func(a netip.Addr) bool { return !a.IsGlobalUnicast() || !slices.Contains(own, a) })
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.AnswersNodePorts(a) })
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
 }

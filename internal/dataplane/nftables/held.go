@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// Held is what a kernel has for one frontend. It is read element by element, as a packet would look it up.
-type Held struct {
+// ObservedFrontend is what a kernel has for one frontend. It is read element by element, as a packet would look it up.
+type ObservedFrontend struct {
 	Found    bool          `json:"Found"`
 	Verdict  model.Verdict `json:"Verdict"`
 	Affinity time.Duration `json:"Affinity"`
@@ -19,9 +19,9 @@ type Held struct {
 	Unserved   uint8            `json:"Unserved"` // as in Class
 }
 
-// Differences lists how a kernel that holds h differs from the plan. Each entry continues a sentence that begins with
+// Diff lists how a kernel that holds h differs from the plan. Each entry continues a sentence that begins with
 // "the kernel".
-func (h Held) Differences(f Frontend, p *Pool) (out []string) {
+func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
 	differ := func(format string, v ...any) { out = append(out, fmt.Sprintf(format, v...)) }
 	switch {
 	case !h.Found:
@@ -36,11 +36,11 @@ func (h Held) Differences(f Frontend, p *Pool) (out []string) {
 		slots[e]++
 	}
 	for i, e := range p.Endpoints {
-		switch have, want := slots[e], p.SlotsOf(i); {
+		switch have, want := slots[e], p.SlotCount(i); {
 		case have == 0:
 			differ("does not have backend %s", e)
 		case have != want:
-			differ("has backend %s in %d of %d slots, planned is %d of %d", e, have, len(h.Endpoints), want, p.Class.N)
+			differ("has backend %s in %d of %d slots, planned is %d of %d", e, have, len(h.Endpoints), want, p.Class.Slots)
 		}
 		delete(slots, e)
 	}
@@ -55,7 +55,7 @@ func (h Held) Differences(f Frontend, p *Pool) (out []string) {
 		delete(slots, e)
 	}
 	if h.Unserved != p.Class.Unserved {
-		differ("leaves %d of %d connections unserved, planned is %d", h.Unserved, UnservedOf, p.Class.Unserved)
+		differ("leaves %d of %d connections unserved, planned is %d", h.Unserved, UnservedDenominator, p.Class.Unserved)
 	}
 	if p.Class.Verdict == model.Forward && h.Affinity != p.Class.Affinity {
 		differ("has affinity %s, planned is %s", h.Affinity, p.Class.Affinity)

@@ -11,16 +11,16 @@ import (
 type NodePlan struct {
 	Name string
 	Zone string
-	// A connection has scope Inside if it starts on the node, if its source is in Inside, or if it arrives at PodLinks.
-	// The node's own connections from other sources than Inside are masqueraded, as kube-proxy does it.
-	Inside   []netip.Prefix
-	PodLinks model.Links
+	// A connection has scope Inside if it starts on the node, if its source is in Inside, or if it arrives at
+	// PodInterfaces. The node's own connections from other sources than Inside are masqueraded, as kube-proxy does it.
+	InsideCIDRs   []netip.Prefix
+	PodInterfaces model.InterfaceMatcher
 	// Source4 and Source6 answer pings to load balancers. They are also the source of masqueraded connections over the
-	// pod links of `minato up`, which have only link-local addresses, and with SourceInside of all to Inside.
-	Source4, Source6 netip.Addr
-	SourceInside     bool
-	// NodePorts contains the machine's addresses at which frontends with an unspecified address answer.
-	NodePorts []netip.Prefix
+	// pod links of `minato up`, which have only link-local addresses, and with UseSourceForInside of all to Inside.
+	Source4, Source6   netip.Addr
+	UseSourceForInside bool
+	// NodePortCIDRs contains the machine's addresses at which frontends with an unspecified address answer.
+	NodePortCIDRs []netip.Prefix
 
 	node *model.Node
 }
@@ -28,25 +28,25 @@ type NodePlan struct {
 // PlanNode returns the plan for the node itself.
 func PlanNode(n *model.Node) NodePlan {
 	p := NodePlan{Name: n.Name, Zone: n.Zone, Source4: n.Addr(false), Source6: n.Addr(true), node: n}
-	ranges, links := n.Pods()
+	ranges, links := n.PodTrafficSources()
 	for _, c := range ranges {
-		p.Inside = append(p.Inside, c.Masked())
+		p.InsideCIDRs = append(p.InsideCIDRs, c.Masked())
 	}
 	if n.Proxy == nil {
-		p.SourceInside = true // also to the node itself: masquerading would choose the address of DNS on lo
-		p.Inside = append(p.Inside, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
+		p.UseSourceForInside = true // also to the node itself: masquerading would choose the address of DNS on lo
+		p.InsideCIDRs = append(p.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
 		for _, a := range n.Addrs {
-			p.Inside = append(p.Inside, netip.PrefixFrom(a, a.BitLen()))
+			p.InsideCIDRs = append(p.InsideCIDRs, netip.PrefixFrom(a, a.BitLen()))
 		}
 	} else {
-		p.NodePorts = slices.Clone(n.NodePortRanges())
+		p.NodePortCIDRs = slices.Clone(n.NodePortRanges())
 		for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-			if !slices.ContainsFunc(p.NodePorts, func(r netip.Prefix) bool { return r.Addr().Is6() == all.Is6() }) {
-				p.NodePorts = append(p.NodePorts, netip.PrefixFrom(all, 0))
+			if !slices.ContainsFunc(p.NodePortCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == all.Is6() }) {
+				p.NodePortCIDRs = append(p.NodePortCIDRs, netip.PrefixFrom(all, 0))
 			}
 		}
 	}
-	p.Inside, p.PodLinks = model.Disjoint(p.Inside), links
+	p.InsideCIDRs, p.PodInterfaces = model.DisjointPrefixes(p.InsideCIDRs), links
 	return p
 }
 
@@ -54,7 +54,7 @@ func PlanNode(n *model.Node) NodePlan {
 func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
 	var limited []netip.Prefix
 	for _, a := range own {
-		for _, r := range p.NodePorts {
+		for _, r := range p.NodePortCIDRs {
 			if a.Overlaps(r) && a.Bits() >= r.Bits() {
 				limited = append(limited, a)
 			} else if a.Overlaps(r) {
@@ -62,31 +62,31 @@ func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
 			}
 		}
 	}
-	p.NodePorts = limited
+	p.NodePortCIDRs = limited
 	return p
 }
 
-// Serves reports whether the plan is also that of n. If so, plans of Services that were made for its node are valid
-// for n.
-func (p NodePlan) Serves(n *model.Node) bool {
+// MatchesNode reports whether the plan is also that of n. If so, plans of Services that were made for its node are
+// valid for n.
+func (p NodePlan) MatchesNode(n *model.Node) bool {
 	o := p.node
 	return o == n || o.Name == n.Name && o.Zone == n.Zone && o.Proxy == n.Proxy && slices.Equal(o.Addrs, n.Addrs) &&
 		slices.Equal(o.PodCIDRs, n.PodCIDRs) && slices.Equal(o.NodePorts, n.NodePorts)
 }
 
-// Addrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the
+// FrontendAddrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the
 // machine, which come and go, so its key has the unspecified address. In `minato up`, the Node lists the addresses.
-func Addrs(s *model.Service, f model.Frontend, n *model.Node) []netip.Addr {
+func FrontendAddrs(s *model.Service, f model.Frontend, n *model.Node) []netip.Addr {
 	if f.Kind != model.NodePort || n.Proxy != nil {
 		return []netip.Addr{f.Addr.Addr()}
 	}
 	return slices.DeleteFunc(n.NodePortAddrs(f.Addr.Addr().Is6()), func(a netip.Addr) bool {
-		return s.IsShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
+		return s.IsNodePortShadowed(netip.AddrPortFrom(a, f.Addr.Port()), f.Protocol)
 	})
 }
 
-// AtAllAddrs returns the key of the NodePort that serves k, if k's address belongs to the machine.
-func (k Key) AtAllAddrs() Key {
+// WithUnspecifiedAddr returns the key of the NodePort that serves k, if k's address belongs to the machine.
+func (k Key) WithUnspecifiedAddr() Key {
 	if k.Addr.Is6() {
 		k.Addr = netip.IPv6Unspecified()
 	} else {

@@ -36,9 +36,10 @@ func (k Key) Compare(o Key) int {
 // of a class share one chain of rules.
 type Class struct {
 	Verdict  model.Verdict
-	N        int           // number of slots, only with Forward
+	Slots    int           // number of slots, only with Forward
 	Affinity time.Duration // how long a client keeps its endpoint after its last connection; 0: always random
-	// Unserved of UnservedOf connections get the verdict model.Unserved instead of an endpoint, only with Forward.
+	// Unserved of UnservedDenominator connections get the verdict model.NoBackendVerdict instead of an endpoint, only with
+	// Forward.
 	Unserved uint8
 }
 
@@ -71,8 +72,8 @@ type Frontend struct {
 	Kind       model.FrontendKind
 	Pool       int  // index in ServicePlan.Pools
 	Masquerade bool // connections get the node's own address as their source
-	// Sources are the client ranges that may use the frontend; empty: all clients.
-	Sources []netip.Prefix
+	// SourceRanges are the client ranges that may use the frontend; empty: all clients.
+	SourceRanges []netip.Prefix
 }
 
 // ServicePlan contains everything that one node does for one Service.
@@ -80,17 +81,17 @@ type ServicePlan struct {
 	Name      model.ServiceName
 	Pools     []Pool     // sorted by key
 	Frontends []Frontend // sorted by key
-	// Hairpin contains the endpoints that may reach themselves through this node: usually those on it. Such a connection
-	// needs another source address.
-	Hairpin []netip.Addr
+	// HairpinIPs contains the endpoints that may reach themselves through this node: usually those on it. Such a
+	// connection needs another source address.
+	HairpinIPs []netip.Addr
 	// ClusterIPs refuse connections to every port that is not a frontend.
 	ClusterIPs []netip.Addr
-	// LoadBalancers are addresses that answer pings. They drop packets to ports without a frontend: no interface has
+	// LoadBalancerIPs are addresses that answer pings. They drop packets to ports without a frontend: no interface has
 	// these addresses, so such packets would circulate between the router and the node. Only addresses that are minato's
 	// alone are included.
-	LoadBalancers []netip.Addr
-	// Pass contains ClusterIPs that another program serves: this node's DNS server, or another proxy.
-	Pass []netip.Addr
+	LoadBalancerIPs []netip.Addr
+	// PassthroughIPs contains ClusterIPs that another program serves: this node's DNS server, or another proxy.
+	PassthroughIPs []netip.Addr
 }
 
 // PlanService plans one Service on a node. It returns nil if the node does nothing for the Service. except leaves out
@@ -103,7 +104,7 @@ func PlanService(s *model.Service, n *model.Node, except bool) *ServicePlan {
 		if len(s.ClusterIPs) == 0 {
 			return nil
 		}
-		return &ServicePlan{Name: s.Name, Pass: sortedAddrs(s.ClusterIPs)}
+		return &ServicePlan{Name: s.Name, PassthroughIPs: sortedAddrs(s.ClusterIPs)}
 	}
 	b := builder{s: s, n: n, plan: &ServicePlan{Name: s.Name}, pools: map[PoolKey]*Pool{}}
 	for _, f := range s.Frontends {
@@ -123,7 +124,7 @@ type builder struct {
 
 // frontend adds f for both scopes, at each of its addresses.
 func (b *builder) frontend(f model.Frontend) {
-	addrs := Addrs(b.s, f, b.n)
+	addrs := FrontendAddrs(b.s, f, b.n)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
 		pool := b.pool(f, scope)
 		if scope == model.Inside && b.servesOtherPods(f) {
@@ -133,11 +134,11 @@ func (b *builder) frontend(f model.Frontend) {
 		}
 		for _, a := range addrs {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
-				Key:        Key{scope, a, f.Protocol, f.Addr.Port()},
-				Kind:       f.Kind,
-				Pool:       len(b.keys),
-				Masquerade: pool.Class.Verdict == model.Forward && b.masquerade(f, scope),
-				Sources:    b.s.Clients(f, b.n),
+				Key:          Key{scope, a, f.Protocol, f.Addr.Port()},
+				Kind:         f.Kind,
+				Pool:         len(b.keys),
+				Masquerade:   pool.Class.Verdict == model.Forward && b.masquerade(f, scope),
+				SourceRanges: b.s.AllowedSourceRanges(f, b.n),
 			})
 			b.keys = append(b.keys, pool.Key)
 		}
@@ -146,22 +147,22 @@ func (b *builder) frontend(f model.Frontend) {
 	case model.ClusterIP:
 		b.plan.ClusterIPs = append(b.plan.ClusterIPs, f.Addr.Addr())
 	case model.LoadBalancer:
-		if f.Machine || f.Foreign {
+		if f.SharedWithHost || f.Foreign {
 			return
 		}
-		b.plan.LoadBalancers = append(b.plan.LoadBalancers, f.Addr.Addr())
+		b.plan.LoadBalancerIPs = append(b.plan.LoadBalancerIPs, f.Addr.Addr())
 	}
 }
 
 // servesOtherPods reports whether pods of other nodes reach all endpoints through f without being masqueraded. Such a
 // pod may then be its own endpoint.
 func (b *builder) servesOtherPods(f model.Frontend) bool {
-	return b.n.Proxy != nil && len(b.n.Proxy.ClusterCIDRs) > 0 && f.Kind.External() && !b.masquerade(f, model.Inside)
+	return b.n.Proxy != nil && len(b.n.Proxy.ClusterCIDRs) > 0 && f.Kind.IsExternal() && !b.masquerade(f, model.Inside)
 }
 
 // pool finds the pool for packets of a scope. Of the frontend's fields, Select uses only port, family and policy.
 func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
-	key := PoolKey{f.PortName, f.Protocol, f.Addr.Addr().Is6(), b.s.Policy(f, scope)}
+	key := PoolKey{f.PortName, f.Protocol, f.Addr.Addr().Is6(), b.s.EffectiveTrafficPolicy(f, scope)}
 	if p := b.pools[key]; p != nil {
 		return p
 	}
@@ -172,7 +173,7 @@ func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
 	sel := model.Select(b.s, f, b.n, scope)
 	p := &Pool{Key: key, Class: Class{Verdict: sel.Verdict}}
 	if sel.Verdict == model.Forward {
-		p.Class.N, p.Class.Affinity = len(sel.Backends), b.s.SessionAffinity
+		p.Class.Slots, p.Class.Affinity = len(sel.Backends), b.s.SessionAffinity
 	}
 	p.Endpoints = slices.Grow(p.Endpoints, len(sel.Backends))
 	for _, be := range sel.Backends {
@@ -197,8 +198,8 @@ func runsOn(b *model.Backend, n *model.Node) bool {
 // masquerade reports whether connections get an address of the node as their source, so that the replies come back
 // through this node. At external frontends, policy Local preserves the client's address.
 func (b *builder) masquerade(f model.Frontend, scope model.Scope) bool {
-	if f.Kind.External() {
-		return b.s.Policy(f, model.Outside) == model.Cluster
+	if f.Kind.IsExternal() {
+		return b.s.EffectiveTrafficPolicy(f, model.Outside) == model.Cluster
 	}
 	return b.n.MasqueradesClusterIPs(f.Addr.Addr().Is6(), scope)
 }
@@ -220,8 +221,8 @@ func (b *builder) finish() *ServicePlan {
 	slices.SortStableFunc(p.Frontends, func(a, b Frontend) int { return a.Key.Compare(b.Key) })
 	p.Frontends = slices.CompactFunc(p.Frontends, func(a, b Frontend) bool { return a.Key == b.Key })
 	p.ClusterIPs = sortedAddrs(p.ClusterIPs)
-	p.LoadBalancers = sortedAddrs(p.LoadBalancers)
-	p.Hairpin = sortedAddrs(b.local)
+	p.LoadBalancerIPs = sortedAddrs(p.LoadBalancerIPs)
+	p.HairpinIPs = sortedAddrs(b.local)
 	return p
 }
 

@@ -107,7 +107,7 @@ service default/web
 `},
 		{"other ports of a load balancer address that a machine has too are left alone",
 			service(nil, model.Frontend{Addr: netip.MustParseAddrPort("172.30.0.12:80"), Kind: model.LoadBalancer,
-				PortName: "http", Protocol: model.TCP, Machine: true}), false, `
+				PortName: "http", Protocol: model.TCP, SharedWithHost: true}), false, `
 service default/web
   pool http 80/tcp ipv4 Cluster: random over 2
     endpoint 10.244.1.5:8080 probability=0.500 on this node
@@ -147,7 +147,8 @@ func TestNothingIsPlannedForServicesWithoutProxy(t *testing.T) {
 func TestAnEndpointIsLocalByItsAddressToo(t *testing.T) {
 	s := service(func(s *model.Service) { s.Slices[0].Backends[1].NodeName = "" },
 		frontend(model.ClusterIP, "10.96.0.1:80"))
-	if got := nftables.PlanService(s, node, false).Hairpin; len(got) != 1 || got[0] != netip.MustParseAddr("10.244.1.5") {
+	if got := nftables.PlanService(s, node, false).HairpinIPs; len(got) != 1 ||
+		got[0] != netip.MustParseAddr("10.244.1.5") {
 		t.Errorf("endpoints that may reach themselves: %v", got)
 	}
 }
@@ -156,7 +157,7 @@ func TestAnEndpointIsLocalByItsAddressToo(t *testing.T) {
 func TestAnEndpointOfAnotherNodeIsNotLocalByItsAddress(t *testing.T) {
 	s := service(func(s *model.Service) { s.Slices[0].Backends[1].NodeName = "node2" },
 		frontend(model.ClusterIP, "10.96.0.1:80"))
-	if got := nftables.PlanService(s, node, false).Hairpin; len(got) != 0 {
+	if got := nftables.PlanService(s, node, false).HairpinIPs; len(got) != 0 {
 		t.Errorf("endpoints that may reach themselves: %v", got)
 	}
 }

@@ -17,8 +17,9 @@ type Plan struct {
 	Services []*ServicePlan // sorted by name
 }
 
-// New plans a whole snapshot on its node. The Services in except get no frontends, because the node serves them itself.
-func New(s *model.Snapshot, except map[model.ServiceName]bool) *Plan {
+// NewPlan plans a whole snapshot on its node. The Services in except get no frontends, because the node serves them
+// itself.
+func NewPlan(s *model.Snapshot, except map[model.ServiceName]bool) *Plan {
 	p := &Plan{Revision: s.Revision, Node: PlanNode(s.Node)}
 	for svc := range s.Services() {
 		if sp := PlanService(svc, s.Node, except[svc.Name]); sp != nil {
@@ -31,7 +32,8 @@ func New(s *model.Snapshot, except map[model.ServiceName]bool) *Plan {
 // WriteText prints the plan, one line for each frontend and endpoint, sorted.
 func (p *Plan) WriteText(w io.Writer) error {
 	var b strings.Builder
-	fmt.Fprintf(&b, "node %s inside=%v source=%v\n", p.Node.Name, p.Node.Inside, valid(p.Node.Source4, p.Node.Source6))
+	fmt.Fprintf(&b, "node %s inside=%v source=%v\n", p.Node.Name, p.Node.InsideCIDRs,
+		valid(p.Node.Source4, p.Node.Source6))
 	for _, s := range p.Services {
 		s.writeText(&b)
 	}
@@ -60,7 +62,7 @@ func (p *ServicePlan) writeText(b *strings.Builder) {
 	fmt.Fprintf(b, "service %s\n", p.Name)
 	names := p.poolNames()
 	for i := range p.Pools {
-		p.Pools[i].writeText(b, names[i], p.Hairpin)
+		p.Pools[i].writeText(b, names[i], p.HairpinIPs)
 	}
 	for _, f := range p.Frontends {
 		fmt.Fprintf(b, "  frontend %s %s: %s of pool %s%s\n", f.Key, f.Kind, p.Pools[f.Pool].Class, names[f.Pool],
@@ -69,10 +71,10 @@ func (p *ServicePlan) writeText(b *strings.Builder) {
 	for _, a := range p.ClusterIPs {
 		fmt.Fprintf(b, "  refuse other ports of %s\n", a)
 	}
-	for _, a := range p.LoadBalancers {
+	for _, a := range p.LoadBalancerIPs {
 		fmt.Fprintf(b, "  drop other ports of %s, answer its pings\n", a)
 	}
-	for _, a := range p.Pass {
+	for _, a := range p.PassthroughIPs {
 		fmt.Fprintf(b, "  leave %s alone\n", a)
 	}
 }
@@ -131,8 +133,8 @@ func (f Frontend) attributes() string {
 	if f.Masquerade {
 		s += ", masquerade"
 	}
-	if len(f.Sources) > 0 {
-		s += fmt.Sprintf(", from %v only", f.Sources)
+	if len(f.SourceRanges) > 0 {
+		s += fmt.Sprintf(", from %v only", f.SourceRanges)
 	}
 	return s
 }
@@ -148,9 +150,10 @@ func (c Class) String() string {
 	case c.Verdict != model.Forward:
 		return c.Verdict.String()
 	case c.Unserved > 0:
-		return fmt.Sprintf("%d/%d unserved, else %s", c.Unserved, UnservedOf, Class{N: c.N, Affinity: c.Affinity})
+		return fmt.Sprintf("%d/%d unserved, else %s", c.Unserved, UnservedDenominator,
+			Class{Slots: c.Slots, Affinity: c.Affinity})
 	case c.Affinity > 0:
-		return fmt.Sprintf("affinity %s over %d", c.Affinity, c.N)
+		return fmt.Sprintf("affinity %s over %d", c.Affinity, c.Slots)
 	}
-	return fmt.Sprintf("random over %d", c.N)
+	return fmt.Sprintf("random over %d", c.Slots)
 }

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// UnservedOf is the denominator of Class.Unserved.
-const UnservedOf = 256
+// UnservedDenominator is the denominator of Class.Unserved.
+const UnservedDenominator = 256
 
 // The least numbers of slots of a pool with several shares. The number is a power of two, so the class rarely changes.
 const (
@@ -26,11 +26,11 @@ func (b *builder) weightedPool(key PoolKey, shares []model.ShareSelection) *Pool
 	all := totalWeight(shares)
 	shares = slices.DeleteFunc(shares, func(s model.ShareSelection) bool { return s.Verdict != model.Forward })
 	if len(shares) == 0 {
-		return &Pool{Key: key, Class: Class{Verdict: model.Unserved(key.Protocol)}}
+		return &Pool{Key: key, Class: Class{Verdict: model.NoBackendVerdict(key.Protocol)}}
 	}
 	p := &Pool{Key: key, Class: Class{Affinity: b.s.SessionAffinity}}
 	if unserved := all - totalWeight(shares); unserved > 0 {
-		p.Class.Unserved = uint8(min(max(1, scale(unserved, all, UnservedOf)), UnservedOf-1))
+		p.Class.Unserved = uint8(min(max(1, scale(unserved, all, UnservedDenominator)), UnservedDenominator-1))
 	}
 	slots := map[netip.AddrPort]int{}
 	for share, n := range divideSlots(shares) {
@@ -41,7 +41,7 @@ func (b *builder) weightedPool(key PoolKey, shares []model.ShareSelection) *Pool
 				b.local = append(b.local, be.Addr.Addr())
 			}
 		}
-		p.Class.N += n
+		p.Class.Slots += n
 	}
 	p.Endpoints = slices.SortedFunc(maps.Keys(slots), netip.AddrPort.Compare)
 	if len(shares) > 1 {
@@ -85,8 +85,8 @@ func scale(part, whole, size int) int {
 	return int((int64(part)*int64(size) + int64(whole)/2) / int64(whole))
 }
 
-// SlotsOf returns how many slots the endpoint with an index has.
-func (p *Pool) SlotsOf(endpoint int) int {
+// SlotCount returns how many slots the endpoint with an index has.
+func (p *Pool) SlotCount(endpoint int) int {
 	if p.Slots == nil {
 		return 1
 	}
@@ -95,5 +95,5 @@ func (p *Pool) SlotsOf(endpoint int) int {
 
 // Probability returns the fraction of new connections that the endpoint with an index gets.
 func (p *Pool) Probability(endpoint int) float64 {
-	return (1 - float64(p.Class.Unserved)/UnservedOf) * float64(p.SlotsOf(endpoint)) / float64(p.Class.N)
+	return (1 - float64(p.Class.Unserved)/UnservedDenominator) * float64(p.SlotCount(endpoint)) / float64(p.Class.Slots)
 }

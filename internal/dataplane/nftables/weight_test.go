@@ -92,9 +92,9 @@ func TestAnyWeightsAreKeptWithinThreePoints(t *testing.T) {
 		got, slots := make([]float64, len(shares)), 0
 		for i, e := range pool.Endpoints {
 			got[e.Addr().As4()[1]] += pool.Probability(i)
-			slots += pool.SlotsOf(i)
+			slots += pool.SlotCount(i)
 		}
-		if slots != pool.Class.N || slices.Contains(pool.Slots, 0) ||
+		if slots != pool.Class.Slots || slices.Contains(pool.Slots, 0) ||
 			pool.Slots != nil && bits.OnesCount(uint(slots)) != 1 {
 			t.Fatalf("class %s has the slots %v", pool.Class, pool.Slots)
 		}
@@ -109,13 +109,13 @@ func TestAnyWeightsAreKeptWithinThreePoints(t *testing.T) {
 
 func TestWeightsThatAKernelHoldsAreComparedWithThePlan(t *testing.T) {
 	one, two := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
-	pool := &nftables.Pool{Class: nftables.Class{N: 3, Unserved: 64}, Endpoints: []netip.AddrPort{one, two},
+	pool := &nftables.Pool{Class: nftables.Class{Slots: 3, Unserved: 64}, Endpoints: []netip.AddrPort{one, two},
 		Slots: []int{1, 2}}
-	held := nftables.Held{Found: true, Endpoints: []netip.AddrPort{one, two, one}}
+	held := nftables.ObservedFrontend{Found: true, Endpoints: []netip.AddrPort{one, two, one}}
 	if diff := cmp.Diff([]string{"has backend 10.0.0.1:80 in 2 of 3 slots, planned is 1 of 3",
 		"has backend 10.0.0.2:80 in 1 of 3 slots, planned is 2 of 3",
 		"leaves 0 of 256 connections unserved, planned is 64"},
-		held.Differences(nftables.Frontend{}, pool)); diff != "" {
+		held.Diff(nftables.Frontend{}, pool)); diff != "" {
 		t.Error(diff)
 	}
 }

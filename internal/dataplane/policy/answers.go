@@ -50,7 +50,7 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 		return true
 	}
 	open := s.grants[nil]
-	for bits := peer.BitLen(); bits >= 0; bits -= Stride {
+	for bits := peer.BitLen(); bits >= 0; bits -= PrefixStride {
 		if other := p.peers.addresses[netip.PrefixFrom(peer, bits).Masked()]; other != nil {
 			if own := s.grants[other.class]; own != nil {
 				open = own
@@ -61,8 +61,8 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 	return open != nil && open.ports.has(portNumber(protocol, port))
 }
 
-// Isolating returns the policies that isolate a pod, as NAMESPACE/NAME.
-func (p *Plan) Isolating(d netpol.Direction, pod netip.Addr) (names []string) {
+// IsolatingPolicies returns the policies that isolate a pod, as NAMESPACE/NAME.
+func (p *Plan) IsolatingPolicies(d netpol.Direction, pod netip.Addr) (names []string) {
 	if a := p.peers.at(pod); a != nil && a.subjects.of(d) != nil {
 		for _, by := range a.subjects.of(d).sides[0].policies {
 			names = append(names, by.Namespace+"/"+by.Name)

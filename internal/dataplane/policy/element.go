@@ -7,18 +7,18 @@ type Set string
 
 // The sets.
 const (
-	Pod   Set = "pod"
-	Peer  Set = "peer"
-	Grant Set = "grant"
-	Port  Set = "port"
-	Page  Set = "page"
+	SetPod      Set = "pod"
+	SetPeer     Set = "peer"
+	SetGrant    Set = "grant"
+	SetPort     Set = "port"
+	SetPortPage Set = "page"
 )
 
 // AllPorts is the list that has every port of every protocol. It needs no elements.
 const AllPorts = 1
 
-// Stride divides the lengths of all ranges in Peer, so that an address needs few lookups.
-const Stride = 8
+// PrefixStride divides the lengths of all ranges in Peer, so that an address needs few lookups.
+const PrefixStride = 8
 
 // Element is an element of a set. Pod and Peer have Addrs as their key, and belong to one IP family. The others have
 // Key, and belong to both. The second part of a key of Port and Page is the protocol, times 65536, plus the port.

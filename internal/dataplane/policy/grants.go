@@ -22,7 +22,7 @@ type grants struct {
 func newGrants(out *output) *grants { return &grants{out, map[string]*list{}} }
 
 func grantElement(s *subject, c *class, l *list) Element {
-	e := Element{Set: Grant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
+	e := Element{Set: SetGrant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
 	if c != nil {
 		e.Key[1] = c.id
 	}

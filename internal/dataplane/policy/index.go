@@ -69,13 +69,13 @@ func labelKeys(scope string, labels map[string]string) []string {
 
 // rangeKey is the key of the narrowest range around a prefix whose length is a multiple of Stride.
 func rangeKey(a netip.Addr, bits int) string {
-	return netip.PrefixFrom(a, bits-bits%Stride).Masked().String()
+	return netip.PrefixFrom(a, bits-bits%PrefixStride).Masked().String()
 }
 
 // selectorKeys returns the keys of a peer. It chooses the requirement whose keys are the least crowded.
 func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) int) []string {
-	if p.Block.IsValid() {
-		return []string{rangeKey(p.Block.Addr(), p.Block.Bits())}
+	if p.CIDR.IsValid() {
+		return []string{rangeKey(p.CIDR.Addr(), p.CIDR.Bits())}
 	}
 	selectors := map[string]model.Selector{namespace: p.Pods}
 	if p.Namespaces != nil {

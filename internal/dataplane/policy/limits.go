@@ -34,9 +34,9 @@ func (p *policy) load() int { return max(p.cost, p.work/(maxWork/MaxElements)) }
 // used afterwards.
 var ErrTooLarge = errors.New("the NetworkPolicies need too many elements or comparisons")
 
-// TooLarge says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as if
-// each selector matched one class.
-func TooLarge(p *model.NetworkPolicy) string {
+// TooLargeReason says why a policy must not be given to a Plan; empty if it may. It counts the elements for one pod, as
+// if each selector matched one class.
+func TooLargeReason(p *model.NetworkPolicy) string {
 	weight := 0
 	for _, d := range netpol.Directions() {
 		rules, isolates := d.Rules(*p)
@@ -61,9 +61,9 @@ func TooLarge(p *model.NetworkPolicy) string {
 	return ""
 }
 
-// Heaviest returns the policies with the most elements, after the first Update. They are as many as the plan must lose
-// to fit, and at least some number. But each has half as many elements as the first, which has most.
-func (p *Plan) Heaviest(least int) (heaviest []*model.NetworkPolicy, most int) {
+// LargestPolicies returns the policies with the most elements, after the first Update. They are as many as the plan
+// must lose to fit, and at least some number. But each has half as many elements as the first, which has most.
+func (p *Plan) LargestPolicies(least int) (heaviest []*model.NetworkPolicy, most int) {
 	all := slices.SortedFunc(maps.Values(p.policies), func(a, b *policy) int {
 		return cmp.Or(b.load()-a.load(), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})

@@ -23,20 +23,20 @@ type address struct {
 	subjects pair
 }
 
-func (a *address) end() netpol.End {
-	e := netpol.End{Addrs: a.prefix, Rest: true}
+func (a *address) end() netpol.Endpoint {
+	e := netpol.Endpoint{Addrs: a.prefix, OutsideNarrowerBlocks: true}
 	if a.member != nil {
-		e.Pod, e.Also = a.member.Pod, a.member.Also
+		e.Pod, e.Aliases = a.member.Pod, a.member.OtherPods
 	}
 	return e
 }
 
 func (a *address) keys() (keys []string) {
-	for bits := 0; bits <= a.prefix.Bits(); bits += Stride {
+	for bits := 0; bits <= a.prefix.Bits(); bits += PrefixStride {
 		keys = append(keys, rangeKey(a.prefix.Addr(), bits))
 	}
 	if m := a.member; m != nil {
-		for _, pod := range append([]*netpol.Pod{m.Pod}, m.Also...) {
+		for _, pod := range append([]*netpol.Pod{m.Pod}, m.OtherPods...) {
 			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(anywhere, pod.Labels.Known),
 				labelKeys(ofNamespace, pod.NamespaceLabels.Known)[1:])
 		}
@@ -45,11 +45,11 @@ func (a *address) keys() (keys []string) {
 }
 
 func (a *address) podElement() Element {
-	return Element{Set: Pod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].number(), a.subjects[1].number()}}
+	return Element{Set: SetPod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].number(), a.subjects[1].number()}}
 }
 
 func (a *address) peerElement() Element {
-	return Element{Set: Peer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
+	return Element{Set: SetPeer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
 }
 
 // term is a peer in the rules of some subjects.
@@ -117,8 +117,8 @@ func (p *peers) setMember(addr netip.Addr, m *Member) *address {
 // term returns the term for a peer of a policy. Equal peers of different policies share one.
 func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 	text := fmt.Sprintf("%s %#v", of.Namespace, peer.Pods)
-	if peer.Block.IsValid() {
-		text = fmt.Sprint(peer.Block, peer.Except)
+	if peer.CIDR.IsValid() {
+		text = fmt.Sprint(peer.CIDR, peer.Except)
 	} else if peer.Namespaces != nil {
 		text = fmt.Sprintf("%#v %#v", *peer.Namespaces, peer.Pods)
 	}
@@ -163,17 +163,17 @@ func (p *peers) count(t *term, by int) {
 
 func (p *peers) matches(t *term, a *address) bool {
 	p.out.spend(t.owner, 1+len(t.peer.Except))
-	return !p.out.full() && a.end().Is(t.peer, t.owner.Namespace) == netpol.Yes
+	return !p.out.full() && a.end().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
 }
 
 // pieces yields the ranges of an ipBlock and of its exceptions, divided into ranges that Peer can have.
 func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
-		if !peer.Block.IsValid() {
+		if !peer.CIDR.IsValid() {
 			return
 		}
-		for _, r := range append([]netip.Prefix{peer.Block}, peer.Except...) {
-			free, bytes := -r.Bits()&(Stride-1), r.Masked().Addr().AsSlice()
+		for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
+			free, bytes := -r.Bits()&(PrefixStride-1), r.Masked().Addr().AsSlice()
 			for i := range 1 << free {
 				if i > 0 {
 					bytes[r.Bits()/8]++
@@ -187,9 +187,9 @@ func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 }
 
 func countPieces(peer model.PolicyPeer) (n int) {
-	for _, r := range append([]netip.Prefix{peer.Block}, peer.Except...) {
+	for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
 		if r.IsValid() {
-			n += 1 << (-r.Bits() & (Stride - 1))
+			n += 1 << (-r.Bits() & (PrefixStride - 1))
 		}
 	}
 	return n

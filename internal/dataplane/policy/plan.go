@@ -25,10 +25,10 @@ import (
 
 // Member is the pod, or the stand-in, at an address. It is immutable.
 type Member struct {
-	Name    string // for users
-	Pod     *netpol.Pod
-	Also    []*netpol.Pod // see netpol.End
-	StandIn bool          // no policy applies to it
+	Name          string // for users
+	Pod           *netpol.Pod
+	OtherPods     []*netpol.Pod // see netpol.Endpoint
+	IsPlaceholder bool          // no policy applies to it
 }
 
 // Changes replace policies and members. nil deletes one.
@@ -142,7 +142,7 @@ func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) ma
 }
 
 func (p *policy) selects(m *Member) bool {
-	return !m.StandIn && netpol.End{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
+	return !m.IsPlaceholder && netpol.Endpoint{Pod: m.Pod}.SelectedBy(*p.NetworkPolicy) == netpol.Yes
 }
 
 // pair has the subjects of a pod, in the order of netpol.Directions. nil: the pod is not isolated.
@@ -169,7 +169,7 @@ func (p *Plan) subjectsOf(m *Member) (both pair) {
 }
 
 func (p *Plan) setSubjects(a *address, to pair) {
-	if a.isPod && a.subjects == to || a.member.StandIn {
+	if a.isPod && a.subjects == to || a.member.IsPlaceholder {
 		return
 	}
 	p.removePod(a)

@@ -54,22 +54,22 @@ func (c connection) ends(d netpol.Direction) (pod, peer netip.Addr) {
 // allows does what the rules do. It reads the subject from one state, and the rest from the same or a later one.
 func (s sets) allows(later sets, d netpol.Direction, c connection) bool {
 	pod, peer := c.ends(d)
-	both, isPod := s[policy.Element{Set: policy.Pod, Addrs: netip.PrefixFrom(pod, pod.BitLen())}]
+	both, isPod := s[policy.Element{Set: policy.SetPod, Addrs: netip.PrefixFrom(pod, pod.BitLen())}]
 	subject := both[map[netpol.Direction]int{netpol.Ingress: 1}[d]]
 	if !isPod || subject == 0 {
 		return true
 	}
 	classes := []uint32{0}
-	for bits := peer.BitLen(); bits >= 0 && len(classes) == 1; bits -= policy.Stride {
-		if class, ok := later[policy.Element{Set: policy.Peer, Addrs: netip.PrefixFrom(peer, bits).Masked()}]; ok {
+	for bits := peer.BitLen(); bits >= 0 && len(classes) == 1; bits -= policy.PrefixStride {
+		if class, ok := later[policy.Element{Set: policy.SetPeer, Addrs: netip.PrefixFrom(peer, bits).Masked()}]; ok {
 			classes = append(classes, class[0])
 		}
 	}
 	return slices.ContainsFunc(classes, func(class uint32) bool {
-		list, number := later[policy.Element{Set: policy.Grant, Key: [2]uint32{subject, class}}][0],
+		list, number := later[policy.Element{Set: policy.SetGrant, Key: [2]uint32{subject, class}}][0],
 			uint32(c.protocol)<<16|uint32(c.port)
-		_, port := later[policy.Element{Set: policy.Port, Key: [2]uint32{list, number}}]
-		_, page := later[policy.Element{Set: policy.Page, Key: [2]uint32{list, number &^ 0xff}}]
+		_, port := later[policy.Element{Set: policy.SetPort, Key: [2]uint32{list, number}}]
+		_, page := later[policy.Element{Set: policy.SetPortPage, Key: [2]uint32{list, number &^ 0xff}}]
 		return list == policy.AllPorts || port || page
 	})
 }
@@ -78,8 +78,8 @@ func (s sets) allows(later sets, d netpol.Direction, c connection) bool {
 type world policy.Changes
 
 func (w world) allows(d netpol.Direction, c connection) bool {
-	end := func(a netip.Addr) netpol.End {
-		e := netpol.End{Addrs: netip.PrefixFrom(a, a.BitLen())}
+	end := func(a netip.Addr) netpol.Endpoint {
+		e := netpol.Endpoint{Addrs: netip.PrefixFrom(a, a.BitLen())}
 		if m := w.Members[a]; m != nil {
 			e.Pod = m.Pod
 		}
@@ -117,8 +117,8 @@ func (d draw) addr(ipv6, outside bool) netip.Addr {
 
 func (d draw) member() *policy.Member {
 	namespace := policies.Pick(d.Rand, d.Namespaces...)
-	return &policy.Member{Pod: netpol.PodIn(namespace,
-		map[string]string{netpol.NameLabel: namespace, "team": policies.Pick(d.Rand, "red", "blue")},
+	return &policy.Member{Pod: netpol.NewPod(namespace,
+		map[string]string{netpol.NamespaceNameLabel: namespace, "team": policies.Pick(d.Rand, "red", "blue")},
 		map[string]string{"app": policies.Pick(d.Rand, "a", "b", "c"),
 			policies.Pick(d.Rand, "tier", "other"): policies.Pick(d.Rand, "front", "back")},
 		[]model.Port{{Name: policies.Pick(d.Rand, "web", "data"), Protocol: policies.Pick(d.Rand, model.TCP, model.UDP),
@@ -133,7 +133,7 @@ func (d draw) changes(t *testing.T) policy.Changes {
 		return c
 	}
 	for _, o := range d.Policies(policies.Pick(d.Rand, "p", "q"), 1+d.IntN(2)) {
-		p, err := kube.NetworkPolicy(o)
+		p, err := kube.ConvertNetworkPolicy(o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +240,7 @@ func TestEachChangeLeadsToTheNewVerdictsAndNoStepLeavesTheOldAndTheNew(t *testin
 func app(i int) model.Selector { return model.Selector{{Key: "app", Values: []string{fmt.Sprint(i)}}} }
 
 func replica(i int) *policy.Member {
-	return &policy.Member{Pod: netpol.PodIn("shop", nil, map[string]string{"app": fmt.Sprint(i)}, nil)}
+	return &policy.Member{Pod: netpol.NewPod("shop", nil, map[string]string{"app": fmt.Sprint(i)}, nil)}
 }
 
 func addr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, byte(i >> 8), byte(i)}) }
@@ -290,13 +290,14 @@ func TestThePolicyThatFillsThePlanIsNamed(t *testing.T) {
 		large.IngressRules = append(large.IngressRules, model.PolicyRule{Peers: []model.PolicyPeer{{Pods: app(i)}},
 			Ports: []model.PolicyPort{{Protocol: model.UDP, First: uint16(i + 1), Last: uint16(i + 1)}}})
 	}
-	if why := policy.TooLarge(large); why != "" {
+	if why := policy.TooLargeReason(large); why != "" {
 		t.Error(why)
 	}
 	c.Policies[model.ObjectName{Namespace: "shop", Name: "large"}] = large
 	plan := policy.New()
 	_, err := plan.Update(c)
-	if heaviest, _ := plan.Heaviest(5); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 1 || heaviest[0] != large {
+	if heaviest, _ := plan.LargestPolicies(5); !errors.Is(err, policy.ErrTooLarge) ||
+		len(heaviest) != 1 || heaviest[0] != large {
 		t.Errorf("got %v, and %d policies are the heaviest", err, len(heaviest))
 	}
 }
@@ -307,14 +308,14 @@ func TestOneRoundNamesAsManyPoliciesAsMustGo(t *testing.T) {
 		var rule model.PolicyRule
 		for block := range 100 { // of 128 pieces each
 			prefix := netip.MustParsePrefix(fmt.Sprintf("fd00:%d:%d::/49", i, block))
-			rule.Peers = append(rule.Peers, model.PolicyPeer{Block: prefix})
+			rule.Peers = append(rule.Peers, model.PolicyPeer{CIDR: prefix})
 		}
 		c.Policies[model.ObjectName{Namespace: "shop", Name: fmt.Sprint("large", i)}] = &model.NetworkPolicy{
 			Namespace: "shop", Pods: app(i), Ingress: true, IngressRules: []model.PolicyRule{rule}}
 	}
 	plan := policy.New()
 	_, err := plan.Update(c)
-	if heaviest, _ := plan.Heaviest(1); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 40-250_000/12_800 {
+	if heaviest, _ := plan.LargestPolicies(1); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 40-250_000/12_800 {
 		t.Errorf("got %v, and %d policies are the heaviest", err, len(heaviest))
 	}
 }
@@ -322,7 +323,7 @@ func TestOneRoundNamesAsManyPoliciesAsMustGo(t *testing.T) {
 func TestAPolicyThatRepeatsItselfCannotTakeMinutes(t *testing.T) {
 	rule := model.PolicyRule{Peers: make([]model.PolicyPeer, 19_000),
 		Ports: slices.Repeat([]model.PolicyPort{{Protocol: model.TCP, First: 80, Last: 80}}, 50_000)}
-	if policy.TooLarge(&model.NetworkPolicy{Ingress: true, IngressRules: []model.PolicyRule{rule}}) == "" {
+	if policy.TooLargeReason(&model.NetworkPolicy{Ingress: true, IngressRules: []model.PolicyRule{rule}}) == "" {
 		t.Error("it is accepted")
 	}
 }
@@ -333,8 +334,10 @@ func TestOnlyThePolicyThatSplitsTheAddressesIsBlamed(t *testing.T) {
 	}
 	all := netip.MustParsePrefix("0.0.0.0/0")
 	for name, peer := range map[string]func(int) model.PolicyPeer{
-		"many addresses":  func(i int) model.PolicyPeer { return model.PolicyPeer{Block: host(i)} },
-		"many exceptions": func(i int) model.PolicyPeer { return model.PolicyPeer{Block: all, Except: []netip.Prefix{host(i)}} },
+		"many addresses": func(i int) model.PolicyPeer { return model.PolicyPeer{CIDR: host(i)} },
+		"many exceptions": func(i int) model.PolicyPeer {
+			return model.PolicyPeer{CIDR: all, Except: []netip.Prefix{host(i)}}
+		},
 	} {
 		c := chain(30)
 		add := func(name string, pods model.Selector, peers ...model.PolicyPeer) *model.NetworkPolicy {
@@ -347,10 +350,11 @@ func TestOnlyThePolicyThatSplitsTheAddressesIsBlamed(t *testing.T) {
 		for i := range 10_000 {
 			peers = append(peers, peer(i))
 		}
-		add("anywhere", nil, model.PolicyPeer{Block: all})
+		add("anywhere", nil, model.PolicyPeer{CIDR: all})
 		large, plan := add("large", app(0), peers...), policy.New()
 		_, err := plan.Update(c)
-		if heaviest, _ := plan.Heaviest(3); !errors.Is(err, policy.ErrTooLarge) || len(heaviest) != 1 || heaviest[0] != large {
+		if heaviest, _ := plan.LargestPolicies(3); !errors.Is(err, policy.ErrTooLarge) ||
+			len(heaviest) != 1 || heaviest[0] != large {
 			t.Errorf("%s: got %v, and %d policies are the heaviest", name, err, len(heaviest))
 		}
 	}

@@ -27,7 +27,7 @@ func (all ports) with(rule []model.PolicyPort, server *netpol.Pod) ports {
 		return append(all, allPorts()...)
 	}
 	for _, p := range rule {
-		for _, r := range netpol.Numbers(p, server) {
+		for _, r := range netpol.ResolvePort(p, server) {
 			all = append(all, span{portNumber(r.Protocol, r.First), portNumber(r.Protocol, r.Last)})
 		}
 	}
@@ -73,9 +73,9 @@ func (all ports) elements(id uint32) iter.Seq[Element] {
 		}
 		for _, s := range all {
 			for n := s.first; n <= s.last; n++ {
-				e := Element{Set: Port, Key: [2]uint32{id, n}}
+				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
 				if n%pageSize == 0 && n+pageSize-1 <= s.last {
-					e.Set, n = Page, n+pageSize-1
+					e.Set, n = SetPortPage, n+pageSize-1
 				}
 				if !yield(e) {
 					return

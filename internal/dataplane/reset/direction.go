@@ -15,7 +15,7 @@ import (
 type direction struct{ from, to netip.AddrPort }
 
 func fromClient(c model.Connection) direction  { return direction{c.Client, c.Frontend} }
-func fromBackend(c model.Connection) direction { return direction{c.Backend, c.SeenAs} }
+func fromBackend(c model.Connection) direction { return direction{c.Backend, c.TranslatedClient} }
 
 func (d direction) family() nfnl.Family { return nfnl.FamilyOf(d.from.Addr()) }
 

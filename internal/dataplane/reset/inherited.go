@@ -19,9 +19,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// InheritedTable is the name of the tables of Inherited, one for each IP family. They have no rules, and exist only
+// InheritedTableName is the name of the tables of Inherited, one for each IP family. They have no rules, and exist only
 // while they have connections.
-const InheritedTable = "minato-inherited"
+const InheritedTableName = "minato-inherited"
 
 // setInherited maps the direction from the backend to the client to the id of the flow.
 const setInherited = "connections"
@@ -29,9 +29,9 @@ const setInherited = "connections"
 // pruneInterval is how often Inherited looks whether its connections are still open.
 const pruneInterval = time.Minute
 
-// Inherited remembers the TCP connections that a deleted Service has left at the ClusterIP of a new one. It keeps them
-// in nftables, which outlives the process and ends with conntrack. Its methods may be called from any goroutine.
-type Inherited struct {
+// InheritedConns remembers the TCP connections that a deleted Service has left at the ClusterIP of a new one. It keeps
+// them in nftables, which outlives the process and ends with conntrack. Its methods may be called from any goroutine.
+type InheritedConns struct {
 	ns        netns.NS
 	dataplane Dataplane
 
@@ -41,8 +41,8 @@ type Inherited struct {
 }
 
 // OpenInherited reads what earlier processes have recorded. The result is usable even after an error.
-func OpenInherited(ns netns.NS, dataplane Dataplane) (*Inherited, error) {
-	in := &Inherited{ns: ns, dataplane: dataplane, flows: map[direction]uint32{}}
+func OpenInherited(ns netns.NS, dataplane Dataplane) (*InheritedConns, error) {
+	in := &InheritedConns{ns: ns, dataplane: dataplane, flows: map[direction]uint32{}}
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return in, err
@@ -50,8 +50,8 @@ func OpenInherited(ns netns.NS, dataplane Dataplane) (*Inherited, error) {
 	defer conn.Close()
 
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		err := conn.Elements(f, InheritedTable, setInherited, func() {}, func(e nfnl.Element) {
-			in.flows[decodeDirection(e.Key)] = nfnl.U32(e.Data)
+		err := conn.Elements(f, InheritedTableName, setInherited, func() {}, func(e nfnl.Element) {
+			in.flows[decodeDirection(e.Key)] = nfnl.DecodeU32(e.Data)
 		})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return in, err
@@ -61,7 +61,7 @@ func OpenInherited(ns netns.NS, dataplane Dataplane) (*Inherited, error) {
 }
 
 // Has reports whether a connection was added. If its ID is unknown, as in `minato flows`, the addresses decide.
-func (in *Inherited) Has(c model.Connection) bool {
+func (in *InheritedConns) Has(c model.Connection) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	id, ok := in.flows[fromBackend(c)]
@@ -69,7 +69,7 @@ func (in *Inherited) Has(c model.Connection) bool {
 }
 
 // Add records connections.
-func (in *Inherited) Add(connections []model.Connection) error {
+func (in *InheritedConns) Add(connections []model.Connection) error {
 	return in.update(func(flows map[direction]uint32) error {
 		for _, c := range connections {
 			flows[fromBackend(c)] = c.ID
@@ -79,7 +79,7 @@ func (in *Inherited) Add(connections []model.Connection) error {
 }
 
 // Run calls Prune from time to time until ctx ends, and then returns nil.
-func (in *Inherited) Run(ctx context.Context) error {
+func (in *InheritedConns) Run(ctx context.Context) error {
 	for wake.Sleep(ctx, pruneInterval) == nil {
 		_ = in.Prune() // the next call tries again, and a stale element matches no other flow
 	}
@@ -87,7 +87,7 @@ func (in *Inherited) Run(ctx context.Context) error {
 }
 
 // Prune forgets the connections that have ended.
-func (in *Inherited) Prune() error {
+func (in *InheritedConns) Prune() error {
 	return in.update(func(flows map[direction]uint32) error {
 		if len(flows) == 0 {
 			return nil
@@ -103,7 +103,7 @@ func (in *Inherited) Prune() error {
 			if err != nil && !errors.Is(err, unix.ENOENT) {
 				return err
 			}
-			if err != nil || flow.ID != id || nfnl.Closed(flow.State) {
+			if err != nil || flow.ID != id || nfnl.IsClosedState(flow.State) {
 				delete(flows, d)
 			}
 		}
@@ -112,7 +112,7 @@ func (in *Inherited) Prune() error {
 }
 
 // update lets edit change a copy of the flows, and then replaces the tables in one transaction.
-func (in *Inherited) update(edit func(map[direction]uint32) error) error {
+func (in *InheritedConns) update(edit func(map[direction]uint32) error) error {
 	in.writing.Lock()
 	defer in.writing.Unlock()
 
@@ -121,7 +121,7 @@ func (in *Inherited) update(edit func(map[direction]uint32) error) error {
 		return err
 	}
 	if err := in.dataplane.Commit(replaceInherited(in.flows, flows)); err != nil {
-		return fmt.Errorf("write the table %s: %w", InheritedTable, err)
+		return fmt.Errorf("write the table %s: %w", InheritedTableName, err)
 	}
 
 	in.mu.Lock()
@@ -142,23 +142,23 @@ func replaceInherited(before, after map[direction]uint32) *nfnl.Batch {
 
 	b := nfnl.NewBatch()
 	for f, some := range elements {
-		table := nfnl.Table{Family: f, Name: InheritedTable, Comment: "connections of deleted Services"}
+		table := nfnl.Table{Family: f, Name: InheritedTableName, Comment: "connections of deleted Services"}
 		b.AddTable(table) // deleting a missing table would fail
-		b.DeleteTable(f, InheritedTable)
+		b.DeleteTable(f, InheritedTableName)
 		if len(some) == 0 {
 			continue
 		}
 
-		set := directionSet(f, InheritedTable, setInherited)
+		set := directionSet(f, InheritedTableName, setInherited)
 		set.Flags, set.DataType, set.DataLen = nfnl.Map, nfnl.TypeMark, 4
 		b.AddTable(table)
 		b.AddSet(set)
-		b.AddElements(f, InheritedTable, setInherited, some...)
+		b.AddElements(f, InheritedTableName, setInherited, some...)
 	}
 	return b
 }
 
 // RemoveInherited deletes the tables of Inherited, if there are any.
 func RemoveInherited(ns netns.NS, through Dataplane) error {
-	return nfnl.RemoveTables(ns, InheritedTable, through.Commit)
+	return nfnl.RemoveTables(ns, InheritedTableName, through.Commit)
 }

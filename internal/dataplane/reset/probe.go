@@ -41,7 +41,7 @@ func (b *batch) probe(ns netns.NS) error {
 				b.probed[c] = true
 			}
 
-			err = sockets.send(c.SeenAs, c.Backend, nfnl.SYN)
+			err = sockets.send(c.TranslatedClient, c.Backend, nfnl.SYN)
 			if err != nil && !errors.Is(err, errFirewall) { // the client does not depend on the backend's reset
 				return err
 			}
@@ -53,8 +53,8 @@ func (b *batch) probe(ns netns.NS) error {
 	})
 }
 
-// CanProbe returns an error if this process may not send probes.
-func CanProbe(ns netns.NS) error {
+// CheckProbePermissions returns an error if this process may not send probes.
+func CheckProbePermissions(ns netns.NS) error {
 	sockets := rawSockets{}
 	defer sockets.close()
 	return ns.Do(func() error { return sockets.open(unix.AF_INET) })

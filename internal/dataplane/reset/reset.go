@@ -39,18 +39,18 @@ import (
 // Dataplane has the rules for Services; *kernel.Applier is the real one.
 type Dataplane interface {
 	Commit(*nfnl.Batch) error
-	Has(nftables.Key) bool
+	HasFrontend(nftables.Key) bool
 }
 
 // Config is what a Resetter works with.
 type Config struct {
-	Netns     netns.NS
-	Dataplane Dataplane
-	Except    map[model.ServiceName]bool // Services that the node itself answers
-	Report    func(problem string)       // says why clients that only wait cannot be reset; empty when they can again
+	Netns         netns.NS
+	Dataplane     Dataplane
+	Excluded      map[model.ServiceName]bool // Services that the node itself answers
+	ReportProblem func(problem string)       // says why clients that only wait cannot be reset; empty when they can again
 }
 
-// Resetter is the drainer.Table of a node's conntrack. Its methods may be called from any goroutine.
+// Resetter is the drainer.ConnTable of a node's conntrack. Its methods may be called from any goroutine.
 type Resetter struct {
 	cfg   Config
 	begun wake.Signal
@@ -82,14 +82,15 @@ func New(cfg Config) *Resetter { return &Resetter{cfg: cfg, begun: wake.New()} }
 func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *model.Node,
 	yield func(model.Connection)) error {
 	services = maps.Clone(services)
-	for name := range r.cfg.Except {
+	for name := range r.cfg.Excluded {
 		delete(services, name)
 	}
-	return conntrack.Connections(r.cfg.Netns, services, node, r.cfg.Dataplane.Has, yield)
+	return conntrack.ListConnections(r.cfg.Netns, services, node, r.cfg.Dataplane.HasFrontend, yield)
 }
 
-// End ends connections, as drainer.Table describes. If it can only delete a flow, the client notices when it writes.
-func (r *Resetter) End(all []model.Connection, done func([]model.Connection, error)) error {
+// CloseConnections ends connections, as drainer.ConnTable describes. If it can only delete a flow, the client notices
+// when it writes.
+func (r *Resetter) CloseConnections(all []model.Connection, done func([]model.Connection, error)) error {
 	conn, err := nfnl.Open(r.cfg.Netns)
 	if err != nil {
 		return err
@@ -107,7 +108,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	answered := slices.DeleteFunc(slices.Clone(all), func(c model.Connection) bool { return !c.Answered })
+	answered := slices.DeleteFunc(slices.Clone(all), func(c model.Connection) bool { return !c.Established })
 	refusal := r.cfg.Dataplane.Commit(rejections(answered))
 
 	var moved, toReset []model.Connection
@@ -117,7 +118,7 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 		switch {
 		case failure != nil:
 			err = errors.Join(err, failure)
-		case c.Answered:
+		case c.Established:
 			toReset = append(toReset, c)
 		default:
 			moved = append(moved, c)
@@ -183,7 +184,7 @@ func (b *batch) confirm(ns netns.NS) error {
 	var ended, waiting []model.Connection
 	for _, c := range b.waiting {
 		d := fromClient(c)
-		_, answered, failure := conn.Element(d.family(), Table, setAnswered, d.key())
+		_, answered, failure := conn.Element(d.family(), TableName, setAnswered, d.key())
 		err = cmp.Or(err, failure)
 
 		blocked := errors.Is(b.problem, errFirewall) && !b.probed[c]
@@ -201,17 +202,17 @@ func (b *batch) confirm(ns netns.NS) error {
 func (r *Resetter) report(err error) {
 	problem := ""
 	if err != nil {
-		problem = fmt.Sprintf("%s: %v", Without, err)
+		problem = fmt.Sprintf("%s: %v", UnavailableImpact, err)
 	}
-	r.cfg.Report(problem)
+	r.cfg.ReportProblem(problem)
 }
 
-// Without is the consequence if a node cannot reset connections.
-const Without = "idle clients do not notice that their backend is gone"
+// UnavailableImpact is the consequence if a node cannot reset connections.
+const UnavailableImpact = "idle clients do not notice that their backend is gone"
 
 // Run repeats the probes and removes the rules until ctx ends, and then returns nil.
 func (r *Resetter) Run(ctx context.Context) error {
-	if err := CanProbe(r.cfg.Netns); err != nil {
+	if err := CheckProbePermissions(r.cfg.Netns); err != nil {
 		r.report(err)
 	}
 	for {
@@ -248,5 +249,5 @@ func (r *Resetter) nextRound() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.batches = slices.DeleteFunc(r.batches, func(b *batch) bool { return b.round == rounds })
-	return len(r.batches) > 0 || Remove(r.cfg.Netns, r.cfg.Dataplane) != nil
+	return len(r.batches) > 0 || RemoveTables(r.cfg.Netns, r.cfg.Dataplane) != nil
 }

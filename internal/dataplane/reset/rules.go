@@ -12,8 +12,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Table is the name of the tables, one for each IP family.
-const Table = "minato-reset"
+// TableName is the name of the tables, one for each IP family.
+const TableName = "minato-reset"
 
 const (
 	setEnded    = "ended"    // has both directions of each connection
@@ -35,31 +35,31 @@ func rejections(all []model.Connection) *nfnl.Batch {
 	}
 	b := nfnl.NewBatch()
 	for f, some := range elements {
-		Install(b, f)
-		b.AddElements(f, Table, setEnded, some...)
+		InstallTable(b, f)
+		b.AddElements(f, TableName, setEnded, some...)
 	}
 	return b
 }
 
-// Install writes the table of a family into a batch. If the table exists, it keeps its elements.
-func Install(b *nfnl.Batch, f nfnl.Family) {
+// InstallTable writes the table of a family into a batch. If the table exists, it keeps its elements.
+func InstallTable(b *nfnl.Batch, f nfnl.Family) {
 	h, r := f.Header(), nfnl.R(0)
-	b.AddTable(nfnl.Table{Family: f, Name: Table, Comment: "resets for connections whose backend is gone"})
+	b.AddTable(nfnl.Table{Family: f, Name: TableName, Comment: "resets for connections whose backend is gone"})
 
 	lifetime := uint64((rounds * interval).Milliseconds())
-	ended := directionSet(f, Table, setEnded)
+	ended := directionSet(f, TableName, setEnded)
 	ended.Flags, ended.DefaultTimeoutMS = nfnl.Timeout, lifetime
 	b.AddSet(ended)
-	answered := directionSet(f, Table, setAnswered)
+	answered := directionSet(f, TableName, setAnswered)
 	answered.Flags, answered.DefaultTimeoutMS, answered.Size = nfnl.Timeout|nfnl.Dynamic, lifetime, maxAnswered
 	b.AddSet(answered)
 
 	addChain := func(name string, hook nfnl.Hook, priority int32, rules ...[]nfnl.Expr) {
-		b.AddChain(nfnl.Chain{Family: f, Table: Table, Name: name, Type: "filter", Hook: hook, Priority: priority})
-		b.FlushChain(f, Table, name)
+		b.AddChain(nfnl.Chain{Family: f, Table: TableName, Name: name, Type: "filter", Hook: hook, Priority: priority})
+		b.FlushChain(f, TableName, name)
 		for _, rule := range rules {
-			exprs := append(nfnl.IsProtocol(unix.IPPROTO_TCP), rule...)
-			b.AddRule(nfnl.Rule{Family: f, Table: Table, Chain: name, Exprs: exprs})
+			exprs := append(nfnl.MatchProtocol(unix.IPPROTO_TCP), rule...)
+			b.AddRule(nfnl.Rule{Family: f, Table: TableName, Chain: name, Exprs: exprs})
 		}
 	}
 	isEnded := []nfnl.Expr{nfnl.Lookup(setEnded, r)}
@@ -68,10 +68,10 @@ func Install(b *nfnl.Batch, f nfnl.Family) {
 	isProbe := []nfnl.Expr{
 		nfnl.Payload(nfnl.TransportHeader, 4, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[:4])),
 		nfnl.Payload(nfnl.TransportHeader, 8, 4, r), nfnl.Cmp(nfnl.Equal, r, []byte(probeNumbers[4:]))}
-	isOwnReset := slices.Concat(nfnl.HasTCPFlags(nfnl.RST, nfnl.NotEqual), loadDirection(h, true), isEnded)
+	isOwnReset := slices.Concat(nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual), loadDirection(h, true), isEnded)
 	letPass := []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaMark, r),
-		nfnl.Bitwise(r, r, nfnl.Number(^uint32(policyPassed)), nfnl.Number(policyPassed)),
+		nfnl.Bitwise(r, r, nfnl.NativeU32(^uint32(policyPassed)), nfnl.NativeU32(policyPassed)),
 		nfnl.SetMeta(nfnl.MetaMark, r),
 		nfnl.Counter(), nfnl.NoTrack()}
 	addChain("probes", nfnl.Output, nfnl.PriorityRaw,
@@ -80,16 +80,16 @@ func Install(b *nfnl.Batch, f nfnl.Family) {
 	// A new connection from the same port passes: its SYN has neither flag, and conntrack knows its other packets.
 	// The kernel answers no reset, so the rule only drops those.
 	isAnswer := slices.Concat(
-		nfnl.HasBits(nfnl.Ct(nfnl.CtState, r), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
-		nfnl.HasTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual), loadDirection(h, false), isEnded)
-	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountIn(setAnswered, r)}) // a full set would end the rule
+		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, r), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
+		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual), loadDirection(h, false), isEnded)
+	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(setAnswered, r)}) // a full set would end the rule
 	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
 	const afterConntrack = nfnl.PriorityMangle - 20 // and before a load balancer passes unknown packets to another node
 	addChain("prerouting", nfnl.Prerouting, afterConntrack, record, reject)
 	addChain("output", nfnl.Output, afterConntrack, record, reject)
 }
 
-// Remove deletes the tables, if there are any.
-func Remove(ns netns.NS, through Dataplane) error {
-	return nfnl.RemoveTables(ns, Table, through.Commit)
+// RemoveTables deletes the tables, if there are any.
+func RemoveTables(ns netns.NS, through Dataplane) error {
+	return nfnl.RemoveTables(ns, TableName, through.Commit)
 }

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Size is the largest number of messages in a batch. More are not faster.
-const Size = 32
+// MaxMessages is the largest number of messages in a batch. More are not faster.
+const MaxMessages = 32
 
 // mmsghdr is the kernel's struct mmsghdr: a message, and how many bytes of it there are.
 type mmsghdr struct {
@@ -30,13 +30,13 @@ type mmsghdr struct {
 // takes. It belongs to one goroutine.
 type Conn struct {
 	raw     syscall.RawConn
-	in      [Size]mmsghdr
-	inVec   [Size]unix.Iovec
-	from    [Size]unix.RawSockaddrInet6 // IPv4 addresses fit too
-	bufs    [Size][]byte
-	replies [Size][]byte
-	to      [Size]int // index of the message that each reply answers
-	count   int       // of replies
+	in      [MaxMessages]mmsghdr
+	inVec   [MaxMessages]unix.Iovec
+	from    [MaxMessages]unix.RawSockaddrInet6 // IPv4 addresses fit too
+	bufs    [MaxMessages][]byte
+	replies [MaxMessages][]byte
+	to      [MaxMessages]int // index of the message that each reply answers
+	count   int              // of replies
 	out     outgoingMessages
 
 	receive, transmit func(fd uintptr) bool // made once: closures allocate
@@ -52,7 +52,7 @@ func New(c *net.UDPConn, size int) (*Conn, error) {
 		return nil, err
 	}
 	m := &Conn{raw: raw}
-	for i := range Size {
+	for i := range MaxMessages {
 		m.bufs[i], m.replies[i] = make([]byte, size), make([]byte, 0, size)
 		m.inVec[i].Base = &m.bufs[i][0]
 		m.inVec[i].SetLen(size)
@@ -61,7 +61,7 @@ func New(c *net.UDPConn, size int) (*Conn, error) {
 		m.in[i].hdr.Name = (*byte)(unsafe.Pointer(&m.from[i]))
 	}
 	m.receive = func(fd uintptr) bool {
-		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&m.in[0])), Size, 0, 0, 0)
+		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&m.in[0])), MaxMessages, 0, 0, 0)
 		m.n, m.errno = int(n), errno
 		return errno != unix.EAGAIN
 	}
@@ -108,19 +108,19 @@ func (m *Conn) Sender(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), port)
 }
 
-// Buffer returns an empty buffer for the next reply.
-func (m *Conn) Buffer() []byte { return m.replies[m.count][:0] }
+// ReplyBuffer returns an empty buffer for the next reply.
+func (m *Conn) ReplyBuffer() []byte { return m.replies[m.count][:0] }
 
-// Reply adds a reply to the i-th message that was read. b must not be empty, and belongs to the Conn until the next
-// Read.
-func (m *Conn) Reply(i int, b []byte) {
+// QueueReply adds a reply to the i-th message that was read. b must not be empty, and belongs to the Conn until the
+// next Read.
+func (m *Conn) QueueReply(i int, b []byte) {
 	m.replies[m.count], m.to[m.count] = b, i
 	m.count++
 }
 
-// Write sends all replies. It skips a reply that cannot be sent, for example because its client is unreachable. It
+// Flush sends all replies. It skips a reply that cannot be sent, for example because its client is unreachable. It
 // fails with net.ErrClosed when the socket is closed.
-func (m *Conn) Write() error {
+func (m *Conn) Flush() error {
 	for rest := m.pack(); len(rest) > 0; {
 		sent, err := m.send(rest)
 		switch {

@@ -11,9 +11,9 @@ import (
 
 // outgoingMessages are the replies of one batch in the form that sendmmsg needs.
 type outgoingMessages struct {
-	msgs     [Size]mmsghdr
-	vecs     [Size]unix.Iovec
-	controls [Size]segmentControl
+	msgs     [MaxMessages]mmsghdr
+	vecs     [MaxMessages]unix.Iovec
+	controls [MaxMessages]segmentControl
 	alone    [1]mmsghdr // for one that is sent by itself
 }
 
@@ -28,7 +28,7 @@ type segmentControl struct {
 // and the last may be shorter. This is common, because clients ask for A and AAAA at the same time.
 func (m *Conn) pack() []mmsghdr {
 	o := &m.out
-	count, vec, packed := 0, 0, [Size]bool{}
+	count, vec, packed := 0, 0, [MaxMessages]bool{}
 	for i := range m.count {
 		if packed[i] {
 			continue

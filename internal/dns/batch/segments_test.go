@@ -38,10 +38,10 @@ func deliver(t *testing.T, clients int, of []int, replies [][]byte) (got [][]str
 		t.Fatalf("read %d of %d: %v", n, len(of), err)
 	}
 	for i, b := range replies {
-		m.Reply(i, b)
+		m.QueueReply(i, b)
 	}
 	messages = len(m.pack())
-	if err := m.Write(); err != nil {
+	if err := m.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range of {
@@ -109,7 +109,7 @@ func TestEveryReplyArrivesOnceAndWhole(t *testing.T) {
 	const clients = 4
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		n := 1 + r.IntN(Size)
+		n := 1 + r.IntN(MaxMessages)
 		of, replies := make([]int, n), make([][]byte, n)
 		for i := range n {
 			of[i], replies[i] = r.IntN(clients), filled(1+r.IntN(3)*r.IntN(400), byte(i))
@@ -123,7 +123,7 @@ func TestEveryReplyArrivesOnceAndWhole(t *testing.T) {
 
 // The kernel refuses to cut where a piece is longer than the link takes.
 func TestWhatCannotBeCutIsSentSingly(t *testing.T) {
-	ns := netnstest.Namespace(t, "link")
+	ns := netnstest.NewNamespace(t, "link")
 	netnstest.Run(t, ns, "ip", "link", "set", "lo", "mtu", "600")
 	err := ns.Do(func() error {
 		of, replies := []int{0, 0, 1, 0}, [][]byte{filled(900, 'a'), filled(900, 'b'), filled(50, 'c'), filled(80, 'd')}

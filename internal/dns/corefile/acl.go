@@ -35,11 +35,11 @@ type policy struct {
 // Compile is for directive.Plugin.
 func (all acls) Compile() (directive.Handler, error) { return all.verdict, nil }
 
-func (all acls) verdict(q *directive.Question) directive.Action {
+func (all acls) verdict(q *directive.Query) directive.Action {
 	client := q.Client.WithZone("").Unmap()
 	has := func(p netip.Prefix) bool { return p.Contains(client) }
 	for _, a := range all {
-		if !a.Zones.Has(q.Name.Wire()) {
+		if !a.Zones.Contains(q.Name.Wire()) {
 			continue
 		}
 		for _, p := range a.Policies {

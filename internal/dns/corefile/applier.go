@@ -18,26 +18,27 @@ import (
 // Applier is an apply.Publisher that configures one node's DNS server from the ConfigMaps. After a broken Corefile the
 // earlier settings stay in force, and Problem returns the error. Without earlier settings, no query is forwarded.
 type Applier struct {
-	Host   Host
+	Env    Environment
 	Table  interface{ SetOptions(dns.Options) }
 	Server interface {
 		Configure(directive.Settings) error
 	}
-	Defaults  directive.Settings // in force while there is no Corefile
-	PodExists func(namespace, addr string) bool
-	PodsKnown func() bool // whether PodExists knows the pods yet
-	Log       *slog.Logger
-	// Note shows how the settings in force differ from CoreDNS's; "" if they do not. Publish calls it. It may be nil.
-	Note func(text string)
+	Defaults   directive.Settings // in force while there is no Corefile
+	PodExists  func(namespace, addr string) bool
+	PodsSynced func() bool // whether PodExists knows the pods yet
+	Log        *slog.Logger
+	// ReportDifferences shows how the settings in force differ from CoreDNS's; "" if they do not. Publish calls it. It may
+	// be nil.
+	ReportDifferences func(text string)
 
 	last        *model.DNSConfig // the newest, even if it is broken
 	note, noted string           // about the settings in force, and what Note has got
 	good        atomic.Pointer[model.DNSConfig]
 	applied     bool // the server has had valid settings, which may be the defaults or those of the last process
-	process     Process
+	process     ProcessSettings
 	problem     atomic.Pointer[string]
-	read        atomic.Bool // see HasRead
-	loaded      atomic.Bool // see HasLoaded
+	read        atomic.Bool // see HasSynced
+	loaded      atomic.Bool // see HasValidConfig
 }
 
 // Name is the component's name in reports.
@@ -48,43 +49,43 @@ func (*Applier) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish applies the settings of next, if they have changed. It never fails, because trying again would not help.
 func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
-	if next.DNSKnown && !next.DNS.Equal(a.last) {
+	if next.DNSSynced && !next.DNS.Equal(a.last) {
 		a.take(next.DNS)
 	}
-	if next.DNSKnown {
+	if next.DNSSynced {
 		a.applied = a.applied || a.Problem() == ""
 		a.loaded.Store(a.applied)
 		a.read.Store(true)
 	}
-	if a.Note != nil && a.note != a.noted {
+	if a.ReportDifferences != nil && a.note != a.noted {
 		a.noted = a.note
-		a.Note(a.note)
+		a.ReportDifferences(a.note)
 	}
 	return nil
 }
 
-// HasRead reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
-func (a *Applier) HasRead() bool { return a.read.Load() }
+// HasSynced reports whether Publish has seen the API's configuration, valid or not. It may be called at any time.
+func (a *Applier) HasSynced() bool { return a.read.Load() }
 
-// HasLoaded reports whether Publish has seen the API's configuration, and valid settings are in force. It may be called
-// at any time.
-func (a *Applier) HasLoaded() bool { return a.loaded.Load() }
+// HasValidConfig reports whether Publish has seen the API's configuration, and valid settings are in force. It may be
+// called at any time.
+func (a *Applier) HasValidConfig() bool { return a.loaded.Load() }
 
-// InForce returns the configuration that is in force, nil for none. It may be called at any time.
-func (a *Applier) InForce() *model.DNSConfig { return a.good.Load() }
+// ActiveConfig returns the configuration that is in force, nil for none. It may be called at any time.
+func (a *Applier) ActiveConfig() *model.DNSConfig { return a.good.Load() }
 
-// Process returns a part of the configuration in force. It is for Publishers that come after the Applier.
-func (a *Applier) Process() Process { return a.process }
+// ProcessSettings returns a part of the configuration in force. It is for Publishers that come after the Applier.
+func (a *Applier) ProcessSettings() ProcessSettings { return a.process }
 
 func (a *Applier) take(d *model.DNSConfig) {
 	a.last = d
 	if err := a.apply(d); err != nil {
 		name := "coredns"
 		if d != nil {
-			name = cmp.Or(d.Maps[caddytree.Main], name)
+			name = cmp.Or(d.ConfigMaps[caddytree.MainFile], name)
 		}
 		if at := new(caddytree.Error); errors.As(err, &at) {
-			name = cmp.Or(d.Maps[at.File], name)
+			name = cmp.Or(d.ConfigMaps[at.File], name)
 		}
 		effect := "the earlier DNS settings stay in force"
 		if !a.applied {
@@ -107,7 +108,7 @@ func (a *Applier) take(d *model.DNSConfig) {
 func (a *Applier) failClosed() {
 	settings := a.Defaults
 	settings.Forward = nil
-	settings.MembersOnly = true
+	settings.ClusterClientsOnly = true
 	if err := a.Server.Configure(settings); err != nil {
 		a.Log.Error("dns: cannot turn forwarding off", "error", err)
 	}
@@ -125,7 +126,7 @@ func (a *Applier) apply(d *model.DNSConfig) error {
 	c := &Config{Server: a.Defaults}
 	if d != nil {
 		var err error
-		if c, err = Parse(d.Corefile, d.Custom, a.Host); err != nil {
+		if c, err = Parse(d.Corefile, d.Custom, a.Env); err != nil {
 			return err
 		}
 	}
@@ -135,7 +136,7 @@ func (a *Applier) apply(d *model.DNSConfig) error {
 	if err := a.Server.Configure(c.Server); err != nil {
 		return err
 	}
-	c.Cluster.PodExists, c.Cluster.PodsKnown = a.PodExists, a.PodsKnown
+	c.Cluster.PodExists, c.Cluster.PodsSynced = a.PodExists, a.PodsSynced
 	a.Table.SetOptions(c.Cluster)
 	a.process = c.Process
 	a.note = summary(slices.Concat(c.Warnings, c.Notes))
@@ -153,8 +154,8 @@ func summary(problems []model.DNSProblem) string {
 	return fmt.Sprintf("%s (and %d more: see kubectl get events -n kube-system)", problems[0].Text, len(problems)-1)
 }
 
-// Problems lists what is wrong with a configuration, for its author. A nil configuration has no problems.
-func Problems(c *model.DNSConfig, host Host) []model.DNSProblem {
+// Validate lists what is wrong with a configuration, for its author. A nil configuration has no problems.
+func Validate(c *model.DNSConfig, host Environment) []model.DNSProblem {
 	if c == nil {
 		return nil
 	}

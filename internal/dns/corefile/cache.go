@@ -16,10 +16,10 @@ var cachePlugin = plugin{name: "cache", read: (*reader).cache, repetition: overr
 const maxFailureLifetime = 5 * time.Minute
 
 // caching returns the cache of the server block being read. Without a cache directive, it caches nothing.
-func (r *reader) caching() *forward.Caching {
+func (r *reader) caching() *forward.CacheConfig {
 	server := r.current()
 	if server.Cache == nil {
-		server.Cache = new(forward.Caching)
+		server.Cache = new(forward.CacheConfig)
 	}
 	return server.Cache
 }
@@ -28,8 +28,8 @@ func (r *reader) caching() *forward.Caching {
 func (r *reader) cache(l *line) error {
 	c := r.caching()
 	if c.Zones == nil { // CoreDNS's defaults
-		*c = forward.Caching{Success: forward.Lifetime{Min: 5 * time.Second, Max: time.Hour},
-			Denial: forward.Lifetime{Min: 5 * time.Second, Max: 30 * time.Minute}, Failure: 5 * time.Second}
+		*c = forward.CacheConfig{Success: forward.TTLLimits{Min: 5 * time.Second, Max: time.Hour},
+			Denial: forward.TTLLimits{Min: 5 * time.Second, Max: 30 * time.Minute}, FailureTTL: 5 * time.Second}
 	}
 	args := l.words[1:]
 	var err error
@@ -47,14 +47,14 @@ func (r *reader) cache(l *line) error {
 			return err
 		}
 	}
-	if c.Stale.PreferPositive && c.Stale.For == 0 {
+	if c.ServeStale.PreferPositive && c.ServeStale.MaxAge == 0 {
 		r.warn(l, "serve_stale_policy has no effect without serve_stale")
 	}
 	return nil
 }
 
-func (r *reader) cacheOption(s *line, c *forward.Caching) (err error) {
-	kinds := map[string]*forward.Lifetime{"success": &c.Success, "denial": &c.Denial}
+func (r *reader) cacheOption(s *line, c *forward.CacheConfig) (err error) {
+	kinds := map[string]*forward.TTLLimits{"success": &c.Success, "denial": &c.Denial}
 	switch name, args := s.words[0], s.words[1:]; name {
 	case "success", "denial":
 		return r.lifetime(s, kinds[name])
@@ -66,9 +66,9 @@ func (r *reader) cacheOption(s *line, c *forward.Caching) (err error) {
 		if len(zones) == 0 {
 			zones = []string{"."}
 		}
-		kinds[args[0]].Disabled, err = s.zones(zones) // as with CoreDNS, a second line replaces the first
+		kinds[args[0]].DisabledZones, err = s.zones(zones) // as with CoreDNS, a second line replaces the first
 	case "servfail":
-		if c.Failure, err = oneDuration(s); c.Failure > maxFailureLifetime {
+		if c.FailureTTL, err = oneDuration(s); c.FailureTTL > maxFailureLifetime {
 			return s.errorf("servfail can be at most 5m")
 		}
 	case "keepttl":
@@ -77,9 +77,10 @@ func (r *reader) cacheOption(s *line, c *forward.Caching) (err error) {
 	case "prefetch":
 		c.Prefetch, err = prefetch(s)
 	case "serve_stale":
-		return serveStale(s, &c.Stale)
+		return serveStale(s, &c.ServeStale)
 	case "serve_stale_policy":
-		if c.Stale.PreferPositive = strings.EqualFold(strings.Join(args, " "), "prefer_positive"); !c.Stale.PreferPositive {
+		if c.ServeStale.PreferPositive = strings.EqualFold(strings.Join(args, " "),
+			"prefer_positive"); !c.ServeStale.PreferPositive {
 			return s.errorf("serve_stale_policy must be prefer_positive")
 		}
 	default:
@@ -90,14 +91,14 @@ func (r *reader) cacheOption(s *line, c *forward.Caching) (err error) {
 
 // lifetime reads "success CAPACITY [TTL [MINTTL]]", or the same for denial. minato limits the bytes of the cache, and
 // not the number of answers.
-func (r *reader) lifetime(s *line, l *forward.Lifetime) (err error) {
+func (r *reader) lifetime(s *line, l *forward.TTLLimits) (err error) {
 	args := s.words[1:]
 	if len(args) == 0 || !isNumber(args[0]) {
 		return s.errorf("%s needs the number of answers to keep", s.words[0])
 	}
-	if n, _ := strconv.Atoi(args[0]); n > forward.CacheAnswers {
+	if n, _ := strconv.Atoi(args[0]); n > forward.CacheCapacity {
 		r.warn(s, "%s: the capacity %d has no effect, because minato caches about %d answers at most", s.words[0], n,
-			forward.CacheAnswers)
+			forward.CacheCapacity)
 	}
 	if len(args) > 1 {
 		l.Max, err = r.maxTTL(s, args[1])
@@ -135,12 +136,12 @@ func prefetch(s *line) (p forward.Prefetch, err error) {
 	if len(args) == 0 || len(args) > 3 {
 		return p, s.errorf("prefetch needs a number, which a duration and a percentage may follow")
 	}
-	p = forward.Prefetch{Gap: time.Minute, Percent: 10}
-	if p.Hits, err = strconv.Atoi(args[0]); err != nil || p.Hits < 0 {
+	p = forward.Prefetch{MaxHitInterval: time.Minute, Percent: 10}
+	if p.MinHits, err = strconv.Atoi(args[0]); err != nil || p.MinHits < 0 {
 		return p, s.errorf("prefetch: %q is not a number of questions", args[0])
 	}
 	if len(args) > 1 {
-		if p.Gap, err = duration(s, args[1]); err != nil {
+		if p.MaxHitInterval, err = duration(s, args[1]); err != nil {
 			return p, err
 		}
 	}
@@ -154,13 +155,13 @@ func prefetch(s *line) (p forward.Prefetch, err error) {
 }
 
 // serveStale reads "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".
-func serveStale(s *line, stale *forward.Stale) (err error) {
-	*stale = forward.Stale{For: time.Hour, PreferPositive: stale.PreferPositive}
+func serveStale(s *line, stale *forward.ServeStale) (err error) {
+	*stale = forward.ServeStale{MaxAge: time.Hour, PreferPositive: stale.PreferPositive}
 	args := s.words[1:]
-	values := []*time.Duration{&stale.For, &stale.TTL, &stale.Recheck}
+	values := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
 		if stale.Verify = strings.EqualFold(args[1], "verify"); stale.Verify {
-			values = []*time.Duration{&stale.For, &stale.Wait, &stale.TTL, &stale.Recheck}
+			values = []*time.Duration{&stale.MaxAge, &stale.VerifyTimeout, &stale.TTL, &stale.RecheckInterval}
 		} else if !strings.EqualFold(args[1], "immediate") {
 			return s.errorf("serve_stale: the mode must be immediate or verify, not %q", args[1])
 		}
@@ -177,7 +178,7 @@ func serveStale(s *line, stale *forward.Stale) (err error) {
 	if stale.TTL%time.Second != 0 || stale.TTL > math.MaxInt32*time.Second {
 		return s.errorf("serve_stale: a TTL of %s is not possible; it must be a whole number of seconds", stale.TTL)
 	}
-	if stale.Recheck > maxFailureLifetime {
+	if stale.RecheckInterval > maxFailureLifetime {
 		return s.errorf("serve_stale: the pause after a failure can be at most 5m")
 	}
 	return nil

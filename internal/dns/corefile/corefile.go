@@ -19,21 +19,21 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-// Host is what a Corefile does not say: the cluster that it is for, and the resolvers of the machine.
-type Host struct {
-	Domain    string       // cluster domain
-	Resolvers forward.Rule // for /etc/resolv.conf
-	NoPods    bool         // nobody knows the pods, so "pods verified" finds none
-	Pod       bool         // the server has a pod of its own, so the Corefile can choose its HTTP ports
-	// CoreDNSHas reports whether the pod of CoreDNS may have a file that the ConfigMaps lack. nil: it has none.
-	CoreDNSHas func(path string) bool
+// Environment is what a Corefile does not say: the cluster that it is for, and the resolvers of the machine.
+type Environment struct {
+	Domain          string       // cluster domain
+	Resolvers       forward.Rule // for /etc/resolv.conf
+	PodsUnavailable bool         // nobody knows the pods, so "pods verified" finds none
+	InPod           bool         // the server has a pod of its own, so the Corefile can choose its HTTP ports
+	// CoreDNSHasFile reports whether the pod of CoreDNS may have a file that the ConfigMaps lack. nil: it has none.
+	CoreDNSHasFile func(path string) bool
 }
 
 // Config is what a Corefile says.
 type Config struct {
 	Cluster  dns.Options
 	Server   directive.Settings
-	Process  Process
+	Process  ProcessSettings
 	Warnings []model.DNSProblem // about what is not supported
 	Notes    []model.DNSProblem // about what works here, but not with CoreDNS
 }
@@ -53,17 +53,17 @@ import *.server
 
 // Parse reads a Corefile and the other files of the ConfigMaps, which are keyed by name. If there are only such files,
 // the built-in settings import them.
-func Parse(text string, custom map[string]string, host Host) (*Config, error) {
+func Parse(text string, custom map[string]string, host Environment) (*Config, error) {
 	r := &reader{host: host, files: custom, warned: map[model.DNSProblem]bool{}, builtin: text == "" && len(custom) > 0}
 	r.host.Domain = strings.ToLower(strings.Trim(host.Domain, "."))
-	if host.CoreDNSHas == nil {
-		r.host.CoreDNSHas = func(string) bool { return false }
+	if host.CoreDNSHasFile == nil {
+		r.host.CoreDNSHasFile = func(string) bool { return false }
 	}
 	r.c.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
 	if r.builtin {
 		text, r.c.Cluster.Pods = builtin, dns.PodsInsecure
 	}
-	tree, err := caddytree.Read(text, custom)
+	tree, err := caddytree.Parse(text, custom)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func Parse(text string, custom map[string]string, host Host) (*Config, error) {
 
 // reader builds a Config.
 type reader struct {
-	host         Host
+	host         Environment
 	files        map[string]string // of the ConfigMaps, by their names
 	builtin      bool              // nobody has written the Corefile
 	namesCluster bool              // a kubernetes directive has the cluster domain
@@ -135,7 +135,7 @@ func (r *reader) server(b serverBlock) error {
 				r.zone)
 		} else {
 			r.servers[r.zone] = len(r.c.Server.Servers)
-			r.c.Server.Servers = append(r.c.Server.Servers, directive.Server{Zone: r.zone, Empty: true})
+			r.c.Server.Servers = append(r.c.Server.Servers, directive.BlockSettings{Zone: r.zone, Empty: true})
 		}
 		for _, l := range directives {
 			r.current().Empty = false
@@ -158,7 +158,7 @@ func (r *reader) spend(l *line, words int) error {
 }
 
 // current returns the settings of the server block being read.
-func (r *reader) current() *directive.Server { return &r.c.Server.Servers[r.servers[r.zone]] }
+func (r *reader) current() *directive.BlockSettings { return &r.c.Server.Servers[r.servers[r.zone]] }
 
 // origins reads the zones of a directive. Without any, they are those of the server block.
 func (r *reader) origins(l *line, words []string) ([]string, error) {

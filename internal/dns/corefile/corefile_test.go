@@ -24,7 +24,7 @@ var values = cmp.Options{cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}
 
 var discard = slog.New(slog.DiscardHandler)
 
-var host = Host{Domain: "cluster.local", Resolvers: forward.Rule{Zone: ".", ResolvConf: "/host/resolv.conf"}}
+var host = Environment{Domain: "cluster.local", Resolvers: forward.Rule{Zone: ".", ResolvConf: "/host/resolv.conf"}}
 
 // kubeadm is the Corefile of kubeadm 1.36 (cmd/kubeadm/app/phases/addons/dns/manifests.go).
 const kubeadm = `.:53 {
@@ -65,10 +65,11 @@ func TestTheCorefileOfKubeadm(t *testing.T) {
 	want := &Config{
 		Cluster: dns.Options{Pods: dns.PodsInsecure, TTL: 30},
 		Server: directive.Settings{
-			Forward: []forward.Rule{{Server: ".", Zone: ".", ResolvConf: "/host/resolv.conf", MaxConcurrent: 1000,
+			Forward: []forward.Rule{{ServerZone: ".", Zone: ".", ResolvConf: "/host/resolv.conf", MaxConcurrent: 1000,
 				Cache: caching(30, 30, "cluster.local")}},
-			Steps: []directive.Step{{Server: ".", Name: "kubernetes", Plugin: &clusterZones{Primary: "cluster.local", TTL: 30,
-				Zones: []string{"cluster.local", "in-addr.arpa", "ip6.arpa"}, Fallthrough: []string{"in-addr.arpa", "ip6.arpa"}}}},
+			Steps: []directive.Step{{ServerZone: ".", Name: "kubernetes",
+				Plugin: &clusterZones{Primary: "cluster.local", TTL: 30,
+					Zones: []string{"cluster.local", "in-addr.arpa", "ip6.arpa"}, Fallthrough: []string{"in-addr.arpa", "ip6.arpa"}}}},
 			LogErrors: true,
 		},
 	}
@@ -149,22 +150,23 @@ corp.example:53 corp.test {
 			Namespaces: []string{"a", "b", "c"}, IgnoreEmptyService: true, TTL: 5},
 		Server: directive.Settings{
 			Forward: []forward.Rule{
-				{Server: ".", Zone: "secure.example", Upstreams: []netip.AddrPort{port("192.0.2.3:853"), port("192.0.2.4:8853")},
-					TLS: map[netip.AddrPort]forward.TLS{port("192.0.2.3:853"): {ServerName: "dns.example"},
+				{ServerZone: ".", Zone: "secure.example",
+					Upstreams: []netip.AddrPort{port("192.0.2.3:853"), port("192.0.2.4:8853")},
+					TLS: map[netip.AddrPort]forward.TLSConfig{port("192.0.2.3:853"): {ServerName: "dns.example"},
 						port("192.0.2.4:8853"): {ServerName: "dns.example"}}, Cache: caching(20, 10)},
-				{Server: ".", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.1:53"), port("192.0.2.2:5353"),
-					port("[2001:db8::1]:53")}, TCP: true, Cache: caching(20, 10),
+				{ServerZone: ".", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.1:53"), port("192.0.2.2:5353"),
+					port("[2001:db8::1]:53")}, ForceTCP: true, Cache: caching(20, 10),
 					Except: []string{"internal.example", "a.internal.example"}, Policy: forward.RoundRobin, MaxConcurrent: 1000},
-				{Server: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.53:53")},
+				{ServerZone: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.53:53")},
 					Cache: stub},
-				{Server: "corp.test", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.53:53")},
+				{ServerZone: "corp.test", Zone: ".", Upstreams: []netip.AddrPort{port("192.0.2.53:53")},
 					Cache: stub},
 			},
 			Steps: []directive.Step{
-				{Server: ".", Name: "log", Plugin: &logRules{{Zones: directive.Zones{"\x00"}}}},
-				{Server: ".", Name: "rewrite", Plugin: &Rewrites{
+				{ServerZone: ".", Name: "log", Plugin: &logRules{{Zones: directive.Zones{"\x00"}}}},
+				{ServerZone: ".", Name: "rewrite", Plugin: &Rewrites{
 					{Match: Match{Text: "shop.example.com"}, To: "web.default.svc.cluster.local"},
-					{Match: Match{Kind: MatchSuffix, Text: ".a.example"}, To: ".b.example", Auto: true},
+					{Match: Match{Kind: MatchSuffix, Text: ".a.example"}, To: ".b.example", AnswerAuto: true},
 					{Match: Match{Kind: MatchPrefix, Text: "x-."}, To: "y-."},
 					{Match: Match{Kind: MatchSubstring, Text: "foo."}, To: "bar.", Continue: true},
 					{Field: RewriteType, From: "ANY", To: "HINFO"},
@@ -174,20 +176,22 @@ corp.example:53 corp.test {
 							{Value: true, Match: regex(`(.*)\.v`), To: "{1}.w"},
 						}},
 					{Match: regex("a"), To: "b", Answers: []AnswerRewrite{{Match: regex("b"), To: "a"}}},
-					{Field: RewriteTTL, Match: Match{Text: "slow.example"}, TTL: [2]int{30, 600}},
-					{Field: RewriteTTL, Match: Match{Text: "fast.example"}, TTL: [2]int{5, 5}},
+					{Field: RewriteTTL, Match: Match{Text: "slow.example"}, TTLRange: [2]int{30, 600}},
+					{Field: RewriteTTL, Match: Match{Text: "fast.example"}, TTLRange: [2]int{5, 5}},
 					{Field: RewriteRcode, Match: Match{Kind: MatchSuffix, Text: ".quiet.example"},
 						From: "NXDOMAIN", To: "NOERROR"},
 				}},
-				{Server: ".", Name: "template", Plugin: &Templates{
+				{ServerZone: ".", Name: "template", Plugin: &Templates{
 					{Zones: []string{"stage.example"}, Type: "A", Match: []string{`^ip-(?P<a>[0-9]*)\.stage\.example\.$`},
 						Answers: []string{`{{ .Name }} 60 IN TXT "{{ .Group.a }}"`}, Rcode: "NOERROR", Fallthrough: []string{"."}},
 					{Zones: []string{"."}, Type: "AAAA", Rcode: "NXDOMAIN"},
 				}},
-				{Server: ".", Name: "hosts", Plugin: &HostsLists{{TTL: 60, Fallthrough: []string{"."}, Addrs: map[string][]netip.Addr{
-					"db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}, "db": {addr("192.0.2.7")},
-				}}}},
-				{Server: ".", Name: "kubernetes", Plugin: &clusterZones{Zones: []string{"cluster.local"}, Primary: "cluster.local"}},
+				{ServerZone: ".", Name: "hosts",
+					Plugin: &HostsLists{{TTL: 60, Fallthrough: []string{"."}, Addrs: map[string][]netip.Addr{
+						"db.internal": {addr("192.0.2.7"), addr("2001:db8::7")}, "db": {addr("192.0.2.7")},
+					}}}},
+				{ServerZone: ".", Name: "kubernetes",
+					Plugin: &clusterZones{Zones: []string{"cluster.local"}, Primary: "cluster.local"}},
 			},
 			LogErrors: true,
 		},
@@ -208,7 +212,8 @@ func TestFilesOfCorednsCustom(t *testing.T) {
 		"without import": ". {\n  import /etc/coredns/custom/*.override\n  forward . 192.0.2.1\n}\n",
 	} {
 		c := parse(t, text, custom)
-		if len(c.Server.Forward) != 2 || c.Server.Forward[1].Server != "corp.example" || c.Server.Steps[0].Name != "log" ||
+		if len(c.Server.Forward) != 2 || c.Server.Forward[1].ServerZone != "corp.example" ||
+			c.Server.Steps[0].Name != "log" ||
 			len(c.Warnings) > 0 {
 			t.Errorf("%s: %+v", name, c)
 		}
@@ -241,7 +246,7 @@ func hostsIn(c *Config) map[string]HostsLists {
 	byServer := map[string]HostsLists{}
 	for _, step := range c.Server.Steps {
 		if lists, ok := step.Plugin.(*HostsLists); ok {
-			byServer[step.Server] = *lists
+			byServer[step.ServerZone] = *lists
 		}
 	}
 	return byServer
@@ -356,7 +361,7 @@ func TestAProblemNamesItsFile(t *testing.T) {
 		{main, map[string]string{"a.override": "hosts {\n  192.0.2.1 a..b\n}\n"},
 			model.DNSProblem{File: "a.override"}},
 	} {
-		got := Problems(&model.DNSConfig{Corefile: c.corefile, Custom: c.custom}, host)
+		got := Validate(&model.DNSConfig{Corefile: c.corefile, Custom: c.custom}, host)
 		if len(got) != 1 || got[0].File != c.want.File || got[0].Invalid != c.want.Invalid {
 			t.Errorf("%q with %q: got %+v, want %+v", c.corefile, c.custom, got, c.want)
 		}
@@ -400,7 +405,7 @@ func TestReverseZonesOfKubernetesAreOursUnlessTheyFallThrough(t *testing.T) {
 			wire, _ := dns.ParseName(z)
 			wires = append(wires, wire)
 		}
-		if got := parse(t, ". {\n kubernetes "+line+"\n}\n", nil).Cluster.Reverse; !slices.Equal(got, wires) {
+		if got := parse(t, ". {\n kubernetes "+line+"\n}\n", nil).Cluster.ReverseZones; !slices.Equal(got, wires) {
 			t.Errorf("kubernetes %s: got %q, want %q", line, got, wires)
 		}
 	}
@@ -408,7 +413,7 @@ func TestReverseZonesOfKubernetesAreOursUnlessTheyFallThrough(t *testing.T) {
 
 func TestVerifiedPodsAreAWarningWhereNobodyKnowsThePods(t *testing.T) {
 	elsewhere := host
-	elsewhere.NoPods = true
+	elsewhere.PodsUnavailable = true
 	c, err := Parse(". {\n  kubernetes cluster.local {\n    pods verified\n  }\n}\n", nil, elsewhere)
 	if err != nil || len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0].Text, "line 3") {
 		t.Errorf("got %+v, %v", c, err)
@@ -456,9 +461,9 @@ func (f *fake) Configure(s directive.Settings) error { f.settings = s; f.times++
 func TestABrokenCorefileLeavesTheLastGoodOneInForce(t *testing.T) {
 	var f fake
 	defaults := directive.Settings{Forward: []forward.Rule{host.Resolvers}}
-	a := &Applier{Host: host, Table: &f, Server: &f, Defaults: defaults, Log: discard}
+	a := &Applier{Env: host, Table: &f, Server: &f, Defaults: defaults, Log: discard}
 	world := func(text string) *model.Snapshot {
-		return model.Empty().With(func(e *model.Edit) {
+		return model.EmptySnapshot().Edit(func(e *model.Editor) {
 			if e.SetDNS(nil); text != "" {
 				e.SetDNS(&model.DNSConfig{Corefile: text})
 			}
@@ -486,29 +491,29 @@ func TestABrokenCorefileLeavesTheLastGoodOneInForce(t *testing.T) {
 func TestABrokenFirstCorefileForwardsNothing(t *testing.T) {
 	defaults := directive.Settings{Forward: []forward.Rule{host.Resolvers}}
 	f := fake{settings: defaults}
-	a := &Applier{Host: host, Table: &f, Server: &f, Defaults: defaults, Log: discard}
+	a := &Applier{Env: host, Table: &f, Server: &f, Defaults: defaults, Log: discard}
 	publish := func(text string) {
-		s := model.Empty().With(func(e *model.Edit) { e.SetDNS(&model.DNSConfig{Corefile: text}) })
+		s := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetDNS(&model.DNSConfig{Corefile: text}) })
 		if err := a.Publish(t.Context(), s, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	publish(". {\n")
-	if len(f.settings.Forward) > 0 || !f.settings.MembersOnly || a.HasLoaded() ||
+	if len(f.settings.Forward) > 0 || !f.settings.ClusterClientsOnly || a.HasValidConfig() ||
 		!strings.Contains(a.Problem(), "only for the cluster's own names") {
 		t.Errorf("with a broken Corefile: settings %+v, problem %q", f.settings, a.Problem())
 	}
 
 	publish(kubeadm)
-	if len(f.settings.Forward) == 0 || f.settings.MembersOnly || a.Problem() != "" {
+	if len(f.settings.Forward) == 0 || f.settings.ClusterClientsOnly || a.Problem() != "" {
 		t.Errorf("with a valid Corefile: settings %+v, problem %q", f.settings, a.Problem())
 	}
 }
 
 func TestWhatWasInForceBeforeTheProcessStaysUntilTheAPISaysOtherwise(t *testing.T) {
 	var f fake
-	a := &Applier{Host: host, Table: &f, Server: &f, Log: discard}
+	a := &Applier{Env: host, Table: &f, Server: &f, Log: discard}
 	before := &model.DNSConfig{Corefile: kubeadm}
 	a.Restore(before)
 	publish := func(s *model.Snapshot) {
@@ -517,20 +522,20 @@ func TestWhatWasInForceBeforeTheProcessStaysUntilTheAPISaysOtherwise(t *testing.
 		}
 	}
 	reads := func(text string) *model.Snapshot {
-		return model.Empty().With(func(e *model.Edit) { e.SetDNS(&model.DNSConfig{Corefile: text}) })
+		return model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetDNS(&model.DNSConfig{Corefile: text}) })
 	}
-	publish(model.Empty().With(func(e *model.Edit) { e.SetComplete() }))
+	publish(model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetComplete() }))
 	publish(reads(kubeadm))
 	if f.times != 1 || f.options.TTL != 30 {
 		t.Errorf("configured %d times, options %+v: want once, by what was restored", f.times, f.options)
 	}
 	publish(reads(". {\n"))
-	if f.times != 1 || a.InForce() != before || a.Problem() == "" || !a.HasLoaded() {
-		t.Errorf("a broken Corefile: configured %d times, in force %+v, problem %q", f.times, a.InForce(), a.Problem())
+	if f.times != 1 || a.ActiveConfig() != before || a.Problem() == "" || !a.HasValidConfig() {
+		t.Errorf("a broken Corefile: configured %d times, in force %+v, problem %q", f.times, a.ActiveConfig(), a.Problem())
 	}
-	publish(model.Empty().With(func(e *model.Edit) { e.SetDNS(nil) }))
-	if f.times != 2 || a.InForce() != nil || a.Problem() != "" {
-		t.Errorf("no Corefile: configured %d times, in force %+v, problem %q", f.times, a.InForce(), a.Problem())
+	publish(model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetDNS(nil) }))
+	if f.times != 2 || a.ActiveConfig() != nil || a.Problem() != "" {
+		t.Errorf("no Corefile: configured %d times, in force %+v, problem %q", f.times, a.ActiveConfig(), a.Problem())
 	}
 }
 

@@ -44,7 +44,7 @@ func TestEachDifferenceFromCoreDNSIsAProblem(t *testing.T) {
 		if c.file != "" {
 			config.Custom = map[string]string{c.file: "# empty"}
 		}
-		if got := Problems(config, host); len(got) != 1 || !strings.Contains(got[0].Text, c.want) {
+		if got := Validate(config, host); len(got) != 1 || !strings.Contains(got[0].Text, c.want) {
 			t.Errorf("%.80q: got %+v, want one problem with %q", c.text, got, c.want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestEachDifferenceFromCoreDNSIsAProblem(t *testing.T) {
 
 func TestCorednsCustomWorksWithoutACorefile(t *testing.T) {
 	c := parse(t, "", map[string]string{"a.server": "corp.example {\n forward . 192.0.2.2\n}", "b.override": "log"})
-	if f := c.Server.Forward; len(f) != 2 || f[0].ResolvConf == "" || f[1].Server != "corp.example" ||
+	if f := c.Server.Forward; len(f) != 2 || f[0].ResolvConf == "" || f[1].ServerZone != "corp.example" ||
 		c.Server.Steps[0].Name != "log" || c.Cluster.Pods != dns.PodsInsecure || len(c.Warnings)+len(c.Notes) > 0 {
 		t.Errorf("got %+v", c)
 	}
@@ -61,13 +61,13 @@ func TestCorednsCustomWorksWithoutACorefile(t *testing.T) {
 func TestStatusShowsDifferencesUntilTheyAreGone(t *testing.T) {
 	var f fake
 	note := ""
-	a := &Applier{Host: host, Table: &f, Server: &f, Log: discard, Note: func(text string) { note = text }}
+	a := &Applier{Env: host, Table: &f, Server: &f, Log: discard, ReportDifferences: func(text string) { note = text }}
 	for _, c := range []struct{ text, want string }{
 		{strings.Replace(kubeadm, "loop", "dnstap\nnsid", 1), `Corefile, line 20: directive "dnstap" is not supported, ` +
 			"so it has no effect (and 1 more: see kubectl get events -n kube-system)"},
 		{kubeadm, ""},
 	} {
-		next := model.Empty().With(func(e *model.Edit) { e.SetDNS(&model.DNSConfig{Corefile: c.text}) })
+		next := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetDNS(&model.DNSConfig{Corefile: c.text}) })
 		if err := a.Publish(t.Context(), next, nil); err != nil || note != c.want || a.Problem() != "" {
 			t.Errorf("note %q, problem %q (%v), want the note %q", note, a.Problem(), err, c.want)
 		}

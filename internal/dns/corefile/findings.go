@@ -25,8 +25,8 @@ var harmless = map[model.DNSCode]string{
 	logFormatIgnored: "the `log` format has no effect",
 }
 
-// Harmless reports whether a warning is only a difference. All others block a move.
-func Harmless(p model.DNSProblem) bool { return harmless[p.Code] != "" }
+// IsHarmless reports whether a warning is only a difference. All others block a move.
+func IsHarmless(p model.DNSProblem) bool { return harmless[p.Code] != "" }
 
 // warn reports a part of the Corefile that has no effect, or not the one that it has with CoreDNS.
 func (r *reader) warn(l *line, format string, v ...any) {
@@ -44,7 +44,7 @@ func (r *reader) note(l *line, format string, v ...any) {
 // report adds a problem once: a server block is read again for each of its zones.
 func (r *reader) report(to *[]model.DNSProblem, l *line, p model.DNSProblem) {
 	p.File, p.Text = l.file, l.errorf("%s", p.Text).Error()
-	if !r.warned[p] && (!r.builtin || l.file != caddytree.Main) {
+	if !r.warned[p] && (!r.builtin || l.file != caddytree.MainFile) {
 		*to, r.warned[p] = append(*to, p), true
 	}
 }

@@ -33,7 +33,7 @@ const maxUpstreams = 100
 type forwardReader struct {
 	*reader
 	rule forward.Rule
-	tls  forward.TLS // of all upstreams that use TLS
+	tls  forward.TLSConfig // of all upstreams that use TLS
 }
 
 // forward reads the upstream servers of a zone.
@@ -52,7 +52,7 @@ func (r *reader) forward(l *line) error {
 		r.warn(l, "%s stands for %d zones, and as with CoreDNS, only the first one (%s) is forwarded; use a server block",
 			l.words[1], len(zones), zones[0])
 	}
-	f := &forwardReader{reader: r, rule: forward.Rule{Server: r.zone, Zone: zones[0], Cache: r.caching()}}
+	f := &forwardReader{reader: r, rule: forward.Rule{ServerZone: r.zone, Zone: zones[0], Cache: r.caching()}}
 	if err := f.options(l); err != nil {
 		return err
 	}
@@ -77,11 +77,11 @@ func (r *reader) forward(l *line) error {
 func (r *reader) hidden(rule *forward.Rule) bool {
 	for i := range r.c.Server.Forward {
 		first := &r.c.Server.Forward[i]
-		if first.Server != rule.Server || len(first.Except)+len(first.Next) > 0 || first.NextOnNoData {
+		if first.ServerZone != rule.ServerZone || len(first.Except)+len(first.NextRcodes) > 0 || first.NextOnNoData {
 			continue
 		}
 		labels, ok := strings.CutSuffix(rule.Zone, first.Zone)
-		if first.Zone == "." || first.Zone == first.Server || ok && (labels == "" || strings.HasSuffix(labels, ".")) {
+		if first.Zone == "." || first.Zone == first.ServerZone || ok && (labels == "" || strings.HasSuffix(labels, ".")) {
 			return true
 		}
 	}
@@ -146,7 +146,7 @@ func addrPort(s string, port uint16) (netip.AddrPort, bool) {
 }
 
 // add adds an upstream server once. secure is nil for one without TLS.
-func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLS) {
+func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLSConfig) {
 	if slices.Contains(f.rule.Upstreams, a) {
 		first, was := f.rule.TLS[a]
 		if was != (secure != nil) || was && !strings.EqualFold(first.ServerName, secure.ServerName) {
@@ -157,7 +157,7 @@ func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLS) {
 	f.rule.Upstreams = append(f.rule.Upstreams, a)
 	if secure != nil {
 		if f.rule.TLS == nil {
-			f.rule.TLS = map[netip.AddrPort]forward.TLS{}
+			f.rule.TLS = map[netip.AddrPort]forward.TLSConfig{}
 		}
 		f.rule.TLS[a] = *secure
 	}
@@ -169,10 +169,10 @@ func (f *forwardReader) file(l *line, name string) error {
 	switch text, found := f.files[path.Base(name)]; {
 	case path.Clean(name) == "/etc/resolv.conf":
 		if addrs = f.host.Resolvers.Upstreams; len(addrs) == 0 && f.rule.ResolvConf == "" {
-			f.rule.ResolvConf, f.rule.ResolvConfAt = f.host.Resolvers.ResolvConf, len(f.rule.Upstreams)
+			f.rule.ResolvConf, f.rule.ResolvConfIndex = f.host.Resolvers.ResolvConf, len(f.rule.Upstreams)
 		}
 	case found:
-		if addrs = forward.Nameservers([]byte(text)); len(addrs) == 0 {
+		if addrs = forward.ParseNameservers([]byte(text)); len(addrs) == 0 {
 			f.warn(l, "file %s has no effect, because it has no line with a nameserver", name)
 		}
 	case strings.Contains(name, "/"):
@@ -204,7 +204,7 @@ func (f *forwardReader) certificates(s *line) error {
 			f.warn(s, "file %s is in none of the ConfigMaps, so it has no effect", name)
 		}
 	}
-	f.tls.Roots, f.tls.Certificates = nil, nil
+	f.tls.RootCAs, f.tls.Certificates = nil, nil
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {
 		pair, err := tls.X509KeyPair(texts[0], texts[1])
 		if err != nil {
@@ -213,7 +213,7 @@ func (f *forwardReader) certificates(s *line) error {
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
 	if ca := len(args) - 1; len(args)%2 == 1 && texts[ca] != nil {
-		if f.tls.Roots = x509.NewCertPool(); !f.tls.Roots.AppendCertsFromPEM(texts[ca]) {
+		if f.tls.RootCAs = x509.NewCertPool(); !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {
 			return s.errorf("tls: file %s contains no certificate", args[ca])
 		}
 	}

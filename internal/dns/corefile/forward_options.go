@@ -48,7 +48,7 @@ func (f *forwardReader) options(l *line) error {
 
 func (f *forwardReader) option(s *line) (err error) {
 	rule, name, args := &f.rule, s.words[0], s.words[1:]
-	switches := map[string]*bool{"force_tcp": &rule.TCP, "prefer_udp": &rule.PreferUDP,
+	switches := map[string]*bool{"force_tcp": &rule.ForceTCP, "prefer_udp": &rule.PreferUDP,
 		"next_on_nodata": &rule.NextOnNoData, "failfast_all_unhealthy_upstreams": &rule.Retries.FailFast}
 	if on := switches[name]; on != nil {
 		*on = true
@@ -69,10 +69,10 @@ func (f *forwardReader) option(s *line) (err error) {
 		}
 		rule.Policy = policy
 	case "next":
-		rule.Next, err = appendRcodes(rule.Next, s)
+		rule.NextRcodes, err = appendRcodes(rule.NextRcodes, s)
 	case "failover":
-		rule.Retries.Failover, err = appendRcodes(rule.Retries.Failover, s)
-		if slices.Contains(rule.Retries.Failover, mdns.RcodeSuccess) {
+		rule.Retries.FailoverRcodes, err = appendRcodes(rule.Retries.FailoverRcodes, s)
+		if slices.Contains(rule.Retries.FailoverRcodes, mdns.RcodeSuccess) {
 			return s.errorf("failover cannot be used with NOERROR")
 		}
 	case "max_concurrent":
@@ -80,14 +80,14 @@ func (f *forwardReader) option(s *line) (err error) {
 	case "max_fails":
 		rule.Retries.MaxFails, err = limit(s, -1)
 	case "max_connect_attempts":
-		rule.Retries.Attempts, err = limit(s, -1)
+		rule.Retries.MaxAttempts, err = limit(s, -1)
 	case "max_idle_conns":
-		rule.Reuse.MaxIdle, err = limit(s, math.MaxInt32)
+		rule.ConnReuse.MaxIdle, err = limit(s, math.MaxInt32)
 	case "expire":
-		rule.Reuse.IdleFor, err = oneDuration(s)
-		rule.Reuse.IdleFor = cmp.Or(rule.Reuse.IdleFor, -1)
+		rule.ConnReuse.IdleTimeout, err = oneDuration(s)
+		rule.ConnReuse.IdleTimeout = cmp.Or(rule.ConnReuse.IdleTimeout, -1)
 	case "max_age":
-		rule.Reuse.MaxAge, err = oneDuration(s)
+		rule.ConnReuse.MaxAge, err = oneDuration(s)
 	case "read_timeout":
 		if rule.Retries.Timeout, err = oneDuration(s); err == nil && rule.Retries.Timeout == 0 {
 			return s.errorf("read_timeout must be longer than 0")
@@ -95,7 +95,7 @@ func (f *forwardReader) option(s *line) (err error) {
 	case "health_check":
 		return healthCheck(s, &rule.Retries)
 	case "source_address":
-		if rule.Source, err = netip.ParseAddr(strings.Join(args, " ")); err != nil {
+		if rule.SourceAddr, err = netip.ParseAddr(strings.Join(args, " ")); err != nil {
 			return s.errorf("source_address needs one address")
 		}
 	case "tls_servername":
@@ -112,7 +112,7 @@ func (f *forwardReader) option(s *line) (err error) {
 }
 
 // healthCheck reads "health_check DURATION [no_rec] [domain NAME]".
-func healthCheck(s *line, r *forward.Retries) error {
+func healthCheck(s *line, r *forward.RetryConfig) error {
 	if len(s.words) < 2 {
 		return s.errorf("health_check needs a duration, such as 5s")
 	}
@@ -120,17 +120,17 @@ func healthCheck(s *line, r *forward.Retries) error {
 	if err != nil {
 		return err
 	}
-	r.CheckEvery, r.CheckDomain = max(every, 1), ""
+	r.HealthCheckInterval, r.HealthCheckDomain = max(every, 1), ""
 	for args := s.words[2:]; len(args) > 0; args = args[1:] {
 		switch {
 		case args[0] == "no_rec":
-			r.CheckNoRec = true
+			r.HealthCheckNoRec = true
 		case args[0] == "domain" && len(args) > 1:
 			args = args[1:]
 			if _, ok := dns.ParseName(args[0]); !ok {
 				return s.errorf("health_check: %q is not a domain name", args[0])
 			}
-			r.CheckDomain = args[0]
+			r.HealthCheckDomain = args[0]
 		default:
 			return s.errorf("health_check: %q is neither no_rec nor domain with a name", args[0])
 		}

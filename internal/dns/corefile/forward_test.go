@@ -13,10 +13,10 @@ import (
 )
 
 // caching is a cache with the longest TTLs in seconds, and CoreDNS's defaults.
-func caching(success, denial time.Duration, disabled ...string) *forward.Caching {
-	return &forward.Caching{Zones: []string{"."}, Failure: 5 * time.Second,
-		Success: forward.Lifetime{Min: 5 * time.Second, Max: success * time.Second, Disabled: disabled},
-		Denial:  forward.Lifetime{Min: 5 * time.Second, Max: denial * time.Second, Disabled: disabled}}
+func caching(success, denial time.Duration, disabled ...string) *forward.CacheConfig {
+	return &forward.CacheConfig{Zones: []string{"."}, FailureTTL: 5 * time.Second,
+		Success: forward.TTLLimits{Min: 5 * time.Second, Max: success * time.Second, DisabledZones: disabled},
+		Denial:  forward.TTLLimits{Min: 5 * time.Second, Max: denial * time.Second, DisabledZones: disabled}}
 }
 
 // inBlock is a Corefile with one server block. A semicolon stands for the end of a line.
@@ -31,7 +31,7 @@ func TestTheUpstreamsOfAForward(t *testing.T) {
 		return out
 	}
 	named := func(a string) forward.Rule {
-		return forward.Rule{Upstreams: list(a), TLS: map[netip.AddrPort]forward.TLS{at(a): {ServerName: "dns.example"}}}
+		return forward.Rule{Upstreams: list(a), TLS: map[netip.AddrPort]forward.TLSConfig{at(a): {ServerName: "dns.example"}}}
 	}
 	for to, want := range map[string]forward.Rule{
 		"tls://192.0.2.1%dns.example":          named("192.0.2.1:853"),
@@ -40,10 +40,10 @@ func TestTheUpstreamsOfAForward(t *testing.T) {
 		"tls://[2001:db8::1%dns.example]":      named("[2001:db8::1]:853"),
 		"tls://[2001:db8::1%dns.example]:8853": named("[2001:db8::1]:8853"),
 		"tls://192.0.2.1 192.0.2.2": {Upstreams: list("192.0.2.1:853", "192.0.2.2:53"),
-			TLS: map[netip.AddrPort]forward.TLS{at("192.0.2.1:853"): {}}},
+			TLS: map[netip.AddrPort]forward.TLSConfig{at("192.0.2.1:853"): {}}},
 		"192.0.2.1 192.0.2.1:53": {Upstreams: list("192.0.2.1:53")},
 		"192.0.2.1 /etc/resolv.conf 192.0.2.2": {Upstreams: list("192.0.2.1:53", "192.0.2.2:53"),
-			ResolvConf: "/host/resolv.conf", ResolvConfAt: 1},
+			ResolvConf: "/host/resolv.conf", ResolvConfIndex: 1},
 		"/etc/coredns/upstreams": {Upstreams: list("192.0.2.9:53")},
 	} {
 		c := parse(t, inBlock("forward . "+to), map[string]string{"upstreams": "nameserver 192.0.2.9\r\n"})
@@ -55,24 +55,24 @@ func TestTheUpstreamsOfAForward(t *testing.T) {
 }
 
 func TestTheOptionsOfAForward(t *testing.T) {
-	random := func(r forward.Retries) forward.Rule { return forward.Rule{Policy: forward.Random, Retries: r} }
+	random := func(r forward.RetryConfig) forward.Rule { return forward.Rule{Policy: forward.Random, Retries: r} }
 	for options, want := range map[string]forward.Rule{
 		"max_concurrent 7":                   {Policy: forward.Fastest, MaxConcurrent: 7},
 		"policy sequential":                  {Policy: forward.Sequential},
-		"policy sequential max_fails 3":      {Policy: forward.Sequential, Retries: forward.Retries{MaxFails: 3}},
-		"max_fails 0":                        random(forward.Retries{MaxFails: -1}),
-		"max_connect_attempts 0":             random(forward.Retries{Attempts: -1}),
-		"failover servfail;failover REFUSED": random(forward.Retries{Failover: []int{2, 5}}),
-		"read_timeout 3s":                    random(forward.Retries{Timeout: 3 * time.Second}),
-		"failfast_all_unhealthy_upstreams":   random(forward.Retries{FailFast: true}),
-		"health_check 5s domain a.example no_rec": random(forward.Retries{CheckEvery: 5 * time.Second,
-			CheckDomain: "a.example", CheckNoRec: true}),
-		"next NXDOMAIN;next_on_nodata": {Next: []int{3}, NextOnNoData: true},
-		"prefer_udp;force_tcp":         {PreferUDP: true, TCP: true},
-		"source_address 192.0.2.7":     {Source: netip.MustParseAddr("192.0.2.7")},
-		"expire 0s":                    {Reuse: forward.Reuse{IdleFor: -1}},
+		"policy sequential max_fails 3":      {Policy: forward.Sequential, Retries: forward.RetryConfig{MaxFails: 3}},
+		"max_fails 0":                        random(forward.RetryConfig{MaxFails: -1}),
+		"max_connect_attempts 0":             random(forward.RetryConfig{MaxAttempts: -1}),
+		"failover servfail;failover REFUSED": random(forward.RetryConfig{FailoverRcodes: []int{2, 5}}),
+		"read_timeout 3s":                    random(forward.RetryConfig{Timeout: 3 * time.Second}),
+		"failfast_all_unhealthy_upstreams":   random(forward.RetryConfig{FailFast: true}),
+		"health_check 5s domain a.example no_rec": random(forward.RetryConfig{HealthCheckInterval: 5 * time.Second,
+			HealthCheckDomain: "a.example", HealthCheckNoRec: true}),
+		"next NXDOMAIN;next_on_nodata": {NextRcodes: []int{3}, NextOnNoData: true},
+		"prefer_udp;force_tcp":         {PreferUDP: true, ForceTCP: true},
+		"source_address 192.0.2.7":     {SourceAddr: netip.MustParseAddr("192.0.2.7")},
+		"expire 0s":                    {ConnReuse: forward.ConnReuse{IdleTimeout: -1}},
 		"expire 1s;max_age 1m;max_idle_conns 3": {
-			Reuse: forward.Reuse{IdleFor: time.Second, MaxAge: time.Minute, MaxIdle: 3}},
+			ConnReuse: forward.ConnReuse{IdleTimeout: time.Second, MaxAge: time.Minute, MaxIdle: 3}},
 	} {
 		c := parse(t, inBlock("forward . 192.0.2.1 {;"+options+";}"), nil)
 		diff := cmp.Diff(want, c.Server.Forward[0], values,
@@ -85,28 +85,29 @@ func TestTheOptionsOfAForward(t *testing.T) {
 
 func TestTheOptionsOfACache(t *testing.T) {
 	const s = time.Second
-	for text, change := range map[string]func(*forward.Caching){
-		"":      func(c *forward.Caching) { *c = forward.Caching{} },
-		"cache": func(*forward.Caching) {},
-		"cache 9 a.example": func(c *forward.Caching) {
+	for text, change := range map[string]func(*forward.CacheConfig){
+		"":      func(c *forward.CacheConfig) { *c = forward.CacheConfig{} },
+		"cache": func(*forward.CacheConfig) {},
+		"cache 9 a.example": func(c *forward.CacheConfig) {
 			c.Zones, c.Success.Max, c.Denial.Max = []string{"a.example"}, 9*s, 9*s
 		},
-		"cache {;success 10 60 20;denial 10 7 0;}": func(c *forward.Caching) {
-			c.Success, c.Denial = forward.Lifetime{Min: 20 * s, Max: 60 * s}, forward.Lifetime{Max: 7 * s}
+		"cache {;success 10 60 20;denial 10 7 0;}": func(c *forward.CacheConfig) {
+			c.Success, c.Denial = forward.TTLLimits{Min: 20 * s, Max: 60 * s}, forward.TTLLimits{Max: 7 * s}
 		},
-		"cache {;disable denial;disable success a.example;}": func(c *forward.Caching) {
-			c.Success.Disabled, c.Denial.Disabled = []string{"a.example"}, []string{"."}
+		"cache {;disable denial;disable success a.example;}": func(c *forward.CacheConfig) {
+			c.Success.DisabledZones, c.Denial.DisabledZones = []string{"a.example"}, []string{"."}
 		},
-		"cache {;servfail 0;keepttl;}": func(c *forward.Caching) { c.Failure, c.KeepTTL = 0, true },
-		"cache {;prefetch 3 5s 20%;}": func(c *forward.Caching) {
-			c.Prefetch = forward.Prefetch{Hits: 3, Gap: 5 * s, Percent: 20}
+		"cache {;servfail 0;keepttl;}": func(c *forward.CacheConfig) { c.FailureTTL, c.KeepTTL = 0, true },
+		"cache {;prefetch 3 5s 20%;}": func(c *forward.CacheConfig) {
+			c.Prefetch = forward.Prefetch{MinHits: 3, MaxHitInterval: 5 * s, Percent: 20}
 		},
-		"cache {;serve_stale;}": func(c *forward.Caching) { c.Stale.For = time.Hour },
-		"cache {;serve_stale 9s immediate 2s 3s;}": func(c *forward.Caching) {
-			c.Stale = forward.Stale{For: 9 * s, TTL: 2 * s, Recheck: 3 * s}
+		"cache {;serve_stale;}": func(c *forward.CacheConfig) { c.ServeStale.MaxAge = time.Hour },
+		"cache {;serve_stale 9s immediate 2s 3s;}": func(c *forward.CacheConfig) {
+			c.ServeStale = forward.ServeStale{MaxAge: 9 * s, TTL: 2 * s, RecheckInterval: 3 * s}
 		},
-		"cache {;serve_stale_policy prefer_positive;serve_stale 9s verify 1s 2s 3s;}": func(c *forward.Caching) {
-			c.Stale = forward.Stale{For: 9 * s, Verify: true, Wait: s, TTL: 2 * s, Recheck: 3 * s, PreferPositive: true}
+		"cache {;serve_stale_policy prefer_positive;serve_stale 9s verify 1s 2s 3s;}": func(c *forward.CacheConfig) {
+			c.ServeStale = forward.ServeStale{MaxAge: 9 * s, Verify: true, VerifyTimeout: s,
+				TTL: 2 * s, RecheckInterval: 3 * s, PreferPositive: true}
 		},
 	} {
 		want := caching(3600, 1800)

@@ -114,9 +114,9 @@ func FuzzGrammar(f *testing.F) {
 		}
 		for _, name := range []string{".", "www.corp.example.", "7.2.0.192.in-addr.arpa."} {
 			wire, _ := dns.ParseName(name)
-			q := directive.Question{Name: new(dns.Name), Type: mdns.TypeA}
+			q := directive.Query{Name: new(dns.Name), Type: mdns.TypeA}
 			q.Name.Parse([]byte(wire))
-			for _, link := range blocks.Of([]byte(wire)).Chain {
+			for _, link := range blocks.Match([]byte(wire)).Chain {
 				link.Handle(&q) // it must not panic
 			}
 		}

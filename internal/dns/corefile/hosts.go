@@ -30,8 +30,8 @@ func (r *reader) hosts(l *line) error {
 	if len(zones) == 0 && !slices.Contains(r.block, ".") {
 		zones = r.block // otherwise an address could get a name of another server block
 	}
-	if len(files) == 0 && r.host.CoreDNSHas(DefaultHosts) {
-		r.missingHosts(l, DefaultHosts)
+	if len(files) == 0 && r.host.CoreDNSHasFile(DefaultHostsFile) {
+		r.missingHosts(l, DefaultHostsFile)
 	}
 	h := r.hostsOf(zones)
 	for _, file := range files {
@@ -79,14 +79,14 @@ func (r *reader) hosts(l *line) error {
 	return nil
 }
 
-// DefaultHosts is the file that CoreDNS reads if hosts names none.
-const DefaultHosts = "/etc/hosts"
+// DefaultHostsFile is the file that CoreDNS reads if hosts names none.
+const DefaultHostsFile = "/etc/hosts"
 
 // missingHosts reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
 func (r *reader) missingHosts(l *line, file string) {
 	p := model.DNSProblem{Code: hostsFileMissing,
 		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count"}
-	if r.host.CoreDNSHas(file) {
+	if r.host.CoreDNSHasFile(file) {
 		p.Code, p.Advice = "", "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, "+
 			"and give hosts that file"
 	}
@@ -212,10 +212,10 @@ func (h Hosts) compile() (out *hosts, err error) {
 }
 
 // covers reports whether the list is for names like this one.
-func (h *hosts) covers(name []byte) bool { return len(h.zones) == 0 || h.zones.Has(name) }
+func (h *hosts) covers(name []byte) bool { return len(h.zones) == 0 || h.zones.Contains(name) }
 
 // fromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
-func fromHosts(all []*hosts, q *directive.Question) directive.Action {
+func fromHosts(all []*hosts, q *directive.Query) directive.Action {
 	wire, reverse := q.Name.Wire(), q.Type == mdns.TypePTR
 	responsible, through := false, reverse
 	for _, h := range all {
@@ -223,11 +223,11 @@ func fromHosts(all []*hosts, q *directive.Question) directive.Action {
 			continue
 		}
 		own, wild, names := h.addrs[string(wire)], h.wild[string(parent(wire))], h.names[string(wire)]
-		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.through.Has(wire)
+		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.through.Contains(wire)
 		if reverse && names != nil || !reverse && !passed && (own != nil || wild != nil) {
 			return h.reply(q, own, wild, names)
 		}
-		responsible, through = true, through || h.through.Has(wire)
+		responsible, through = true, through || h.through.Contains(wire)
 	}
 	if !responsible || through {
 		return nil
@@ -240,7 +240,7 @@ func parent(wire []byte) []byte { return wire[1+int(wire[0]):] }
 
 // reply answers a question about a name with addresses of its own, those of a wildcard, and the names of an address. A
 // wildcard counts where the name itself has no address of that family.
-func (h *hosts) reply(q *directive.Question, own, wild []netip.Addr, names []string) *directive.Reply {
+func (h *hosts) reply(q *directive.Query, own, wild []netip.Addr, names []string) *directive.Reply {
 	out := &directive.Reply{}
 	out.AddAddrs(q, h.ttl, own)
 	if len(out.Answer) == 0 {

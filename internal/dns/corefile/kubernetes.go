@@ -36,10 +36,10 @@ func (c *clusterZones) Compile() (directive.Handler, error) {
 	through, errThrough := directive.ParseZones(c.Fallthrough)
 	lookup := &directive.ClusterLookup{Fallthrough: through}
 	if c.Primary != "" {
-		lookup.Primary, _ = dns.ParseName(c.Primary) // it is one of the zones
+		lookup.PrimaryDomain, _ = dns.ParseName(c.Primary) // it is one of the zones
 	}
-	return func(q *directive.Question) directive.Action {
-		if zones.Has(q.Name.Wire()) {
+	return func(q *directive.Query) directive.Action {
+		if zones.Contains(q.Name.Wire()) {
 			return lookup
 		}
 		return nil
@@ -69,7 +69,7 @@ func (r *reader) kubernetes(l *line) error {
 			if !ok {
 				return s.errorf("pods must be disabled, insecure or verified")
 			}
-			if o.Pods = mode; mode == dns.PodsVerified && r.host.NoPods {
+			if o.Pods = mode; mode == dns.PodsVerified && r.host.PodsUnavailable {
 				r.warnOf(s, model.DNSProblem{
 					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
 					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods"})
@@ -103,13 +103,13 @@ func (r *reader) kubernetes(l *line) error {
 		}
 	}
 	block.Zones, block.Fallthrough = append(block.Zones, zones...), append(block.Fallthrough, forwarded...)
-	if len(o.Reverse) > maxZones {
+	if len(o.ReverseZones) > maxZones {
 		return l.errorf("the kubernetes directives have more than %d reverse zones", maxZones)
 	}
 	for _, z := range zones {
 		if isReverse(z) && !slices.ContainsFunc(forwarded, func(f string) bool { return within(z, f) }) {
-			if wire, _ := dns.ParseName(z); !slices.Contains(o.Reverse, wire) {
-				o.Reverse = append(o.Reverse, wire)
+			if wire, _ := dns.ParseName(z); !slices.Contains(o.ReverseZones, wire) {
+				o.ReverseZones = append(o.ReverseZones, wire)
 			}
 		}
 	}
@@ -130,8 +130,8 @@ func (r *reader) domains(l *line, zones []string) error {
 			continue
 		}
 		block.Primary = cmp.Or(block.Primary, z)
-		if wire, _ := dns.ParseName(z); z != r.host.Domain && !slices.Contains(o.Domains, wire) {
-			if o.Domains = append(o.Domains, wire); len(o.Domains) > maxDomains {
+		if wire, _ := dns.ParseName(z); z != r.host.Domain && !slices.Contains(o.ExtraDomains, wire) {
+			if o.ExtraDomains = append(o.ExtraDomains, wire); len(o.ExtraDomains) > maxDomains {
 				return l.errorf("the kubernetes directives have more than %d further domains", maxDomains)
 			}
 		}
@@ -153,7 +153,7 @@ func (r *reader) hasCluster(b serverBlock) bool {
 			zones = b.zones
 		}
 		return l.words[0] == "kubernetes" && (slices.Contains(zones, r.host.Domain) || slices.Contains(zones, ".")) &&
-			caddytree.Variable(l.words...) == ""
+			caddytree.FirstEnvVar(l.words...) == ""
 	})
 }
 
@@ -197,7 +197,7 @@ func (r *reader) shareTTL(at *line) {
 		}
 		ttl := time.Duration(block.TTL) * time.Second
 		if cache.Covers(zone + ".") {
-			ttl = cache.Success.Limit(ttl)
+			ttl = cache.Success.Clamp(ttl)
 		}
 		ttls = append(ttls, int(ttl/time.Second))
 	}
@@ -218,7 +218,7 @@ func (r *reader) shareTTL(at *line) {
 func (r *reader) completeServers(blocks []serverBlock, forClients bool) {
 	servers := &r.c.Server.Servers
 	if _, ok := r.servers["."]; !ok {
-		*servers = append(*servers, directive.Server{Zone: ".", Empty: true})
+		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})
 	}
 	if r.namesCluster || !forClients {
 		return

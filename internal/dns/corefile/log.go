@@ -68,16 +68,16 @@ func (r *reader) log(l *line) error {
 // Compile is for directive.Plugin.
 func (all logRules) Compile() (directive.Handler, error) {
 	observer := directive.Observer(all.write)
-	return func(*directive.Question) directive.Action { return observer }, nil
+	return func(*directive.Query) directive.Action { return observer }, nil
 }
 
-func (all logRules) write(log *slog.Logger, q *directive.Question, reply []byte) {
+func (all logRules) write(log *slog.Logger, q *directive.Query, reply []byte) {
 	class, rcode := classify(reply)
 	wanted := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
 	if !slices.ContainsFunc(all, wanted) { // spares most queries the comparison of names
 		return
 	}
-	i := slices.IndexFunc(all, func(rule logRule) bool { return rule.Zones.Has(q.Name.Wire()) })
+	i := slices.IndexFunc(all, func(rule logRule) bool { return rule.Zones.Contains(q.Name.Wire()) })
 	if i >= 0 && wanted(all[i]) {
 		log.Info("dns: question", "name", q.Name.String(), "type", mdns.Type(q.Type).String(), "client", q.Client,
 			"rcode", mdns.RcodeToString[rcode])

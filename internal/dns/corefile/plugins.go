@@ -73,8 +73,8 @@ func pluginNamed(name string) plugin {
 	return plugin{name: name, read: (*reader).unknown}
 }
 
-// Order returns the names of the plugins.
-func Order() (names []string) {
+// PluginOrder returns the names of the plugins.
+func PluginOrder() (names []string) {
 	for _, p := range plugins {
 		names = append(names, p.name)
 	}
@@ -102,21 +102,21 @@ func configOf[T directive.Plugin](r *reader, name string, empty T) T {
 	key := stepKey{r.zone, name}
 	if r.steps[key] == nil {
 		r.steps[key] = empty
-		r.c.Server.Steps = append(r.c.Server.Steps, directive.Step{Server: r.zone, Name: name, Plugin: empty})
+		r.c.Server.Steps = append(r.c.Server.Steps, directive.Step{ServerZone: r.zone, Name: name, Plugin: empty})
 	}
 	return r.steps[key].(T)
 }
 
 // compileRules compiles each rule of a plugin, and returns a Handler that decides with all of them.
 func compileRules[Rule, Compiled any](rules []Rule, compile func(Rule) (Compiled, error),
-	decide func([]Compiled, *directive.Question) directive.Action) (_ directive.Handler, err error) {
+	decide func([]Compiled, *directive.Query) directive.Action) (_ directive.Handler, err error) {
 	all := make([]Compiled, len(rules))
 	for i, rule := range rules {
 		if all[i], err = compile(rule); err != nil {
 			return nil, err
 		}
 	}
-	return func(q *directive.Question) directive.Action { return decide(all, q) }, nil
+	return func(q *directive.Query) directive.Action { return decide(all, q) }, nil
 }
 
 func sortSteps(steps []directive.Step) {

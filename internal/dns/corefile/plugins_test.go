@@ -53,7 +53,7 @@ func TestTheReferenceListsPluginsAndCodes(t *testing.T) {
 
 func TestOnlyListedWarningsAreHarmless(t *testing.T) {
 	mounting := host
-	mounting.NoPods, mounting.CoreDNSHas = true, func(file string) bool { return file == "/mounted" }
+	mounting.PodsUnavailable, mounting.CoreDNSHasFile = true, func(file string) bool { return file == "/mounted" }
 	for lines, want := range map[string]struct {
 		code   model.DNSCode // "": it blocks
 		advice string
@@ -82,7 +82,7 @@ func TestOnlyListedWarningsAreHarmless(t *testing.T) {
 			t.Fatalf("%s: got %+v, %v", lines, c, err)
 		}
 		got := c.Warnings[0]
-		if got.Code != want.code || Harmless(got) != (want.code != "") || !strings.Contains(got.Advice, want.advice) ||
+		if got.Code != want.code || IsHarmless(got) != (want.code != "") || !strings.Contains(got.Advice, want.advice) ||
 			want.advice == "" && got.Advice != "" {
 			t.Errorf("%s: got %#v, want %+v", lines, got, want)
 		}

@@ -31,7 +31,7 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 		if !ok {
 			scheme, rest = "dns", scheme
 		}
-		if v := caddytree.Variable(key); v != "" {
+		if v := caddytree.FirstEnvVar(key); v != "" {
 			r.warn(b, "minato does not know CoreDNS's environment variable %s, so %s is not served", v, key)
 			continue
 		} else if scheme != "dns" {
@@ -119,7 +119,7 @@ func (r *reader) ports(blocks []serverBlock) error {
 func (r *reader) ownUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, f := range r.c.Server.Forward {
-		rewrites := r.steps[stepKey{f.Server, rewritePlugin.name}] != nil
+		rewrites := r.steps[stepKey{f.ServerZone, rewritePlugin.name}] != nil
 		for i, u := range f.Upstreams {
 			local := u.Addr() == localhost || u.Addr() == netip.IPv6Loopback()
 			if _, secure := f.TLS[u]; !secure && byPort[u.Port()] != nil &&

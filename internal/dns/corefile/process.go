@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Process has the directives that concern the whole process, and not its answers. Only a Host.Pod reads them.
-type Process struct {
-	HTTP     []string      // addresses of health, ready and prometheus, as HOST:PORT
-	Lameduck time.Duration // how long the server goes on after it is told to end
+// ProcessSettings has the directives that concern the whole process, and not its answers. Only a Host.InPod reads them.
+type ProcessSettings struct {
+	HTTPAddrs []string      // addresses of health, ready and prometheus, as HOST:PORT
+	Lameduck  time.Duration // how long the server goes on after it is told to end
 }
 
-// MostLameduck leaves a pod some of its grace period to close its connections.
-const MostLameduck = 30 * time.Second
+// MaxLameduck leaves a pod some of its grace period to close its connections.
+const MaxLameduck = 30 * time.Second
 
 var (
 	healthPlugin = plugin{name: "health", read: servedAt(":8080"), doc: probesDoc}
@@ -30,7 +30,7 @@ var prometheusPlugin = plugin{name: "prometheus", read: servedAt("localhost:9153
 // servedAt reads a directive with an HTTP address. fallback is CoreDNS's default.
 func servedAt(fallback string) func(*reader, *line) error {
 	return func(r *reader, l *line) error {
-		if r.host.Pod {
+		if r.host.InPod {
 			r.httpAddress(l, fallback)
 		}
 		return nil
@@ -45,8 +45,8 @@ func (r *reader) httpAddress(l *line, fallback string) {
 	_, port, err := net.SplitHostPort(address)
 	if _, notNumber := strconv.ParseUint(port, 10, 16); err != nil || notNumber != nil || len(l.words) > 2 {
 		r.warn(l, "%s needs one address such as %s, so it has no effect", name, fallback)
-	} else if !slices.Contains(p.HTTP, address) {
-		p.HTTP = append(p.HTTP, address)
+	} else if !slices.Contains(p.HTTPAddrs, address) {
+		p.HTTPAddrs = append(p.HTTPAddrs, address)
 	}
 	for _, option := range l.block {
 		if name == "health" && option.words[0] == "lameduck" {
@@ -63,8 +63,8 @@ func (r *reader) lameduck(l *line) {
 	case err != nil || len(l.words) != 2:
 		r.warn(l, "lameduck needs one duration such as 5s, so it has no effect")
 		return
-	case d > MostLameduck:
-		r.warn(l, "lameduck is cut to %s, the longest time for which a pod drains", MostLameduck)
+	case d > MaxLameduck:
+		r.warn(l, "lameduck is cut to %s, the longest time for which a pod drains", MaxLameduck)
 	}
-	r.c.Process.Lameduck = max(r.c.Process.Lameduck, min(d, MostLameduck))
+	r.c.Process.Lameduck = max(r.c.Process.Lameduck, min(d, MaxLameduck))
 }

@@ -15,7 +15,7 @@ func TestAPodReadsTheDirectivesOfTheProcess(t *testing.T) {
 		"health {\nlameduck 5m\n}":                          "{[:8080] 30s} 1",
 		"health {\nlameduck\n}":                             "{[:8080] 0s} 1",
 	} {
-		c, err := corefile.Parse(". {\n"+text+"\n}", nil, corefile.Host{Domain: "cluster.local", Pod: true})
+		c, err := corefile.Parse(". {\n"+text+"\n}", nil, corefile.Environment{Domain: "cluster.local", InPod: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 
 // variable returns the first environment variable in a line or its block, "" if there is none.
 func (l *line) variable() string {
-	v := caddytree.Variable(l.words...)
+	v := caddytree.FirstEnvVar(l.words...)
 	for i := 0; v == "" && i < len(l.block); i++ {
 		v = l.block[i].variable()
 	}
@@ -29,7 +29,7 @@ var withZones = []string{"disable", "except", "fallthrough"}
 func (r *reader) usable(lines []*line, parent string) (out []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0])
-		if v := caddytree.Variable(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
+		if v := caddytree.FirstEnvVar(l.words...); v != "" && !strings.HasPrefix(name, "acl") {
 			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", v, name)
 			continue
 		}
@@ -55,8 +55,8 @@ func (r *reader) usable(lines []*line, parent string) (out []*line) {
 func (r *reader) imports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
 	for _, i := range tree.Imports {
-		l, base := &line{file: i.File, number: i.Number}, path.Base(i.Pattern)
-		if v := caddytree.Variable(base); v != "" {
+		l, base := &line{file: i.File, number: i.LineNumber}, path.Base(i.Pattern)
+		if v := caddytree.FirstEnvVar(base); v != "" {
 			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
 		} else if len(i.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
 			r.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", i.Pattern)
@@ -67,7 +67,7 @@ func (r *reader) imports(tree *caddytree.Tree) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		switch l, ext := (&line{file: name, number: 1}), path.Ext(name); {
-		case slices.Contains(tree.Implied, name):
+		case slices.Contains(tree.ImplicitImports, name):
 			r.note(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
 		case !imported[name] && (ext == ".server" || ext == ".override"):
 			r.warn(l, "this file has no effect, because the Corefile has no import for it")

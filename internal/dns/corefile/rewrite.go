@@ -43,14 +43,14 @@ func (r *reader) rewrite(l *line) error {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
-	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.Auto &&
+	if rule.Field == RewriteName && rule.Match.Kind != MatchExact && !rule.AnswerAuto &&
 		!slices.ContainsFunc(rule.Answers, func(a AnswerRewrite) bool { return !a.Value }) {
 		r.note(l, "rewrite: minato gives the records the name that was asked for, but CoreDNS needs `answer auto` for that")
 	}
 	all := configOf(r, "rewrite", new(Rewrites))
 	*all = append(*all, rule)
 	if rule.Field == RewriteName {
-		r.current().Renames = true
+		r.current().RewritesNames = true
 	}
 	return l.check(Rewrites{rule})
 }
@@ -91,7 +91,7 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 		rule.From, rule.To = args[0], args[1]
 	case RewriteTTL:
 		rule.Match.Text = args[0]
-		if rule.TTL, ok = lifetimes(args[1]); !ok {
+		if rule.TTLRange, ok = lifetimes(args[1]); !ok {
 			return false, l.errorf("rewrite ttl needs a number of seconds, or a range such as 5-30, not %q", args[1])
 		}
 	case RewriteRcode:
@@ -136,7 +136,7 @@ func readAnswers(l *line, w []string, rule *Rewrite) error {
 		}
 		switch {
 		case len(w) > 0 && w[0] == "auto" && rule.Field == RewriteName:
-			rule.Auto, w = true, w[1:]
+			rule.AnswerAuto, w = true, w[1:]
 		case short: // for `answer name`
 			add(false, w[0], w[1])
 			w = w[2:]

@@ -16,14 +16,14 @@ import (
 // Rewrite replaces the name or type of a question, or changes the reply. In replies, records of the new name get the
 // client's name again.
 type Rewrite struct {
-	Field    RewriteField
-	Match    Match  // of the question's name; not for RewriteType
-	To       string // a name, or what the match becomes; a type; a response code
-	From     string // of RewriteType and RewriteRcode: what is replaced
-	TTL      [2]int // of RewriteTTL: the least and the most, in seconds
-	Continue bool   // the next Rewrite is tried too
-	Answers  []AnswerRewrite
-	Auto     bool // of RewriteName: names in replies are changed back; MatchExact always does so
+	Field      RewriteField
+	Match      Match  // of the question's name; not for RewriteType
+	To         string // a name, or what the match becomes; a type; a response code
+	From       string // of RewriteType and RewriteRcode: what is replaced
+	TTLRange   [2]int // of RewriteTTL: the least and the most, in seconds
+	Continue   bool   // the next Rewrite is tried too
+	Answers    []AnswerRewrite
+	AnswerAuto bool // of RewriteName: names in replies are changed back; MatchExact always does so
 }
 
 // RewriteField is the part of a question or reply that a Rewrite changes.
@@ -171,8 +171,8 @@ type appliedRewrite struct {
 }
 
 // applyRewrites returns nil if no rule matches.
-func applyRewrites(all []*rewrite, q *directive.Question) directive.Action {
-	out := directive.Rewritten{Name: q.Name.String(), Type: q.Type}
+func applyRewrites(all []*rewrite, q *directive.Query) directive.Action {
+	out := directive.QueryRewrite{Name: q.Name.String(), Type: q.Type}
 	var applied appliedRewrites
 	for _, r := range all {
 		before := out.Name
@@ -187,10 +187,10 @@ func applyRewrites(all []*rewrite, q *directive.Question) directive.Action {
 	if len(applied) == 0 {
 		return nil
 	}
-	return &directive.Rewritten{Name: out.Name, Type: out.Type, Restore: applied.restore}
+	return &directive.QueryRewrite{Name: out.Name, Type: out.Type, RestoreReply: applied.restore}
 }
 
-func (r *rewrite) apply(q *directive.Rewritten) bool {
+func (r *rewrite) apply(q *directive.QueryRewrite) bool {
 	if r.Field == RewriteType {
 		matches := int(q.Type) == r.from
 		if matches {
@@ -235,7 +235,7 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 		return
 	}
 	if r.Field == RewriteTTL {
-		h.Ttl = min(max(h.Ttl, uint32(r.TTL[0])), uint32(r.TTL[1]))
+		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
 	value := target(rr)
 	for _, a := range slices.Backward(r.answers) {
@@ -250,7 +250,7 @@ func (r *appliedRewrite) change(rr mdns.RR) {
 			*name = mdns.Fqdn(to)
 		}
 	}
-	if r.Field == RewriteName && (r.Auto || r.match.kind == MatchExact) {
+	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
 		r.restore(&h.Name)
 		if value != nil {
 			r.restore(value)

@@ -167,10 +167,10 @@ func responseCode(name string) (int, error) {
 }
 
 // fromTemplates answers from the first template that matches. It returns nil if the name must be looked up elsewhere.
-func fromTemplates(all []*answerTemplate, q *directive.Question) directive.Action {
+func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	for _, t := range all {
-		if !t.zones.Has(wire) || t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type {
+		if !t.zones.Contains(wire) || t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type {
 			continue
 		}
 		name := q.Name.String()
@@ -183,7 +183,7 @@ func fromTemplates(all []*answerTemplate, q *directive.Question) directive.Actio
 				return reply
 			}
 		}
-		if !t.through.Has(wire) {
+		if !t.through.Contains(wire) {
 			return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 		}
 	}
@@ -191,9 +191,9 @@ func fromTemplates(all []*answerTemplate, q *directive.Question) directive.Actio
 }
 
 // data is what the texts of the template can use, after match m.
-func (t *answerTemplate) data(q *directive.Question, m *regexp.Regexp, groups []string) templateData {
+func (t *answerTemplate) data(q *directive.Query, m *regexp.Regexp, groups []string) templateData {
 	var apex dns.Name
-	apex.Parse([]byte(t.zones.Longest(q.Name.Wire())))
+	apex.Parse([]byte(t.zones.LongestMatch(q.Name.Wire())))
 	data := templateData{Zone: apex.String(), Name: q.Name.String(), Class: "IN", Type: mdns.Type(q.Type).String(),
 		Remote: q.Client.String(), Match: groups, Group: map[string]string{}}
 	if q.Type == mdns.TypeANY {

@@ -19,7 +19,7 @@ func TestTheErrorOfATemplateHasItsText(t *testing.T) {
 	}
 	var name dns.Name
 	name.Parse([]byte("\x01a\x07example\x00"))
-	err = handle(&directive.Question{Name: &name, Type: mdns.TypeA}).(*directive.Reply).Err
+	err = handle(&directive.Query{Name: &name, Type: mdns.TypeA}).(*directive.Reply).Err
 	if err == nil || !strings.Contains(err.Error(), `"a.example. 60 IN A nowhere"`) {
 		t.Errorf("got %v", err)
 	}

@@ -21,7 +21,7 @@ type line struct {
 // lines converts the lines of a tree.
 func lines(from []*caddytree.Line) (out []*line) {
 	for _, l := range from {
-		out = append(out, &line{l.Words, lines(l.Block), l.Closes, l.File, l.Number})
+		out = append(out, &line{l.Words, lines(l.Block), l.ClosesBlock, l.File, l.LineNumber})
 	}
 	return out
 }
@@ -42,7 +42,7 @@ func (l *line) size() (n int) {
 }
 
 func (l *line) errorf(format string, v ...any) error {
-	return caddytree.Position{File: l.file, Number: l.number}.Errorf(format, v...)
+	return caddytree.Position{File: l.file, LineNumber: l.number}.Errorf(format, v...)
 }
 
 // check returns the error with which the server would refuse the settings of a line.

@@ -6,35 +6,35 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// Server has the settings of a server block as a whole.
-type Server struct {
-	Zone    string
-	Cache   *forward.Caching // nil: TTLs stay as they are
-	Shuffle bool             // the addresses of names outside the cluster come in random order
-	Renames bool             // a plugin rewrites the names of queries
-	Empty   bool             // it has no directive
+// BlockSettings has the settings of a server block as a whole.
+type BlockSettings struct {
+	Zone          string
+	Cache         *forward.CacheConfig // nil: TTLs stay as they are
+	Shuffle       bool                 // the addresses of names outside the cluster come in random order
+	RewritesNames bool                 // a plugin rewrites the names of queries
+	Empty         bool                 // it has no directive
 }
 
 // A block without a Server answers all of the cluster's names, as there is no Corefile to say which.
 var (
-	implicit     = Server{Empty: true}
+	implicit     = BlockSettings{Empty: true}
 	wholeCluster ClusterLookup
 )
 
 // Block is a compiled server block.
 type Block struct {
-	Chain []Link
+	Chain []CompiledStep
 
 	zone   string // wire
-	server *Server
+	server *BlockSettings
 	routes []*Route
 }
 
 // Shuffles reports whether the block has a loadbalance directive.
 func (b *Block) Shuffles() bool { return b.server.Shuffle }
 
-// Unanswered is the response code for a query that has passed the whole chain.
-func (b *Block) Unanswered() int {
+// FallbackRcode is the response code for a query that has passed the whole chain.
+func (b *Block) FallbackRcode() int {
 	if b.server.Empty {
 		return mdns.RcodeRefused
 	}
@@ -42,10 +42,10 @@ func (b *Block) Unanswered() int {
 }
 
 // LimitTTLs gives the records of a reply the TTL that the block's cache would give them.
-func (b *Block) LimitTTLs(q *Question, r *Reply) {
+func (b *Block) LimitTTLs(q *Query, r *Reply) {
 	if b.server.Cache == nil || len(b.server.Cache.Zones) == 0 {
 		return
 	}
-	b.server.Cache.Apply(&mdns.Msg{MsgHdr: mdns.MsgHdr{Rcode: r.Rcode}, Answer: r.Answer, Ns: r.Ns, Extra: r.Extra,
+	b.server.Cache.ApplyTTLs(&mdns.Msg{MsgHdr: mdns.MsgHdr{Rcode: r.Rcode}, Answer: r.Answer, Ns: r.Ns, Extra: r.Extra,
 		Question: []mdns.Question{{Name: q.Name.String(), Qtype: q.Type}}})
 }

@@ -16,23 +16,23 @@ type Plugin interface {
 
 // Step puts a Plugin into the chain of a server block.
 type Step struct {
-	Server string
-	Name   string // of the directive
-	Plugin Plugin
+	ServerZone string
+	Name       string // of the directive
+	Plugin     Plugin
 }
 
 // Handler decides about a query, or returns nil to leave it to the next one. It does no I/O, so that explain can call
 // it too. It is safe for concurrent use.
-type Handler func(*Question) Action
+type Handler func(*Query) Action
 
-// Link is a compiled Step.
-type Link struct {
+// CompiledStep is a compiled Step.
+type CompiledStep struct {
 	Name   string
 	Handle Handler
 }
 
-// Question is a client's question.
-type Question struct {
+// Query is a client's question.
+type Query struct {
 	Name   *dns.Name
 	Type   uint16
 	Client netip.Addr
@@ -42,21 +42,21 @@ type Question struct {
 type Action interface{ action() }
 
 func (Observer) action()       {}
-func (*Rewritten) action()     {}
+func (*QueryRewrite) action()  {}
 func (*Denial) action()        {}
 func (*Reply) action()         {}
 func (*ClusterLookup) action() {}
 func (*Route) action()         {}
 
 // Observer sees the reply of the later plugins in wire format. It is empty if the query was dropped.
-type Observer func(log *slog.Logger, q *Question, reply []byte)
+type Observer func(log *slog.Logger, q *Query, reply []byte)
 
-// Rewritten gives the later plugins another question.
-type Rewritten struct {
+// QueryRewrite gives the later plugins another question.
+type QueryRewrite struct {
 	Name string
 	Type uint16
-	// Restore turns their reply into one to the client's question.
-	Restore func(reply *mdns.Msg, client mdns.Question)
+	// RestoreReply turns their reply into one to the client's question.
+	RestoreReply func(reply *mdns.Msg, client mdns.Question)
 }
 
 // Denial keeps a client from an answer.
@@ -74,7 +74,7 @@ type Reply struct {
 }
 
 // AddAddrs adds the addresses that have the type of the question.
-func (r *Reply) AddAddrs(q *Question, ttl uint32, addrs []netip.Addr) {
+func (r *Reply) AddAddrs(q *Query, ttl uint32, addrs []netip.Addr) {
 	header := mdns.RR_Header{Name: q.Name.String(), Rrtype: q.Type, Class: mdns.ClassINET, Ttl: ttl}
 	for _, a := range addrs {
 		switch {
@@ -88,6 +88,6 @@ func (r *Reply) AddAddrs(q *Question, ttl uint32, addrs []netip.Addr) {
 
 // ClusterLookup answers from the cluster's names. A name outside their zones goes on to the next plugin.
 type ClusterLookup struct {
-	Primary     string // wire name of the domain of the targets of PTR records; "": the cluster domain
-	Fallthrough Zones  // in which a name that does not exist goes on too
+	PrimaryDomain string // wire name of the domain of the targets of PTR records; "": the cluster domain
+	Fallthrough   Zones  // in which a name that does not exist goes on too
 }

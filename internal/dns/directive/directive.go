@@ -21,21 +21,21 @@ import (
 // Settings are what a Corefile says about names outside the cluster's own zones. Names are fully qualified, in any
 // spelling. In all types below, Server is the zone of the server block; "" is the block of all names.
 type Settings struct {
-	Servers []Server       // at most one for each zone
-	Steps   []Step         // in the order in which a query passes them
-	Forward []forward.Rule // after all Steps; the first one for a name counts; empty: other names are refused
+	Servers []BlockSettings // at most one for each zone
+	Steps   []Step          // in the order in which a query passes them
+	Forward []forward.Rule  // after all Steps; the first one for a name counts; empty: other names are refused
 
 	// Ports has the server blocks on the Corefile's other ports. Only forwards to 127.0.0.1 and such a port reach them.
 	Ports map[uint16]Settings
 
-	Machine []netip.Addr // of model.MachineName; none: that name is like any other
+	HostAddrs []netip.Addr // of model.HostDNSName; none: that name is like any other
 
-	LogErrors   bool // forwarded questions without an answer
-	MembersOnly bool // a server that knows the cluster's nodes and pods refuses all other clients
+	LogErrors          bool // forwarded questions without an answer
+	ClusterClientsOnly bool // a server that knows the cluster's nodes and pods refuses all other clients
 }
 
-// Check returns the error with which Compile would refuse the settings.
-func (s Settings) Check() error {
+// Validate returns the error with which Compile would refuse the settings.
+func (s Settings) Validate() error {
 	_, err := s.Compile()
 	return err
 }
@@ -68,23 +68,23 @@ func (s Settings) Compile() (*Blocks, error) {
 		in(server.Zone).server = &server
 	}
 	for _, inner := range s.Ports {
-		errs = append(errs, inner.Check())
+		errs = append(errs, inner.Validate())
 	}
 	for _, step := range s.Steps {
 		handle, err := step.Plugin.Compile()
-		b := in(step.Server)
-		b.Chain, errs = append(b.Chain, Link{step.Name, handle}), append(errs, err)
+		b := in(step.ServerZone)
+		b.Chain, errs = append(b.Chain, CompiledStep{step.Name, handle}), append(errs, err)
 		c.plain = c.plain && step.Name == "kubernetes"
 	}
 	for _, r := range s.Forward {
-		err := in(r.Server).addRoute(r)
+		err := in(r.ServerZone).addRoute(r)
 		errs = append(errs, err)
 	}
 	for _, b := range c.blocks {
 		if b.server == &implicit {
-			b.Chain = append(b.Chain, Link{Handle: func(*Question) Action { return &wholeCluster }})
+			b.Chain = append(b.Chain, CompiledStep{Handle: func(*Query) Action { return &wholeCluster }})
 		}
-		b.Chain = append(b.Chain, Link{Handle: c.machine}, Link{Handle: b.forward})
+		b.Chain = append(b.Chain, CompiledStep{Handle: c.machine}, CompiledStep{Handle: b.forward})
 	}
 	slices.SortStableFunc(c.blocks, func(a, b *Block) int { return len(b.zone) - len(a.zone) })
 	return c, errors.Join(errs...)
@@ -93,8 +93,8 @@ func (s Settings) Compile() (*Blocks, error) {
 // OnlyForwards reports whether no plugin but forward can apply to a wire name outside the cluster.
 func (c *Blocks) OnlyForwards(name []byte) bool { return c.plain && !c.isMachine(name) }
 
-// Of returns the server block of a name in wire format.
-func (c *Blocks) Of(name []byte) *Block {
+// Match returns the server block of a name in wire format.
+func (c *Blocks) Match(name []byte) *Block {
 	last := len(c.blocks) - 1
 	for _, b := range c.blocks[:last] {
 		if within(name, b.zone) {

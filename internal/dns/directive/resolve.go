@@ -26,25 +26,28 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 	if !ok || aliases > maxAliases {
 		return dns.Resolution{}
 	}
-	chain := c.Of([]byte(wire)).Chain
-	r, _ := walk(chain, cluster, name, Question{Type: mdns.TypeA, Client: client})
+	chain := c.Match([]byte(wire)).Chain
+	r, _ := walk(chain, cluster, name, Query{Type: mdns.TypeA, Client: client})
 	// The cluster gives both families at once. Of plugins, only records count: many Corefiles just turn IPv6 off.
-	v6, replied := walk(chain, cluster, name, Question{Type: mdns.TypeAAAA, Client: client})
+	v6, replied := walk(chain, cluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
 	if replied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
 		v6.Addrs, v6.CNAME = append(slices.DeleteFunc(r.Addrs, netip.Addr.Is6), v6.Addrs...), cmp.Or(v6.CNAME, r.CNAME)
 		r = v6
 	}
-	if r.CNAME != "" && len(r.Addrs) == 0 && (r.Outside || r.By != "") {
+	if r.CNAME != "" && len(r.Addrs) == 0 && (r.NeedsUpstream || r.AnsweredBy != "") {
 		target := c.resolve(cluster, r.CNAME, client, aliases+1)
-		r.Addrs, r.Outside, r.Servers, r.By = target.Addrs, target.Outside, target.Servers, cmp.Or(r.By, target.By)
-		r.CNAME = cmp.Or(target.CNAME, target.Rewritten, r.CNAME)
+		r.Addrs, r.NeedsUpstream, r.Upstreams, r.AnsweredBy = target.Addrs, target.NeedsUpstream,
+			target.Upstreams, cmp.Or(r.AnsweredBy, target.AnsweredBy)
+		r.CNAME = cmp.Or(target.CNAME, target.RewrittenName, r.CNAME)
 	}
 	return r
 }
 
 // walk passes one query down a chain. replied says that a plugin has made the records.
-func walk(chain []Link, cluster func(string) dns.Resolution, name string, q Question) (r dns.Resolution, replied bool) {
+func walk(
+	chain []CompiledStep, cluster func(string) dns.Resolution, name string, q Query,
+) (r dns.Resolution, replied bool) {
 	wire, ok := dns.ParseName(name)
 	if !ok {
 		return r, false
@@ -53,28 +56,28 @@ func walk(chain []Link, cluster func(string) dns.Resolution, name string, q Ques
 	q.Name.Parse([]byte(wire))
 	for i, link := range chain {
 		switch action := link.Handle(&q).(type) {
-		case *Rewritten:
+		case *QueryRewrite:
 			to := strings.TrimSuffix(action.Name, ".")
-			r, replied = walk(chain[i+1:], cluster, to, Question{Type: action.Type, Client: q.Client})
+			r, replied = walk(chain[i+1:], cluster, to, Query{Type: action.Type, Client: q.Client})
 			if !strings.EqualFold(action.Name, q.Name.String()) {
-				r.Rewritten = to
+				r.RewrittenName = to
 			}
 			return r, replied
 		case *Denial:
-			return dns.Resolution{By: link.Name}, false
+			return dns.Resolution{AnsweredBy: link.Name}, false
 		case *Reply:
-			r.By, r.Exists = link.Name, action.Rcode == mdns.RcodeSuccess
+			r.AnsweredBy, r.Exists = link.Name, action.Rcode == mdns.RcodeSuccess
 			for _, rr := range action.Answer {
-				r.Add(rr)
+				r.AddRecord(rr)
 			}
 			return r, true
 		case *ClusterLookup:
-			if r := cluster(name); r.Exists || !r.Outside && !action.Fallthrough.Has(q.Name.Wire()) {
+			if r := cluster(name); r.Exists || !r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire()) {
 				return r, false
 			}
 		case *Route:
-			return dns.Resolution{Outside: true, Servers: action.Upstreams}, false
+			return dns.Resolution{NeedsUpstream: true, Upstreams: action.Upstreams}, false
 		}
 	}
-	return dns.Resolution{By: "forward"}, false
+	return dns.Resolution{AnsweredBy: "forward"}, false
 }

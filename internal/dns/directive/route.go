@@ -11,9 +11,9 @@ import (
 // Pool is a *forward.Pool. As an interface, it keeps the forwarder with its sockets and metrics out of programs that
 // only read a Corefile.
 type Pool interface {
-	Cached(forward.Question) *forward.Answer
-	Ask(forward.Question, forward.Client, func(*forward.Answer))
-	Usable() bool
+	LookupCache(forward.Query) *forward.Answer
+	Resolve(forward.Query, forward.Client, func(*forward.Answer))
+	HasUsableUpstream() bool
 	Close()
 }
 
@@ -36,7 +36,7 @@ func (b *Block) addRoute(r forward.Rule) error {
 		return fmt.Errorf("forward %s: except: %w", r.Zone, err)
 	}
 	// A rewritten name that comes back may belong to another block, unless this one has all names.
-	r.MayLeadBack = b.zone != "\x00" && b.server.Renames
+	r.AllowLoop = b.zone != "\x00" && b.server.RewritesNames
 	b.routes = append(b.routes, &Route{Rule: r, zone: zone, except: except})
 	return nil
 }
@@ -54,21 +54,21 @@ func (c *Blocks) Routes() iter.Seq[*Route] {
 	}
 }
 
-// Route finds the route of a name in wire format, nil when there is none.
-func (c *Blocks) Route(name []byte) *Route { return c.Of(name).route(name) }
+// MatchRoute finds the route of a name in wire format, nil when there is none.
+func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).route(name) }
 
 // route finds the block's route for a wire name, nil when there is none. As with CoreDNS, an exception never holds
 // for the name of the route's own zone.
 func (b *Block) route(name []byte) *Route {
 	for _, r := range b.routes {
-		if string(name) == r.zone || within(name, r.zone) && !r.except.Has(name) {
+		if string(name) == r.zone || within(name, r.zone) && !r.except.Contains(name) {
 			return r
 		}
 	}
 	return nil
 }
 
-func (b *Block) forward(q *Question) Action {
+func (b *Block) forward(q *Query) Action {
 	if r := b.route(q.Name.Wire()); r != nil {
 		return r
 	}

@@ -21,8 +21,8 @@ func ParseZones(names []string) (out Zones, err error) {
 	return out, nil
 }
 
-// Has reports whether one of the zones contains a wire name.
-func (z Zones) Has(name []byte) bool {
+// Contains reports whether one of the zones contains a wire name.
+func (z Zones) Contains(name []byte) bool {
 	for _, zone := range z {
 		if within(name, zone) {
 			return true
@@ -31,8 +31,8 @@ func (z Zones) Has(name []byte) bool {
 	return false
 }
 
-// Longest returns the longest zone that contains a wire name, or "".
-func (z Zones) Longest(name []byte) (found string) {
+// LongestMatch returns the longest zone that contains a wire name, or "".
+func (z Zones) LongestMatch(name []byte) (found string) {
 	for _, zone := range z {
 		if len(zone) > len(found) && within(name, zone) {
 			found = zone

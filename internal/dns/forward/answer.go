@@ -14,10 +14,10 @@ import (
 type Answer struct {
 	Rcode                     int
 	Authoritative             bool
-	Authentic                 bool // the upstream has validated it
-	Partial                   bool // it is truncated, and the rest could not be fetched; it is never cached
+	AuthenticatedData         bool // the upstream has validated it
+	Truncated                 bool // it is truncated, and the rest could not be fetched; it is never cached
 	Answers, Authority, Extra uint16
-	Limit                     string // names the limit that has rejected the query, if one has
+	ExceededLimit             string // names the limit that has rejected the query, if one has
 
 	wire     []byte // the whole message
 	records  int    // offset in wire of the records
@@ -31,15 +31,15 @@ type Answer struct {
 }
 
 // failure is the answer when no upstream answers.
-func failure(q Question, c *Caching) *Answer {
+func failure(q Query, c *CacheConfig) *Answer {
 	m := new(mdns.Msg).SetQuestion(q.text(), q.Type)
 	m.Rcode = mdns.RcodeServerFailure
-	return &Answer{Rcode: m.Rcode, received: time.Now(), keep: c.Apply(m)}
+	return &Answer{Rcode: m.Rcode, received: time.Now(), keep: c.ApplyTTLs(m)}
 }
 
 // newAnswer turns an upstream's message into an answer, without the OPT record, which is only for this server. It
 // encodes the records again, so that no malformed part reaches a client.
-func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
+func newAnswer(m *mdns.Msg, c *CacheConfig) (*Answer, error) {
 	kept := m.Extra[:0]
 	for _, rr := range m.Extra {
 		if t := rr.Header().Rrtype; t != mdns.TypeOPT && t != mdns.TypeTSIG {
@@ -49,7 +49,7 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 	m.Extra = kept
 	var keep time.Duration
 	if !m.Truncated {
-		keep = c.Apply(m)
+		keep = c.ApplyTTLs(m)
 	}
 	m.Compress = true
 	wire, err := m.Pack()
@@ -62,13 +62,13 @@ func newAnswer(m *mdns.Msg, c *Caching) (*Answer, error) {
 		return nil, fmt.Errorf("the upstream's answer has response code %d", m.Rcode)
 	}
 	a := &Answer{
-		Rcode: m.Rcode, Authoritative: m.Authoritative, Authentic: m.AuthenticatedData, Partial: m.Truncated,
+		Rcode: m.Rcode, Authoritative: m.Authoritative, AuthenticatedData: m.AuthenticatedData, Truncated: m.Truncated,
 		Answers: uint16(len(m.Answer)), Authority: uint16(len(m.Ns)), Extra: uint16(len(m.Extra)),
 		wire: wire, records: headerLen + length + 4, received: time.Now(), keep: keep,
 		keepTTL: c.KeepTTL, positive: m.Rcode == mdns.RcodeSuccess && resolves(m),
 	}
 	for at, next := a.records, 0; at < len(wire); at = next {
-		if next = dns.NextRecord(wire, at); next < 0 {
+		if next = dns.NextRecordOffset(wire, at); next < 0 {
 			return nil, fmt.Errorf("the upstream's answer ends early, at byte %d", at)
 		}
 		a.ttls = append(a.ttls, dns.TTLOffset(wire, at))

@@ -24,7 +24,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 		f.Add(wire)
 	}
 	f.Fuzz(func(t *testing.T, wire []byte) {
-		for _, c := range []*Caching{&defaultCaching, {Zones: []string{"."}}} {
+		for _, c := range []*CacheConfig{&defaultCaching, {Zones: []string{"."}}} {
 			m := new(dns.Msg)
 			if m.Unpack(wire) != nil || len(m.Question) != 1 {
 				return // exchange does not pass it on

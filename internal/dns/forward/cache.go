@@ -11,8 +11,8 @@ const (
 	itemBytes  = 448      // approximate size of an item without its name and records
 )
 
-// CacheAnswers is about how many small answers fit into the cache.
-const CacheAnswers = 30_000
+// CacheCapacity is about how many small answers fit into the cache.
+const CacheCapacity = 30_000
 
 // cache has answers of upstreams. Expired ones stay for a while, in case no upstream answers. The zero value is empty.
 // It is safe for concurrent use.
@@ -26,7 +26,7 @@ type cache struct {
 
 // key is a question to one Rule. Server blocks have different upstreams and settings, so they share no answer.
 type key struct {
-	Question
+	Query
 	pool *Pool
 }
 
@@ -34,7 +34,7 @@ type item struct {
 	key key
 	a   *Answer
 
-	hits    int // without a longer pause than Prefetch.Gap
+	hits    int // without a longer pause than Prefetch.MaxHitInterval
 	lastHit time.Time
 	renewed bool
 
@@ -50,13 +50,13 @@ func (i *item) left(now time.Time) time.Duration { return i.a.keep - now.Sub(i.a
 // stale returns the answer for use after its lifetime, nil if it must not be used any more.
 func (i *item) stale(now time.Time) *Answer {
 	c := i.key.pool.caching
-	if !i.a.usable() || -i.left(now) >= c.Stale.For {
+	if !i.a.usable() || -i.left(now) >= c.ServeStale.MaxAge {
 		return nil
 	}
 	if i.expired == nil {
 		a := *i.a
-		a.stale, a.staleTTL = true, uint32(c.Stale.TTL/time.Second)
-		if c.KeepTTL && c.Stale.TTL == 0 {
+		a.stale, a.staleTTL = true, uint32(c.ServeStale.TTL/time.Second)
+		if c.KeepTTL && c.ServeStale.TTL == 0 {
 			a.staleTTL = uint32(a.keep / time.Second)
 		}
 		i.expired = &a
@@ -77,18 +77,18 @@ func (c *cache) get(k key, now time.Time) (a *Answer, renew bool) {
 	left := i.left(now)
 	if left <= 0 {
 		due := !now.Before(i.recheck)
-		if caching.Stale.Verify && due {
+		if caching.ServeStale.Verify && due {
 			return nil, false
 		}
 		a = i.stale(now)
 		return a, a != nil && due
 	}
-	if p := &caching.Prefetch; p.Hits > 0 {
-		if now.Sub(i.lastHit) > p.Gap {
+	if p := &caching.Prefetch; p.MinHits > 0 {
+		if now.Sub(i.lastHit) > p.MaxHitInterval {
 			i.hits = 0
 		}
 		i.hits, i.lastHit = i.hits+1, now
-		renew = !i.renewed && i.hits >= p.Hits && left <= caching.prefetchWindow(i.a.keep)
+		renew = !i.renewed && i.hits >= p.MinHits && left <= caching.prefetchWindow(i.a.keep)
 		i.renewed = i.renewed || renew
 	}
 	return i.a, renew
@@ -111,19 +111,19 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 	defer c.mu.Unlock()
 	i := &item{key: k, a: a}
 	if e := c.items[k]; e != nil {
-		old, settings := e.Value.(*item), &k.pool.caching.Stale
+		old, settings := e.Value.(*item), &k.pool.caching.ServeStale
 		stale := old.stale(now)
-		if stale != nil && (!a.usable() || a.Partial || settings.PreferPositive && stale.positive && !a.positive) {
+		if stale != nil && (!a.usable() || a.Truncated || settings.PreferPositive && stale.positive && !a.positive) {
 			if old.left(now) > 0 {
 				return old.a
 			}
-			old.recheck = now.Add(settings.Recheck)
+			old.recheck = now.Add(settings.RecheckInterval)
 			return stale
 		}
 		if old.left(now) > 0 {
 			i.hits, i.lastHit = old.hits, old.lastHit
 		}
-		if a.keep > 0 || a.usable() && !a.Partial { // an answer that is not cached still outdates the old one
+		if a.keep > 0 || a.usable() && !a.Truncated { // an answer that is not cached still outdates the old one
 			c.remove(e)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 var plainPool = &Pool{caching: &defaultCaching}
 
-func named(name string) key { return key{Question{Name: name}, plainPool} }
+func named(name string) key { return key{Query{Name: name}, plainPool} }
 
 func TestTheCacheCountsTheAnswersThatItHas(t *testing.T) {
 	var c cache

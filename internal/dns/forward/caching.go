@@ -9,50 +9,51 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Caching says which answers are cached, and for how long. It is the `cache` of a server block. With the zero value,
-// nothing is cached, and TTLs stay as they are.
-type Caching struct {
+// CacheConfig says which answers are cached, and for how long. It is the `cache` of a server block. With the zero
+// value, nothing is cached, and TTLs stay as they are.
+type CacheConfig struct {
 	Zones           []string
-	Success, Denial Lifetime
-	Failure         time.Duration // lifetime of SERVFAIL and NOTIMP
+	Success, Denial TTLLimits
+	FailureTTL      time.Duration // lifetime of SERVFAIL and NOTIMP
 	KeepTTL         bool          // TTLs do not count down
 	Prefetch        Prefetch
-	Stale           Stale
+	ServeStale      ServeStale
 }
 
-// Lifetime limits how long one kind of answers is cached. Clients get the result as the TTL of all records.
-type Lifetime struct {
-	Min, Max time.Duration
-	Disabled []string // zones in which the TTL is limited, but nothing is cached
+// TTLLimits limits how long one kind of answers is cached. Clients get the result as the TTL of all records.
+type TTLLimits struct {
+	Min, Max      time.Duration
+	DisabledZones []string // zones in which the TTL is limited, but nothing is cached
 }
 
-// Limit returns the lifetime of an answer whose lowest TTL is ttl.
-func (l Lifetime) Limit(ttl time.Duration) time.Duration { return min(max(ttl, l.Min), l.Max) }
+// Clamp returns the lifetime of an answer whose lowest TTL is ttl.
+func (l TTLLimits) Clamp(ttl time.Duration) time.Duration { return min(max(ttl, l.Min), l.Max) }
 
 // Prefetch says when an answer is renewed before it expires.
 type Prefetch struct {
-	Hits    int           // it was used so often; 0: never
-	Gap     time.Duration // with no longer pause than this
-	Percent int           // and at most so much of its lifetime is left
+	MinHits        int           // it was used so often; 0: never
+	MaxHitInterval time.Duration // with no longer pause than this
+	Percent        int           // and at most so much of its lifetime is left
 }
 
-// Stale says how expired answers are used (RFC 8767).
-type Stale struct {
-	For            time.Duration // after they have expired; 0: not at all
-	Verify         bool          // clients get them only if no upstream answers; otherwise at once
-	Wait           time.Duration // with Verify, clients also get them after this time; 0: no limit
-	TTL            time.Duration
-	Recheck        time.Duration // pause after a failed attempt to get a new answer
-	PreferPositive bool          // an answer with records is not replaced by one without
+// ServeStale says how expired answers are used (RFC 8767).
+type ServeStale struct {
+	MaxAge          time.Duration // after they have expired; 0: not at all
+	Verify          bool          // clients get them only if no upstream answers; otherwise at once
+	VerifyTimeout   time.Duration // with Verify, clients also get them after this time; 0: no limit
+	TTL             time.Duration
+	RecheckInterval time.Duration // pause after a failed attempt to get a new answer
+	PreferPositive  bool          // an answer with records is not replaced by one without
 }
 
 // defaultCaching is for a Rule without a Caching. It changes no TTL; see defaultLifetime.
-var defaultCaching = Caching{
-	Zones:    []string{"."},
-	Failure:  time.Second, // the least that RFC 9520, 3.2, allows
-	Prefetch: Prefetch{Hits: 2, Gap: time.Minute, Percent: 10},
-	Stale: Stale{For: time.Hour, Verify: true, Wait: 1800 * time.Millisecond, TTL: 30 * time.Second, // RFC 8767, 4 and 5
-		Recheck: 5 * time.Second},
+var defaultCaching = CacheConfig{
+	Zones:      []string{"."},
+	FailureTTL: time.Second, // the least that RFC 9520, 3.2, allows
+	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, Percent: 10},
+	// RFC 8767, 4 and 5
+	ServeStale: ServeStale{MaxAge: time.Hour, Verify: true, VerifyTimeout: 1800 * time.Millisecond, TTL: 30 * time.Second,
+		RecheckInterval: 5 * time.Second},
 }
 
 const (
@@ -61,11 +62,11 @@ const (
 )
 
 // Covers reports whether the cache applies to a fully qualified name.
-func (c *Caching) Covers(name string) bool { return inZones(name, c.Zones) }
+func (c *CacheConfig) Covers(name string) bool { return inZones(name, c.Zones) }
 
-// Apply sets the TTLs of a message without an OPT record as CoreDNS's cache does. It returns how long the message may
-// be cached.
-func (c *Caching) Apply(m *dns.Msg) time.Duration {
+// ApplyTTLs sets the TTLs of a message without an OPT record as CoreDNS's cache does. It returns how long the message
+// may be cached.
+func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 	if c == &defaultCaching {
 		return defaultLifetime(m)
 	}
@@ -83,7 +84,7 @@ func (c *Caching) Apply(m *dns.Msg) time.Duration {
 	kind, cached := c.Success, true
 	switch {
 	case m.Rcode == dns.RcodeServerFailure || m.Rcode == dns.RcodeNotImplemented:
-		kind = Lifetime{Min: c.Failure, Max: c.Failure, Disabled: c.Denial.Disabled}
+		kind = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
 	case success && resolves(m):
 	case success && soa, m.Rcode == dns.RcodeNameError && empty:
 		kind, cached = c.Denial, soa
@@ -94,11 +95,11 @@ func (c *Caching) Apply(m *dns.Msg) time.Duration {
 	default:
 		lowest, cached = unknownTTL, false
 	}
-	lifetime := kind.Limit(lowest)
+	lifetime := kind.Clamp(lowest)
 	for _, rr := range records {
 		rr.Header().Ttl = uint32(lifetime / time.Second)
 	}
-	if !cached || inZones(name, kind.Disabled) {
+	if !cached || inZones(name, kind.DisabledZones) {
 		return 0
 	}
 	return lifetime
@@ -135,7 +136,7 @@ func resolves(m *dns.Msg) bool {
 // SOA record of a negative answer says (RFC 2308, 5). A message without either is not cached.
 func defaultLifetime(m *dns.Msg) time.Duration {
 	if !conclusive(m.Rcode) {
-		return defaultCaching.Failure
+		return defaultCaching.FailureTTL
 	}
 	seconds := uint32(math.MaxInt32)
 	for _, rr := range m.Answer {
@@ -154,7 +155,7 @@ func defaultLifetime(m *dns.Msg) time.Duration {
 }
 
 // prefetchWindow is the last part of an answer's lifetime, in which it may be renewed.
-func (c *Caching) prefetchWindow(lifetime time.Duration) time.Duration {
+func (c *CacheConfig) prefetchWindow(lifetime time.Duration) time.Duration {
 	window := lifetime / 100 * time.Duration(c.Prefetch.Percent)
 	if c == &defaultCaching {
 		return window

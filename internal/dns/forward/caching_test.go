@@ -13,9 +13,9 @@ import (
 var failing = mock{udp: dnstest.Rcode(mdns.RcodeServerFailure)}
 
 // cached is a Rule with `cache 30`, changed by a function.
-func cached(change func(*Caching)) Rule {
-	limits := Lifetime{Min: 5 * time.Second, Max: 30 * time.Second}
-	c := &Caching{Zones: []string{"."}, Success: limits, Denial: limits, Failure: 5 * time.Second}
+func cached(change func(*CacheConfig)) Rule {
+	limits := TTLLimits{Min: 5 * time.Second, Max: 30 * time.Second}
+	c := &CacheConfig{Zones: []string{"."}, Success: limits, Denial: limits, FailureTTL: 5 * time.Second}
 	change(c)
 	return Rule{Policy: Sequential, Cache: c}
 }
@@ -23,9 +23,9 @@ func cached(change func(*Caching)) Rule {
 func lasting(addr string) mock { return mock{udp: dnstest.Answering(addr, 600)} }
 
 func TestTheLifetimeAndTheTTLsOfEachKindOfAnswer(t *testing.T) {
-	c := &Caching{Zones: []string{"example"}, Failure: 7 * time.Second,
-		Success: Lifetime{Min: 3 * time.Second, Max: 30 * time.Second, Disabled: []string{"yes.example"}},
-		Denial:  Lifetime{Min: 10 * time.Second, Max: 20 * time.Second, Disabled: []string{"no.example"}}}
+	c := &CacheConfig{Zones: []string{"example"}, FailureTTL: 7 * time.Second,
+		Success: TTLLimits{Min: 3 * time.Second, Max: 30 * time.Second, DisabledZones: []string{"yes.example"}},
+		Denial:  TTLLimits{Min: 10 * time.Second, Max: 20 * time.Second, DisabledZones: []string{"no.example"}}}
 	const soa = "example. 600 SOA a. b. 1 1 1 1 1"
 	for _, k := range []struct {
 		name      string
@@ -65,7 +65,7 @@ func TestTheLifetimeAndTheTTLsOfEachKindOfAnswer(t *testing.T) {
 				m.Answer = append(m.Answer, rr)
 			}
 		}
-		if keep := c.Apply(m); keep != time.Duration(k.keep)*time.Second {
+		if keep := c.ApplyTTLs(m); keep != time.Duration(k.keep)*time.Second {
 			t.Errorf("%+v: cached for %s", k, keep)
 		}
 		for _, rr := range append(m.Answer, m.Ns...) {
@@ -79,7 +79,7 @@ func TestTheLifetimeAndTheTTLsOfEachKindOfAnswer(t *testing.T) {
 func TestTTLsCountDownUnlessTheyAreKept(t *testing.T) {
 	for keep, want := range map[bool]string{false: "192.0.2.1 20", true: "192.0.2.1 30"} {
 		simulate(t, want, func(s *simulation) {
-			p := s.pool(cached(func(c *Caching) { c.KeepTTL = keep }), lasting("192.0.2.1"))
+			p := s.pool(cached(func(c *CacheConfig) { c.KeepTTL = keep }), lasting("192.0.2.1"))
 			s.want(p, "a.example.", "192.0.2.1 30", 0)
 			time.Sleep(10 * time.Second)
 			s.want(p, "a.example.", want, 0)
@@ -92,27 +92,29 @@ func TestWhatClientsGetAfterAnAnswerHasExpired(t *testing.T) {
 	const old, fresh, hour, delay = "192.0.2.1 0", "192.0.2.2 30", time.Hour, time.Second
 	slow := mock{udp: late(delay, lasting("192.0.2.2").udp)}
 	for what, c := range map[string]struct {
-		stale       Stale
+		stale       ServeStale
 		upstream    mock
 		answer      string
 		after       time.Duration
 		later       string // two seconds after the answer
 		askedInFull int
 	}{
-		"not served":       {Stale{}, failing, "SERVFAIL", 0, "SERVFAIL", 2},
-		"too old":          {Stale{For: 30 * time.Second}, failing, "SERVFAIL", 0, "SERVFAIL", 2},
-		"at once":          {Stale{For: hour}, slow, old, 0, "192.0.2.2 29", 2},
-		"at once, failing": {Stale{For: hour}, failing, old, 0, old, 3},
-		"with a pause": {Stale{For: hour, TTL: 7 * time.Second, Recheck: time.Minute}, failing, "192.0.2.1 7", 0,
+		"not served":       {ServeStale{}, failing, "SERVFAIL", 0, "SERVFAIL", 2},
+		"too old":          {ServeStale{MaxAge: 30 * time.Second}, failing, "SERVFAIL", 0, "SERVFAIL", 2},
+		"at once":          {ServeStale{MaxAge: hour}, slow, old, 0, "192.0.2.2 29", 2},
+		"at once, failing": {ServeStale{MaxAge: hour}, failing, old, 0, old, 3},
+		"with a pause": {ServeStale{MaxAge: hour, TTL: 7 * time.Second, RecheckInterval: time.Minute},
+			failing, "192.0.2.1 7", 0,
 			"192.0.2.1 7", 2},
-		"verified":          {Stale{For: hour, Verify: true}, slow, fresh, delay, "192.0.2.2 28", 2},
-		"verified, failing": {Stale{For: hour, Verify: true}, failing, old, 0, old, 3},
-		"verified too late": {Stale{For: hour, Verify: true, Wait: delay / 2}, slow, old, delay / 2, "192.0.2.2 29", 2},
-		"denied":            {Stale{For: hour, Verify: true}, unknown, "NXDOMAIN", 0, "NXDOMAIN", 3},
-		"prefer_positive":   {Stale{For: hour, Verify: true, PreferPositive: true}, unknown, old, 0, old, 3},
+		"verified":          {ServeStale{MaxAge: hour, Verify: true}, slow, fresh, delay, "192.0.2.2 28", 2},
+		"verified, failing": {ServeStale{MaxAge: hour, Verify: true}, failing, old, 0, old, 3},
+		"verified too late": {ServeStale{MaxAge: hour, Verify: true, VerifyTimeout: delay / 2},
+			slow, old, delay / 2, "192.0.2.2 29", 2},
+		"denied":          {ServeStale{MaxAge: hour, Verify: true}, unknown, "NXDOMAIN", 0, "NXDOMAIN", 3},
+		"prefer_positive": {ServeStale{MaxAge: hour, Verify: true, PreferPositive: true}, unknown, old, 0, old, 3},
 	} {
 		simulate(t, what, func(s *simulation) {
-			p := s.pool(cached(func(caching *Caching) { caching.Stale = c.stale }), lasting("192.0.2.1"))
+			p := s.pool(cached(func(caching *CacheConfig) { caching.ServeStale = c.stale }), lasting("192.0.2.1"))
 			s.ask(p, "a.example.")
 			s.replace(0, c.upstream)
 			time.Sleep(time.Minute)
@@ -138,7 +140,7 @@ func TestPrefetchRenewsOnlyAnswersThatAreUsedOften(t *testing.T) {
 		"without answer": {Prefetch{3, time.Minute, 20}, failing, "192.0.2.1 6"},
 	} {
 		simulate(t, what, func(s *simulation) {
-			p := s.pool(cached(func(caching *Caching) { caching.Prefetch = c.prefetch }), lasting("192.0.2.1"))
+			p := s.pool(cached(func(caching *CacheConfig) { caching.Prefetch = c.prefetch }), lasting("192.0.2.1"))
 			s.ask(p, "a.example.")
 			s.replace(0, c.upstream)
 			for _, ttl := range []string{"22", "14", "6"} {

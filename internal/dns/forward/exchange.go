@@ -26,7 +26,7 @@ var errMalformed = errors.New("malformed message")
 
 // request is a question on its way to upstreams.
 type request struct {
-	Question
+	Query
 	overTCP     bool // the client has asked over TCP
 	edns        bool // with an OPT record
 	ad          bool // the client has set the AD bit
@@ -35,7 +35,7 @@ type request struct {
 }
 
 // accepts reports whether an answer ends the search. A client over TCP has no other way to get the rest.
-func (q request) accepts(a *Answer) bool { return !a.Partial || !q.overTCP }
+func (q request) accepts(a *Answer) bool { return !a.Truncated || !q.overTCP }
 
 // message returns the query with a random id. It has the AD bit, because the answer is shared with clients that want
 // to know (RFC 6840, 5.7). Some upstreams drop such queries, so a retry has the client's own bit.
@@ -139,7 +139,7 @@ func (u *upstream) overStream(ctx context.Context, q request, timeout time.Durat
 // dial opens a socket in the namespace from which the upstream can be reached. from may be zero.
 func (c Config) dial(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
 	ns := c.Netns
-	if slices.ContainsFunc(c.Cluster, func(p netip.Prefix) bool { return p.Contains(to.Addr().Unmap()) }) {
+	if slices.ContainsFunc(c.ClusterCIDRs, func(p netip.Prefix) bool { return p.Contains(to.Addr().Unmap()) }) {
 		ns = c.ClusterNetns
 	}
 	var d net.Dialer

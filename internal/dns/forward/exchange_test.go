@@ -58,13 +58,13 @@ func TestPoorUpstreams(t *testing.T) {
 				p, q, began := s.pool(Rule{Policy: policy}, c.mocks...), addressOf("a.example."), time.Now()
 				a := lookUp(p, c.client, q)
 				got := fmt.Sprint(mdns.RcodeToString[a.Rcode], " ", a.Answers)
-				if a.Partial {
+				if a.Truncated {
 					got += " TC"
 				}
 				if took := time.Since(began); got != c.want || took > c.within {
 					s.t.Errorf("got %s after %s, want %s within %s", got, took, c.want, c.within)
 				}
-				if a.Partial && p.Cached(q) != nil {
+				if a.Truncated && p.LookupCache(q) != nil {
 					s.t.Error("the partial answer is cached")
 				}
 			})

@@ -31,8 +31,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Question is what clients want to know. Equal questions have the same answer.
-type Question struct {
+// Query is what clients want to know. Equal questions have the same answer.
+type Query struct {
 	Name             string // wire format, in lower case
 	Type             uint16
 	DNSSEC           bool // with signatures (DO)
@@ -40,7 +40,7 @@ type Question struct {
 }
 
 // text returns the name as it is written.
-func (q Question) text() string {
+func (q Query) text() string {
 	name, _, _ := dns.UnpackDomainName([]byte(q.Name), 0) // the server has parsed it before
 	return name
 }
@@ -55,14 +55,14 @@ type Client struct {
 
 // Config is what a Forwarder needs.
 type Config struct {
-	Own    []netip.AddrPort // where this server listens; these are never upstreams
-	Netns  netns.NS         // namespace from which upstreams are asked
-	Server string           // name of this server in metrics
-	Log    *slog.Logger
+	ListenAddrs []netip.AddrPort // where this server listens; these are never upstreams
+	Netns       netns.NS         // namespace from which upstreams are asked
+	ServerLabel string           // name of this server in metrics
+	Log         *slog.Logger
 
-	// Cluster has the ranges of Services and pods, which may not be reachable from Netns. Upstreams in these ranges are
-	// asked from ClusterNetns.
-	Cluster      []netip.Prefix
+	// ClusterCIDRs has the ranges of Services and pods, which may not be reachable from Netns. Upstreams in these ranges
+	// are asked from ClusterNetns.
+	ClusterCIDRs []netip.Prefix
 	ClusterNetns netns.NS
 }
 
@@ -107,7 +107,7 @@ type waiter struct {
 func New(cfg Config) *Forwarder {
 	f := &Forwarder{cfg: cfg, dial: cfg.dial, lookups: map[lookupKey]*lookup{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
-	f.metrics = newMetrics(cfg.Server, &f.cache)
+	f.metrics = newMetrics(cfg.ServerLabel, &f.cache)
 	return f
 }
 
@@ -127,8 +127,8 @@ func (f *Forwarder) Close() {
 // ClearCache removes all answers, because new upstreams may answer differently.
 func (f *Forwarder) ClearCache() { f.cache.clear() }
 
-// Cached returns the answer in the cache, or nil. It renews answers that are often used before they expire.
-func (p *Pool) Cached(q Question) *Answer {
+// LookupCache returns the answer in the cache, or nil. It renews answers that are often used before they expire.
+func (p *Pool) LookupCache(q Query) *Answer {
 	f := p.f
 	if len(p.caching.Zones) == 0 {
 		return nil
@@ -149,8 +149,8 @@ func (p *Pool) Cached(q Question) *Answer {
 	return a
 }
 
-// Ask looks up the answer for a client, and then calls deliver once, possibly before Ask returns.
-func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
+// Resolve looks up the answer for a client, and then calls deliver once, possibly before Ask returns.
+func (p *Pool) Resolve(q Query, client Client, deliver func(*Answer)) {
 	f := p.f
 	f.mu.Lock()
 	l := f.lookups[lookupKey{key{q, p}, client.TCP}]
@@ -167,7 +167,7 @@ func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
 	if now == nil {
 		p.usage.addWaiters(client.Addr, 1)
 		if l == nil {
-			l = f.start(p, request{Question: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
+			l = f.start(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
 		}
 		l.waiting = append(l.waiting, waiter{client.Addr, deliver})
 	}
@@ -177,8 +177,8 @@ func (p *Pool) Ask(q Question, client Client, deliver func(*Answer)) {
 	}
 }
 
-// Waiting returns the number of clients' questions that wait for an answer.
-func (f *Forwarder) Waiting() (n int) {
+// PendingQueries returns the number of clients' questions that wait for an answer.
+func (f *Forwarder) PendingQueries() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, l := range f.lookups {
@@ -188,19 +188,19 @@ func (f *Forwarder) Waiting() (n int) {
 }
 
 // renew refreshes a cached answer if the limits allow it.
-func (f *Forwarder) renew(p *Pool, q Question) {
+func (f *Forwarder) renew(p *Pool, q Query) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.lookups[lookupKey{key: key{q, p}}] == nil && p.usage.lookups < (p.maxLookups()+1)/2 && !f.ended {
 		f.metrics.renewed.Inc()
-		f.start(p, request{Question: q, edns: true, ad: true})
+		f.start(p, request{Query: q, edns: true, ad: true})
 	}
 }
 
 // start begins a lookup. f.mu is held.
 func (f *Forwarder) start(p *Pool, q request) *lookup {
 	l := new(lookup)
-	f.lookups[lookupKey{key{q.Question, p}, q.overTCP}] = l
+	f.lookups[lookupKey{key{q.Query, p}, q.overTCP}] = l
 	p.usage.lookups++
 	f.wg.Go(func() { f.run(l, p, q) })
 	return l
@@ -209,9 +209,9 @@ func (f *Forwarder) start(p *Pool, q request) *lookup {
 // run asks the upstreams and answers every client that waits. If the settings allow it, clients get a stale answer when
 // no upstream answers, or when they have waited for long.
 func (f *Forwarder) run(l *lookup, p *Pool, q request) {
-	k := key{q.Question, p}
-	if old := f.cache.stale(k, time.Now()); old != nil && p.caching.Stale.Wait > 0 {
-		late := time.AfterFunc(p.caching.Stale.Wait, func() {
+	k := key{q.Query, p}
+	if old := f.cache.stale(k, time.Now()); old != nil && p.caching.ServeStale.VerifyTimeout > 0 {
+		late := time.AfterFunc(p.caching.ServeStale.VerifyTimeout, func() {
 			f.mu.Lock()
 			l.overdue = old
 			f.mu.Unlock()
@@ -221,8 +221,8 @@ func (f *Forwarder) run(l *lookup, p *Pool, q request) {
 	}
 	a := p.resolve(f.ctx, q)
 	if a == nil {
-		a = failure(q.Question, p.caching)
-	} else if a.Partial && a.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
+		a = failure(q.Query, p.caching)
+	} else if a.Truncated && a.Answers == 0 && q.overTCP { // over TCP, a client would take it for NODATA
 		a = &Answer{Rcode: dns.RcodeServerFailure}
 	}
 	a = f.cache.put(k, a, time.Now())

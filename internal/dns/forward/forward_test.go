@@ -112,7 +112,8 @@ func TestAnUpstreamThatFailsIsNotAskedFirstAgain(t *testing.T) {
 
 func TestResolvConfIsFollowed(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
-	p := &Pool{f: New(Config{Log: discard, Own: []netip.AddrPort{netip.MustParseAddrPort("10.96.0.10:53")}}), rule: Rule{ResolvConf: file}}
+	p := &Pool{f: New(Config{Log: discard, ListenAddrs: []netip.AddrPort{netip.MustParseAddrPort("10.96.0.10:53")}}),
+		rule: Rule{ResolvConf: file}}
 	p.list.Store(new([]*upstream))
 	steps := []struct{ contents, want string }{
 		{"nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch lan\n", "[127.0.0.53:53]"},

@@ -23,11 +23,11 @@ func start(t testing.TB, r Rule) (p *Pool, at string) {
 		if err != nil {
 			panic(err)
 		}
-		q, answer := Question{Name: string(name[:n]), Type: m.Question[0].Qtype}, make(chan *Answer, 1)
-		if a := p.Cached(q); a != nil {
+		q, answer := Query{Name: string(name[:n]), Type: m.Question[0].Qtype}, make(chan *Answer, 1)
+		if a := p.LookupCache(q); a != nil {
 			answer <- a
 		} else {
-			p.Ask(q, Client{Addr: netip.MustParseAddrPort(w.RemoteAddr().String()).Addr()},
+			p.Resolve(q, Client{Addr: netip.MustParseAddrPort(w.RemoteAddr().String()).Addr()},
 				func(a *Answer) { answer <- a })
 		}
 		a := <-answer

@@ -25,7 +25,7 @@ const (
 // question only if the one before has failed. It returns nil if none has answered.
 func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 	list, retries := p.listed(), &p.rule.Retries
-	attempts := cmp.Or(retries.Attempts, 2*len(list)) // if negative, it never reaches 0
+	attempts := cmp.Or(retries.MaxAttempts, 2*len(list)) // if negative, it never reaches 0
 	failovers, skipped := 0, 0
 	deadline := time.Now().Add(lastStart)
 	var partial *Answer
@@ -57,7 +57,7 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			attempts--
 			continue
 		}
-		if failovers++; failovers == len(list) || !slices.Contains(retries.Failover, a.Rcode) {
+		if failovers++; failovers == len(list) || !slices.Contains(retries.FailoverRcodes, a.Rcode) {
 			return a
 		}
 	}
@@ -89,8 +89,8 @@ func (p *Pool) checkHealth(u *upstream) {
 		return
 	}
 	name := make([]byte, 256)
-	n, _ := dns.PackDomainName(dns.Fqdn(retries.CheckDomain), name, 0, nil, false)
-	q := request{Question: Question{Name: string(name[:n]), Type: dns.TypeNS}, noRecursion: retries.CheckNoRec,
+	n, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
+	q := request{Query: Query{Name: string(name[:n]), Type: dns.TypeNS}, noRecursion: retries.HealthCheckNoRec,
 		again: true}
 	p.f.pools.Go(func() { // Close waits for the pools only after the caller's lookup has ended
 		defer u.checking.Store(false)
@@ -104,7 +104,7 @@ func (p *Pool) checkHealth(u *upstream) {
 			}
 			u.failedChecks.Add(1)
 			p.f.metrics.failedCheck(u)
-			_ = wake.Sleep(p.ctx, max(cmp.Or(retries.CheckEvery, defaultCheckEvery), minPause))
+			_ = wake.Sleep(p.ctx, max(cmp.Or(retries.HealthCheckInterval, defaultCheckEvery), minPause))
 		}
 	})
 }

@@ -20,15 +20,15 @@ var (
 	unknown  = mock{udp: dnstest.Rcode(mdns.RcodeNameError)}
 	refusing = mock{udp: dnstest.Rcode(mdns.RcodeRefused)}
 	silent   = mock{udp: dnstest.Silent}
-	noCache  = new(Caching)
+	noCache  = new(CacheConfig)
 )
 
-func sequential(r Retries) Rule { return Rule{Policy: Sequential, Retries: r, Cache: noCache} }
+func sequential(r RetryConfig) Rule { return Rule{Policy: Sequential, Retries: r, Cache: noCache} }
 
 func TestSequentialShowsNoNameToTheSecondUpstreamWhileTheFirstIsSlow(t *testing.T) {
 	for _, slow := range []time.Duration{30 * time.Millisecond, 1900 * time.Millisecond} {
 		simulate(t, slow.String(), func(s *simulation) {
-			p := s.pool(sequential(Retries{}), mock{udp: late(slow, first.udp)}, unknown)
+			p := s.pool(sequential(RetryConfig{}), mock{udp: late(slow, first.udp)}, unknown)
 			for i := range 10 {
 				s.want(p, fmt.Sprintf("n%d.corp.example.", i), "192.0.2.1 0", slow)
 			}
@@ -60,27 +60,28 @@ func TestRoundRobinAndRandomAskOneUpstreamEvenIfItIsSlow(t *testing.T) {
 }
 
 func TestWhenTheNextUpstreamIsAsked(t *testing.T) {
-	failover := Retries{Failover: []int{mdns.RcodeRefused, mdns.RcodeNameError}}
+	failover := RetryConfig{FailoverRcodes: []int{mdns.RcodeRefused, mdns.RcodeNameError}}
 	for what, c := range map[string]struct {
-		retries Retries
+		retries RetryConfig
 		mocks   []mock
 		answer  string
 		after   time.Duration
 		asked   []int
 	}{
-		"not after an error code": {Retries{}, []mock{refusing, second}, "REFUSED", 0, []int{0}},
+		"not after an error code": {RetryConfig{}, []mock{refusing, second}, "REFUSED", 0, []int{0}},
 		"after a failover code":   {failover, []mock{refusing, unknown, second}, "192.0.2.2 0", 0, []int{0, 1, 2}},
 		"not after the last one":  {failover, []mock{refusing, unknown}, "NXDOMAIN", 0, []int{0, 1}},
-		"after one that is off":   {Retries{}, []mock{{}, second}, "192.0.2.2 0", 0, []int{1}},
-		"after two seconds":       {Retries{}, []mock{silent, second}, "192.0.2.2 0", patience, []int{0, 1}},
-		"after read_timeout": {Retries{Timeout: time.Millisecond}, []mock{silent, second}, "192.0.2.2 0",
+		"after one that is off":   {RetryConfig{}, []mock{{}, second}, "192.0.2.2 0", 0, []int{1}},
+		"after two seconds":       {RetryConfig{}, []mock{silent, second}, "192.0.2.2 0", patience, []int{0, 1}},
+		"after read_timeout": {RetryConfig{Timeout: time.Millisecond}, []mock{silent, second}, "192.0.2.2 0",
 			time.Millisecond, []int{0, 1}},
-		"not within read_timeout": {Retries{Timeout: time.Minute}, []mock{{udp: late(2*budget, first.udp)}, second},
+		"not within read_timeout": {RetryConfig{Timeout: time.Minute}, []mock{{udp: late(2*budget, first.udp)}, second},
 			"192.0.2.1 0", 2 * budget, []int{0}},
-		"twice each": {Retries{Timeout: time.Millisecond}, []mock{silent, silent}, "SERVFAIL",
+		"twice each": {RetryConfig{Timeout: time.Millisecond}, []mock{silent, silent}, "SERVFAIL",
 			4*time.Millisecond + minPause, []int{0, 1, 0, 1}},
-		"not after max_connect_attempts": {Retries{Attempts: 1}, []mock{silent, second}, "SERVFAIL", patience, []int{0}},
-		"until the time is over": {Retries{Attempts: -1, MaxFails: -1}, []mock{silent}, "SERVFAIL",
+		"not after max_connect_attempts": {RetryConfig{MaxAttempts: 1}, []mock{silent, second},
+			"SERVFAIL", patience, []int{0}},
+		"until the time is over": {RetryConfig{MaxAttempts: -1, MaxFails: -1}, []mock{silent}, "SERVFAIL",
 			3*patience + 2*minPause, []int{0, 0, 0}},
 	} {
 		simulate(t, what, func(s *simulation) {
@@ -92,7 +93,8 @@ func TestWhenTheNextUpstreamIsAsked(t *testing.T) {
 
 func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 	simulate(t, "skipped until it answers", func(s *simulation) {
-		p := s.pool(sequential(Retries{CheckEvery: time.Minute, CheckDomain: "corp.example", CheckNoRec: true}),
+		p := s.pool(sequential(RetryConfig{HealthCheckInterval: time.Minute, HealthCheckDomain: "corp.example",
+			HealthCheckNoRec: true}),
 			silent, second)
 		for range 3 { // after 0, 1 and 2 failed checks
 			s.want(p, "a.example.", "192.0.2.2 0", patience)
@@ -110,7 +112,7 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 		}
 	})
 	simulate(t, "not for names that it does not answer", func(s *simulation) {
-		p := s.pool(sequential(Retries{}), mock{udp: func(w mdns.ResponseWriter, q *mdns.Msg) {
+		p := s.pool(sequential(RetryConfig{}), mock{udp: func(w mdns.ResponseWriter, q *mdns.Msg) {
 			if q.Question[0].Name != "lame.example." {
 				first.udp(w, q)
 			}
@@ -121,15 +123,15 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 		s.want(p, "a.example.", "192.0.2.1 0", 0)
 	})
 	for what, c := range map[string]struct {
-		retries Retries
+		retries RetryConfig
 		mocks   []mock
 		answer  string
 		after   time.Duration
 	}{
-		"never with max_fails 0":    {Retries{MaxFails: -1}, []mock{silent, second}, "192.0.2.2 0", patience},
-		"not before max_fails":      {Retries{MaxFails: 1000}, []mock{silent, second}, "192.0.2.2 0", patience},
-		"one is asked if all are":   {Retries{}, []mock{silent, silent}, "SERVFAIL", patience},
-		"none is asked if failfast": {Retries{FailFast: true}, []mock{silent, silent}, "SERVFAIL", 0},
+		"never with max_fails 0":    {RetryConfig{MaxFails: -1}, []mock{silent, second}, "192.0.2.2 0", patience},
+		"not before max_fails":      {RetryConfig{MaxFails: 1000}, []mock{silent, second}, "192.0.2.2 0", patience},
+		"one is asked if all are":   {RetryConfig{}, []mock{silent, silent}, "SERVFAIL", patience},
+		"none is asked if failfast": {RetryConfig{FailFast: true}, []mock{silent, silent}, "SERVFAIL", 0},
 	} {
 		simulate(t, what, func(s *simulation) {
 			p := s.pool(sequential(c.retries), c.mocks...)
@@ -142,10 +144,10 @@ func TestHealthChecksDecideWhetherAnUpstreamIsSkipped(t *testing.T) {
 
 func TestNextPassesAQuestionToTheNextRuleThatHandlesIt(t *testing.T) {
 	simulate(t, "", func(s *simulation) {
-		top := s.pool(Rule{Zone: ".", Next: []int{mdns.RcodeNameError}}, unknown)
+		top := s.pool(Rule{Zone: ".", NextRcodes: []int{mdns.RcodeNameError}}, unknown)
 		corp := s.pool(Rule{Zone: "corp.example", Except: []string{"lab.corp.example"}}, first)
 		example := s.pool(Rule{Zone: "example", NextOnNoData: true}, mock{udp: dnstest.Rcode(mdns.RcodeSuccess)})
-		last := s.pool(Rule{Zone: "lab.corp.example", Next: []int{mdns.RcodeNameError}}, unknown)
+		last := s.pool(Rule{Zone: "lab.corp.example", NextRcodes: []int{mdns.RcodeNameError}}, unknown)
 		top.SetNext(corp)
 		corp.SetNext(example)
 		example.SetNext(last)
@@ -155,12 +157,12 @@ func TestNextPassesAQuestionToTheNextRuleThatHandlesIt(t *testing.T) {
 		s.wantAsked(0, 1, 0, 2, 3, 0)
 	})
 	simulate(t, "not without an answer", func(s *simulation) {
-		top := s.pool(Rule{Zone: ".", Next: []int{mdns.RcodeServerFailure}}, mock{})
+		top := s.pool(Rule{Zone: ".", NextRcodes: []int{mdns.RcodeServerFailure}}, mock{})
 		top.SetNext(s.pool(Rule{Zone: "."}, second))
 		s.want(top, "a.example.", "SERVFAIL", 0)
 	})
 	simulate(t, "within its max_concurrent", func(s *simulation) {
-		top := s.pool(Rule{Zone: ".", Next: []int{mdns.RcodeNameError}}, unknown)
+		top := s.pool(Rule{Zone: ".", NextRcodes: []int{mdns.RcodeNameError}}, unknown)
 		top.SetNext(s.pool(Rule{Zone: ".", MaxConcurrent: 1}, mock{udp: late(time.Second/2, second.udp)}))
 		go s.ask(top, "a.example.")
 		time.Sleep(time.Millisecond)
@@ -182,9 +184,9 @@ func TestTheTransportIsThatOfTheClientUnlessTheRuleSaysOtherwise(t *testing.T) {
 		"TCP":                     {Rule{}, both, true, "192.0.2.2 0"},
 		"TCP to a server for UDP": {Rule{}, first, true, "192.0.2.1 0"},
 		"prefer_udp":              {Rule{PreferUDP: true}, both, true, "192.0.2.1 0"},
-		"force_tcp":               {Rule{TCP: true, PreferUDP: true}, both, false, "192.0.2.2 0"},
-		"force_tcp, never UDP":    {Rule{TCP: true}, first, false, "SERVFAIL"},
-		"TLS, never UDP":          {Rule{TLS: map[netip.AddrPort]TLS{mockAddr(0): {}}}, first, true, "SERVFAIL"},
+		"force_tcp":               {Rule{ForceTCP: true, PreferUDP: true}, both, false, "192.0.2.2 0"},
+		"force_tcp, never UDP":    {Rule{ForceTCP: true}, first, false, "SERVFAIL"},
+		"TLS, never UDP":          {Rule{TLS: map[netip.AddrPort]TLSConfig{mockAddr(0): {}}}, first, true, "SERVFAIL"},
 	} {
 		simulate(t, what, func(s *simulation) {
 			if got, _ := s.askAs(Client{TCP: c.tcp}, s.pool(c.rule, c.mock), "a.example."); got != c.want {
@@ -195,10 +197,10 @@ func TestTheTransportIsThatOfTheClientUnlessTheRuleSaysOtherwise(t *testing.T) {
 }
 
 func TestConnectionsAreKeptAsLongAsTheRuleSays(t *testing.T) {
-	for reuse, want := range map[Reuse]int{{}: 0, {IdleFor: time.Second}: 6, {IdleFor: -1}: 6,
+	for reuse, want := range map[ConnReuse]int{{}: 0, {IdleTimeout: time.Second}: 6, {IdleTimeout: -1}: 6,
 		{MaxAge: 5 * time.Second}: 2} {
 		simulate(t, fmt.Sprint(reuse), func(s *simulation) {
-			p := s.pool(Rule{TCP: true, Reuse: reuse}, mock{tcp: first.udp})
+			p := s.pool(Rule{ForceTCP: true, ConnReuse: reuse}, mock{tcp: first.udp})
 			s.want(p, "a.example.", "192.0.2.1 0", 0) // and the probe for loops
 			before := s.opened
 			for range 6 {
@@ -211,7 +213,7 @@ func TestConnectionsAreKeptAsLongAsTheRuleSays(t *testing.T) {
 		})
 	}
 	simulate(t, "max_idle_conns", func(s *simulation) {
-		p := s.pool(Rule{TCP: true, Reuse: Reuse{MaxIdle: 3}}, mock{tcp: late(time.Millisecond, first.udp)})
+		p := s.pool(Rule{ForceTCP: true, ConnReuse: ConnReuse{MaxIdle: 3}}, mock{tcp: late(time.Millisecond, first.udp)})
 		for i := range 10 {
 			go s.ask(p, fmt.Sprintf("n%d.example.", i))
 		}
@@ -232,7 +234,7 @@ func TestTheUpstreamsOfResolvConfTakeTheirPlaceInTheList(t *testing.T) {
 		t.Fatal(err)
 	}
 	simulate(t, "", func(s *simulation) {
-		p := s.pool(Rule{Upstreams: []netip.AddrPort{mockAddr(0), mockAddr(2)}, ResolvConf: file, ResolvConfAt: 1})
+		p := s.pool(Rule{Upstreams: []netip.AddrPort{mockAddr(0), mockAddr(2)}, ResolvConf: file, ResolvConfIndex: 1})
 		var got []netip.AddrPort
 		for _, u := range p.listed() {
 			got = append(got, u.addr)

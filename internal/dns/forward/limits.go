@@ -65,7 +65,7 @@ func (p *Pool) rejectLookup() *Answer {
 
 func (p *Pool) reject(rcode int, limit string) *Answer {
 	p.f.metrics.rejected.Inc()
-	return &Answer{Rcode: rcode, Limit: limit + " in the forward for " + p.rule.String()}
+	return &Answer{Rcode: rcode, ExceededLimit: limit + " in the forward for " + p.rule.String()}
 }
 
 // enter counts a lookup that an earlier Rule passes on to p, if the limit of p allows it.

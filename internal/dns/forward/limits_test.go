@@ -15,14 +15,14 @@ func pod(n int) Client { return Client{Addr: netip.AddrFrom4([4]byte{10, 244, 0,
 func burst(p *Pool, client Client, n, names int) func() map[string]int {
 	answers := make(chan *Answer, n)
 	for i := range n {
-		p.Ask(addressOf(fmt.Sprintf("n%d.%x.example.", i%names, client.Addr.AsSlice())), client,
+		p.Resolve(addressOf(fmt.Sprintf("n%d.%x.example.", i%names, client.Addr.AsSlice())), client,
 			func(a *Answer) { answers <- a })
 	}
 	return func() map[string]int {
 		counts := map[string]int{}
 		for range n {
 			a := <-answers
-			counts[mdns.RcodeToString[a.Rcode]+" "+a.Limit]++
+			counts[mdns.RcodeToString[a.Rcode]+" "+a.ExceededLimit]++
 		}
 		return counts
 	}

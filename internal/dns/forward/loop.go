@@ -27,7 +27,7 @@ func (f *Forwarder) probe(ctx context.Context, u *upstream, zone string) {
 	defer f.probes.Delete(name)
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	_, err := u.ask(ctx, request{Question: Question{Name: name, Type: mdns.TypeHINFO}}, 0)
+	_, err := u.ask(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, 0)
 	switch was := u.loop.Load(); {
 	case back.Load() && !was:
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
@@ -39,9 +39,9 @@ func (f *Forwarder) probe(ctx context.Context, u *upstream, zone string) {
 	}
 }
 
-// CameBack must be called for every question of type HINFO. It reports whether the question is one of our own probes,
+// DetectLoop must be called for every question of type HINFO. It reports whether the question is one of our own probes,
 // which an upstream has sent back.
-func (f *Forwarder) CameBack(name []byte) bool {
+func (f *Forwarder) DetectLoop(name []byte) bool {
 	back, ok := f.probes.Load(string(name))
 	if ok {
 		back.(*atomic.Bool).Store(true)

@@ -23,7 +23,7 @@ const (
 type Pool struct {
 	f       *Forwarder
 	rule    Rule
-	caching *Caching
+	caching *CacheConfig
 	next    *Pool           // of the next Rule in the server block; may be nil
 	ctx     context.Context // ends with Close
 	close   context.CancelFunc
@@ -69,7 +69,7 @@ func (p *Pool) load() {
 		if slices.Contains(addrs[:i], a) {
 			continue
 		}
-		if slices.Contains(p.f.cfg.Own, a) && !p.rule.MayLeadBack {
+		if slices.Contains(p.f.cfg.ListenAddrs, a) && !p.rule.AllowLoop {
 			p.f.cfg.Log.Warn("dns: an upstream is this server itself, so it is not used", "upstream", a)
 			continue
 		}
@@ -94,11 +94,11 @@ func (p *Pool) addrs() (addrs []netip.AddrPort, changed bool) {
 		return nil, false
 	}
 	p.contents = append([]byte{}, b...)
-	return slices.Insert(slices.Clone(p.rule.Upstreams), p.rule.ResolvConfAt, Nameservers(b)...), true
+	return slices.Insert(slices.Clone(p.rule.Upstreams), p.rule.ResolvConfIndex, ParseNameservers(b)...), true
 }
 
-// Nameservers are the resolvers of a resolv.conf.
-func Nameservers(b []byte) (out []netip.AddrPort) {
+// ParseNameservers are the resolvers of a resolv.conf.
+func ParseNameservers(b []byte) (out []netip.AddrPort) {
 	c, err := dns.ClientConfigFromReader(bytes.NewReader(bytes.TrimPrefix(b, []byte("\ufeff"))))
 	if err != nil {
 		return nil
@@ -136,7 +136,7 @@ func (p *Pool) watch(ctx context.Context) {
 				}
 			}
 		case u := <-p.suspects:
-			if !p.rule.MayLeadBack {
+			if !p.rule.AllowLoop {
 				p.f.probe(ctx, u, p.rule.apex())
 			}
 		}
@@ -151,8 +151,9 @@ func (p *Pool) suspect(u *upstream) {
 	}
 }
 
-// Usable reports whether there is an upstream to ask, leaving out those that send questions back to this server.
-func (p *Pool) Usable() bool {
+// HasUsableUpstream reports whether there is an upstream to ask, leaving out those that send questions back to this
+// server.
+func (p *Pool) HasUsableUpstream() bool {
 	return slices.ContainsFunc(*p.list.Load(), func(u *upstream) bool { return !u.loop.Load() })
 }
 

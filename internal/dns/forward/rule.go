@@ -15,37 +15,37 @@ import (
 // Rule says which upstreams are asked about the names in a zone: "." for all names, or a stub domain such as
 // "corp.example". It is a `forward` line of a Corefile.
 type Rule struct {
-	Server       string // zone of its server block; "": the one of all names
-	Zone         string
-	Except       []string         // zones in Zone to which this does not apply
-	Upstreams    []netip.AddrPort // in order of preference
-	ResolvConf   string           // file with more upstreams; may be empty
-	ResolvConfAt int              // index in Upstreams before which those of the file belong
-	MayLeadBack  bool             // an upstream may be this server, or ask it: that is not taken for a loop
+	ServerZone      string // zone of its server block; "": the one of all names
+	Zone            string
+	Except          []string         // zones in Zone to which this does not apply
+	Upstreams       []netip.AddrPort // in order of preference
+	ResolvConf      string           // file with more upstreams; may be empty
+	ResolvConfIndex int              // index in Upstreams before which those of the file belong
+	AllowLoop       bool             // an upstream may be this server, or ask it: that is not taken for a loop
 
-	TCP       bool                   // asked over TCP only
-	PreferUDP bool                   // asked over UDP first, even if the client has asked over TCP
-	TLS       map[netip.AddrPort]TLS // the upstreams that are asked over TLS only
-	Source    netip.Addr             // of questions; zero: the kernel chooses
-	Reuse     Reuse
+	ForceTCP   bool                         // asked over TCP only
+	PreferUDP  bool                         // asked over UDP first, even if the client has asked over TCP
+	TLS        map[netip.AddrPort]TLSConfig // the upstreams that are asked over TLS only
+	SourceAddr netip.Addr                   // of questions; zero: the kernel chooses
+	ConnReuse  ConnReuse
 
 	Policy  Policy
-	Retries Retries // for all policies but Fastest
+	Retries RetryConfig // for all policies but Fastest
 	// MaxConcurrent limits the different questions in progress; more get REFUSED. 0: the limit is 1000, and more get
 	// SERVFAIL.
 	MaxConcurrent int
 
-	Next         []int // response codes after which the next Rule of the server block is asked
+	NextRcodes   []int // response codes after which the next Rule of the server block is asked
 	NextOnNoData bool  // the same after an answer without records
 
-	Cache *Caching // of its server block; nil: the cache of a server without a Corefile
+	Cache *CacheConfig // of its server block; nil: the cache of a server without a Corefile
 }
 
 // String names the zone in messages.
 func (r Rule) String() string {
 	zone := r.Zone
 	if zone == "." {
-		zone = cmp.Or(r.Server, ".")
+		zone = cmp.Or(r.ServerZone, ".")
 	}
 	if zone == "." {
 		return "all other names"
@@ -55,7 +55,7 @@ func (r Rule) String() string {
 
 // apex is the narrower one of the rule's zone and that of its server block, fully qualified.
 func (r *Rule) apex() string {
-	zone, server := dns.Fqdn(r.Zone), dns.Fqdn(r.Server)
+	zone, server := dns.Fqdn(r.Zone), dns.Fqdn(r.ServerZone)
 	if dns.IsSubDomain(zone, server) {
 		return server
 	}
@@ -71,7 +71,7 @@ func (r *Rule) handles(name string) bool {
 
 // passesOn reports whether the next Rule is asked after an answer.
 func (r *Rule) passesOn(a *Answer) bool {
-	return slices.Contains(r.Next, a.Rcode) || r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0
+	return slices.Contains(r.NextRcodes, a.Rcode) || r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0
 }
 
 func inZones(name string, zones []string) bool {
@@ -90,29 +90,30 @@ const (
 	Random
 )
 
-// Retries says when the next upstream is asked, and when an upstream is skipped. The zero value has CoreDNS's defaults.
-type Retries struct {
-	Timeout  time.Duration // for one answer; 0: 2 seconds
-	Attempts int           // without an answer, for one question; 0: two for each upstream; negative: no limit
-	Failover []int         // response codes after which the next upstream is asked
+// RetryConfig says when the next upstream is asked, and when an upstream is skipped. The zero value has CoreDNS's
+// defaults.
+type RetryConfig struct {
+	Timeout        time.Duration // for one answer; 0: 2 seconds
+	MaxAttempts    int           // without an answer, for one question; 0: two for each upstream; negative: no limit
+	FailoverRcodes []int         // response codes after which the next upstream is asked
 
-	MaxFails    int           // an upstream is skipped after more failed health checks; 0: 2; negative: never
-	FailFast    bool          // if all are skipped, the question fails; otherwise a random one is asked
-	CheckEvery  time.Duration // pause between health checks; 0: half a second
-	CheckDomain string        // name that health checks ask for; "": the root
-	CheckNoRec  bool          // health checks do not ask for recursion
+	MaxFails            int           // an upstream is skipped after more failed health checks; 0: 2; negative: never
+	FailFast            bool          // if all are skipped, the question fails; otherwise a random one is asked
+	HealthCheckInterval time.Duration // pause between health checks; 0: half a second
+	HealthCheckDomain   string        // name that health checks ask for; "": the root
+	HealthCheckNoRec    bool          // health checks do not ask for recursion
 }
 
-// Reuse limits the connections over TCP and TLS that are kept for the next question.
-type Reuse struct {
-	IdleFor time.Duration // 0: 10 seconds; negative: none is kept
-	MaxAge  time.Duration // 0: no limit
-	MaxIdle int           // for each upstream; 0: 8
+// ConnReuse limits the connections over TCP and TLS that are kept for the next question.
+type ConnReuse struct {
+	IdleTimeout time.Duration // 0: 10 seconds; negative: none is kept
+	MaxAge      time.Duration // 0: no limit
+	MaxIdle     int           // for each upstream; 0: 8
 }
 
-// TLS has the settings for an upstream that is asked over TLS (RFC 7858).
-type TLS struct {
+// TLSConfig has the settings for an upstream that is asked over TLS (RFC 7858).
+type TLSConfig struct {
 	ServerName   string            // in its certificate; "": its address
-	Roots        *x509.CertPool    // certificate authorities; nil: those that the machine trusts
+	RootCAs      *x509.CertPool    // certificate authorities; nil: those that the machine trusts
 	Certificates []tls.Certificate // of this client
 }

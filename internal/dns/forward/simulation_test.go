@@ -47,12 +47,12 @@ func mockAddr(i int) netip.AddrPort {
 }
 
 // certificate returns the settings of both ends of a connection over TLS.
-func certificate(t *testing.T) (server *tls.Config, client TLS) {
+func certificate(t *testing.T) (server *tls.Config, client TLSConfig) {
 	t.Helper()
 	web := httptest.NewTLSServer(nil)
 	defer web.Close()
-	client = TLS{ServerName: "example.com", Roots: x509.NewCertPool()}
-	client.Roots.AddCert(web.Certificate())
+	client = TLSConfig{ServerName: "example.com", RootCAs: x509.NewCertPool()}
+	client.RootCAs.AddCert(web.Certificate())
 	return &tls.Config{Certificates: web.TLS.Certificates, SessionTicketsDisabled: true}, client
 }
 
@@ -154,19 +154,19 @@ func (s *simulation) ask(p *Pool, name string) (string, time.Duration) {
 }
 
 // lookUp asks the cache, and then the upstreams.
-func lookUp(p *Pool, client Client, q Question) *Answer {
-	if a := p.Cached(q); a != nil {
+func lookUp(p *Pool, client Client, q Query) *Answer {
+	if a := p.LookupCache(q); a != nil {
 		return a
 	}
 	answer := make(chan *Answer, 1)
-	p.Ask(q, client, func(a *Answer) { answer <- a })
+	p.Resolve(q, client, func(a *Answer) { answer <- a })
 	return <-answer
 }
 
-func addressOf(name string) Question {
+func addressOf(name string) Query {
 	wire := make([]byte, 255)
 	n, _ := mdns.PackDomainName(name, wire, 0, nil, false)
-	return Question{Name: string(wire[:n]), Type: mdns.TypeA}
+	return Query{Name: string(wire[:n]), Type: mdns.TypeA}
 }
 
 func (s *simulation) askAs(client Client, p *Pool, name string) (string, time.Duration) {

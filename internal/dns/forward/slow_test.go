@@ -35,13 +35,13 @@ func TestASlowUpstreamAnswersAsLongAsAQuestionMayTake(t *testing.T) {
 	good := dnstest.Answering("192.0.2.1", 60)
 	answer := mock{udp: late(slow, good)}
 	server, client := certificate(t)
-	secure := Rule{TLS: map[netip.AddrPort]TLS{mockAddr(0): client}}
+	secure := Rule{TLS: map[netip.AddrPort]TLSConfig{mockAddr(0): client}}
 	for what, c := range map[string]struct {
 		rule  Rule
 		mocks []mock
 	}{
 		"alone":                  {Rule{}, []mock{answer}},
-		"over TCP":               {Rule{TCP: true}, []mock{{tcp: answer.udp}}},
+		"over TCP":               {Rule{ForceTCP: true}, []mock{{tcp: answer.udp}}},
 		"over TLS":               {secure, []mock{{tcp: answer.udp, tls: server}}},
 		"truncated":              {Rule{}, []mock{{udp: late(slow, truncated), tcp: good}}},
 		"before a silent one":    {Rule{}, []mock{answer, silent}},

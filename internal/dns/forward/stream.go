@@ -23,7 +23,7 @@ const (
 type streams struct {
 	connect func(ctx context.Context, network string) (net.Conn, error)
 	tls     *tls.Config // nil: plain TCP
-	reuse   Reuse
+	reuse   ConnReuse
 
 	mu     sync.Mutex
 	idle   []*stream // the last one was used last
@@ -100,7 +100,7 @@ func (c *streams) take() *stream {
 func (c *streams) put(conn *stream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || c.reuse.IdleFor < 0 || len(c.idle) >= cmp.Or(c.reuse.MaxIdle, defaultMaxIdle) ||
+	if c.closed || c.reuse.IdleTimeout < 0 || len(c.idle) >= cmp.Or(c.reuse.MaxIdle, defaultMaxIdle) ||
 		conn.SetDeadline(time.Time{}) != nil {
 		conn.Close()
 		return
@@ -114,7 +114,7 @@ func (c *streams) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.idle = slices.DeleteFunc(c.idle, func(s *stream) bool {
-		old := time.Since(s.used) >= cmp.Or(c.reuse.IdleFor, defaultIdleFor) ||
+		old := time.Since(s.used) >= cmp.Or(c.reuse.IdleTimeout, defaultIdleFor) ||
 			c.reuse.MaxAge > 0 && time.Since(s.opened) >= c.reuse.MaxAge
 		if old {
 			s.Close()

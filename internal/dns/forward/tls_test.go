@@ -61,7 +61,8 @@ func startSecureUpstream(t *testing.T, answer mdns.HandlerFunc) *secureUpstream 
 
 func TestUpstreamsAreAskedOverTLS(t *testing.T) {
 	u := startSecureUpstream(t, dnstest.Answering("192.0.2.1", 60))
-	_, at := start(t, Rule{Upstreams: []netip.AddrPort{u.addr}, TLS: map[netip.AddrPort]TLS{u.addr: {Roots: u.roots}}})
+	_, at := start(t, Rule{Upstreams: []netip.AddrPort{u.addr},
+		TLS: map[netip.AddrPort]TLSConfig{u.addr: {RootCAs: u.roots}}})
 	ask := func(i int) {
 		t.Helper()
 		dnstest.WantA(t, dnstest.Exchange(t, "udp", at, dnstest.Question(fmt.Sprintf("www%d.example.com.", i), mdns.TypeA)), "192.0.2.1")
@@ -78,15 +79,16 @@ func TestUpstreamsAreAskedOverTLS(t *testing.T) {
 func TestAnUpstreamMustProveWhoItIs(t *testing.T) {
 	u := startSecureUpstream(t, dnstest.Answering("192.0.2.1", 60))
 	for name, c := range map[string]struct {
-		tls  TLS
+		tls  TLSConfig
 		want string
 	}{
-		"its address": {TLS{Roots: u.roots}, "NOERROR | www.example.org. 60 IN A 192.0.2.1"},
-		"its name":    {TLS{Roots: u.roots, ServerName: "example.com"}, "NOERROR | www.example.org. 60 IN A 192.0.2.1"},
-		"other name":  {TLS{Roots: u.roots, ServerName: "other.test"}, "SERVFAIL"},
-		"unknown":     {TLS{}, "SERVFAIL"},
+		"its address": {TLSConfig{RootCAs: u.roots}, "NOERROR | www.example.org. 60 IN A 192.0.2.1"},
+		"its name": {TLSConfig{RootCAs: u.roots, ServerName: "example.com"},
+			"NOERROR | www.example.org. 60 IN A 192.0.2.1"},
+		"other name": {TLSConfig{RootCAs: u.roots, ServerName: "other.test"}, "SERVFAIL"},
+		"unknown":    {TLSConfig{}, "SERVFAIL"},
 	} {
-		_, at := start(t, Rule{Upstreams: []netip.AddrPort{u.addr}, TLS: map[netip.AddrPort]TLS{u.addr: c.tls}})
+		_, at := start(t, Rule{Upstreams: []netip.AddrPort{u.addr}, TLS: map[netip.AddrPort]TLSConfig{u.addr: c.tls}})
 		if got := dnstest.Brief(dnstest.Exchange(t, "udp", at, dnstest.Question("www.example.org.", mdns.TypeA))); got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}

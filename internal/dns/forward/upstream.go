@@ -39,11 +39,13 @@ type upstream struct {
 
 func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
 	t, secure := r.TLS[a]
-	u := &upstream{addr: a, noUDP: r.TCP || secure, preferUDP: r.PreferUDP}
-	u.connect = func(ctx context.Context, network string) (net.Conn, error) { return f.dial(ctx, network, r.Source, a) }
-	u.streams.connect, u.streams.reuse = u.connect, r.Reuse
+	u := &upstream{addr: a, noUDP: r.ForceTCP || secure, preferUDP: r.PreferUDP}
+	u.connect = func(ctx context.Context, network string) (net.Conn, error) {
+		return f.dial(ctx, network, r.SourceAddr, a)
+	}
+	u.streams.connect, u.streams.reuse = u.connect, r.ConnReuse
 	if secure {
-		u.streams.tls = &tls.Config{ServerName: cmp.Or(t.ServerName, a.Addr().String()), RootCAs: t.Roots,
+		u.streams.tls = &tls.Config{ServerName: cmp.Or(t.ServerName, a.Addr().String()), RootCAs: t.RootCAs,
 			Certificates: t.Certificates, MinVersion: tls.VersionTLS12}
 	}
 	return u

@@ -15,7 +15,7 @@ import (
 const ttl = 5
 
 // Answer answers a query. It refuses every name outside the zone.
-func (z *Zone) Answer(q directive.Question) *directive.Reply {
+func (z *Zone) Answer(q directive.Query) *directive.Reply {
 	wire, name := string(q.Name.Wire()), q.Name.String()
 	key := keyOf(wire)
 	if !strings.HasPrefix(key, z.apex) {

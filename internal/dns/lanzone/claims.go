@@ -51,16 +51,16 @@ func ofGateway(g *model.Gateway) (all []claim) {
 	if g == nil {
 		return nil
 	}
-	add := func(by model.Object, listeners []*model.Listener) {
+	add := func(by model.ObjectMeta, listeners []*model.Listener) {
 		for _, l := range listeners {
-			if l.Valid || l.Uncertified { // a certificate by ACME needs the name first
+			if l.Valid || l.MissingCertificate { // a certificate by ACME needs the name first
 				all = append(all, claim{l.Hostname, by.Ref, by.Created.Unix(), g.Ref.ObjectName, l.Ref})
 			}
 		}
 	}
-	add(g.Object, g.Listeners)
-	for _, set := range g.Sets {
-		add(set.Object, set.Listeners)
+	add(g.ObjectMeta, g.Listeners)
+	for _, set := range g.ListenerSets {
+		add(set.ObjectMeta, set.Listeners)
 	}
 	return all
 }
@@ -70,7 +70,7 @@ func ofRoute(r *model.Route) (all []claim) {
 		return nil
 	}
 	for _, p := range r.Parents {
-		if !p.Conditions.Is(model.Accepted) {
+		if !p.Conditions.IsTrue(model.Accepted) {
 			continue
 		}
 		for _, a := range p.Attachments {
@@ -102,7 +102,7 @@ func (c claim) addrs(s *model.Snapshot) (all []netip.Addr) {
 	case kindIngress:
 		return s.Ingress(c.by.ObjectName).Addrs
 	}
-	if s.Service(model.FrontOf(c.gateway)).IsInternalFront() { // the LAN cannot reach a ClusterIP
+	if s.Service(model.GatewayService(c.gateway)).IsInternalGatewayService() { // the LAN cannot reach a ClusterIP
 		return nil
 	}
 	if status, ok := s.GatewayAPI.Reported.Get(model.ObjectRef{Kind: model.KindGateway, ObjectName: c.gateway}); ok {

@@ -23,10 +23,10 @@ type Zone struct {
 	name     string // without the final dot
 	apex     string // the key of name
 	snapshot *model.Snapshot
-	names    model.Ordered[string, *entry] // by key
+	names    model.OrderedMap[string, *entry] // by key
 	// contested has the owner of each name that several namespaces ask for. The next process needs it, because the API
 	// does not record when an object was given a name.
-	contested model.Ordered[string, string]
+	contested model.OrderedMap[string, string]
 	inherited map[string]string // contested of the last process; only for the first snapshot
 }
 
@@ -42,9 +42,9 @@ func New(name string, inherited map[string]string) (*Zone, error) {
 	if !ok {
 		return nil, fmt.Errorf("zone %q is not a domain name", name)
 	}
-	return &Zone{name: name, apex: keyOf(wire), snapshot: model.Empty(), inherited: inherited,
-		contested: model.NewOrdered[string, string](strings.Compare),
-		names:     model.NewOrdered[string, *entry](strings.Compare)}, nil
+	return &Zone{name: name, apex: keyOf(wire), snapshot: model.EmptySnapshot(), inherited: inherited,
+		contested: model.NewOrderedMap[string, string](strings.Compare),
+		names:     model.NewOrderedMap[string, *entry](strings.Compare)}, nil
 }
 
 // keyOf reverses the labels of a wire name, so that the key of a name begins with the keys of its parents.
@@ -56,11 +56,11 @@ func keyOf(wire string) (key string) {
 	return key
 }
 
-// Contested returns the owning namespace of each name that several namespaces ask for.
-func (z *Zone) Contested() map[string]string { return maps.Collect(z.contested.All()) }
+// ContestedOwners returns the owning namespace of each name that several namespaces ask for.
+func (z *Zone) ContestedOwners() map[string]string { return maps.Collect(z.contested.All()) }
 
-// ContestedDiffers reports whether Contested differs from that of an older zone.
-func (z *Zone) ContestedDiffers(older *Zone) (differs bool) {
+// ContestedOwnersChanged reports whether Contested differs from that of an older zone.
+func (z *Zone) ContestedOwnersChanged(older *Zone) (differs bool) {
 	z.contested.Diff(older.contested, func(_, _, _ string) { differs = true })
 	return differs
 }

@@ -15,11 +15,12 @@ import (
 	"minato/internal/model"
 )
 
-type change = func(*model.Edit)
+type change = func(*model.Editor)
 
-func object(kind, name string, created int64) model.Object {
+func object(kind, name string, created int64) model.ObjectMeta {
 	namespace, name, _ := strings.Cut(name, "/")
-	return model.Object{Ref: model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Namespace: namespace, Name: name}},
+	return model.ObjectMeta{Ref: model.ObjectRef{Kind: kind,
+		ObjectName: model.ObjectName{Namespace: namespace, Name: name}},
 		Created: time.Unix(created, 0)}
 }
 
@@ -31,7 +32,7 @@ func addrs(list string) (all []netip.Addr) {
 }
 
 func service(name string, kind model.ServiceType, at string) change {
-	return func(e *model.Edit) {
+	return func(e *model.Editor) {
 		e.SetService(&model.Service{Name: object("", name, 0).Ref.ObjectName, Type: kind, LoadBalancerAddrs: addrs(at)})
 	}
 }
@@ -43,29 +44,29 @@ func ingress(name string, created int64, at string, hosts ...string) change {
 	for _, host := range hosts {
 		i.Rules = append(i.Rules, model.IngressRule{Host: host})
 	}
-	return func(e *model.Edit) { e.SetIngress(i) }
+	return func(e *model.Editor) { e.SetIngress(i) }
 }
 
 // gateway has one listener.
 func gateway(name string, created int64, at, hostname string, valid bool) change {
-	g := &model.Gateway{Object: object(model.KindGateway, name, created), Served: true}
+	g := &model.Gateway{ObjectMeta: object(model.KindGateway, name, created), Served: true}
 	g.Listeners = []*model.Listener{{Ref: model.ListenerRef{Owner: g.Ref}, Hostname: hostname, Valid: valid}}
-	return func(e *model.Edit) {
+	return func(e *model.Editor) {
 		api := e.GatewayAPI()
 		api.Gateways = api.Gateways.Set(g.Ref.ObjectName, g)
-		api.Reported = api.Reported.Set(g.Ref, &model.Reported{Addresses: strings.Fields(at)})
+		api.Reported = api.Reported.Set(g.Ref, &model.ReportedStatus{Addresses: strings.Fields(at)})
 	}
 }
 
 func route(name string, created int64, hostname string, accepted bool, gateways ...string) change {
-	r := &model.Route{Object: object(model.KindHTTPRoute, name, created), Hostnames: []string{hostname}}
+	r := &model.Route{ObjectMeta: object(model.KindHTTPRoute, name, created), Hostnames: []string{hostname}}
 	for _, name := range gateways {
 		g := object(model.KindGateway, name, 0).Ref
 		r.Parents = append(r.Parents, model.RouteParent{Gateway: g.ObjectName, Served: true,
 			Conditions:  model.Conditions{{Type: model.Accepted, True: accepted}},
 			Attachments: []model.Attachment{{Listener: model.ListenerRef{Owner: g}}}})
 	}
-	return func(e *model.Edit) { e.GatewayAPI().Routes = e.GatewayAPI().Routes.Set(r.Ref, r) }
+	return func(e *model.Editor) { e.GatewayAPI().Routes = e.GatewayAPI().Routes.Set(r.Ref, r) }
 }
 
 func empty(t testing.TB, inherited map[string]string) *Zone {
@@ -78,7 +79,7 @@ func empty(t testing.TB, inherited map[string]string) *Zone {
 
 // after makes the changes in one revision.
 func after(z *Zone, changes ...change) *Zone {
-	return z.Next(z.snapshot.With(func(e *model.Edit) {
+	return z.Next(z.snapshot.Edit(func(e *model.Editor) {
 		for _, c := range changes {
 			c(e)
 		}
@@ -88,7 +89,7 @@ func after(z *Zone, changes ...change) *Zone {
 // ask takes "NAME" or "NAME TYPE", and returns the first value of each record, or else the kind of the answer.
 func ask(t testing.TB, z *Zone, query string) string {
 	name, kind, _ := strings.Cut(query, " ")
-	q, wire := directive.Question{Name: new(dns.Name), Type: max(mdns.StringToType[kind], mdns.TypeA)}, make([]byte, 256)
+	q, wire := directive.Query{Name: new(dns.Name), Type: max(mdns.StringToType[kind], mdns.TypeA)}, make([]byte, 256)
 	if _, err := mdns.PackDomainName(mdns.Fqdn(name), wire, 0, nil, false); err != nil {
 		t.Fatal(err)
 	}
@@ -187,9 +188,9 @@ func TestANamespaceKeepsItsNameAsLongAsItAsksForIt(t *testing.T) {
 		if got := ask(t, z, name); got != step.want {
 			t.Errorf("%s: got %s, want %s", step.what, got, step.want)
 		}
-		restarted := empty(t, z.Contested()).Next(z.snapshot)
-		if got := ask(t, restarted, name); got != step.want || !maps.Equal(restarted.Contested(), z.Contested()) {
-			t.Errorf("%s, after a restart: got %s and %v, want %s", step.what, got, restarted.Contested(), step.want)
+		restarted := empty(t, z.ContestedOwners()).Next(z.snapshot)
+		if got := ask(t, restarted, name); got != step.want || !maps.Equal(restarted.ContestedOwners(), z.ContestedOwners()) {
+			t.Errorf("%s, after a restart: got %s and %v, want %s", step.what, got, restarted.ContestedOwners(), step.want)
 		}
 	}
 	if z.names.Len()+z.contested.Len() > 0 {
@@ -222,10 +223,10 @@ func BenchmarkChangeAndQuery(b *testing.B) {
 }
 
 func TestTheLANGetsNoAddressOfAnInternalGateway(t *testing.T) {
-	front := &model.Service{Name: model.FrontOf(model.ObjectName{Namespace: "a", Name: "in"}), GatewayUID: "in",
+	front := &model.Service{Name: model.GatewayService(model.ObjectName{Namespace: "a", Name: "in"}), GatewayUID: "in",
 		Type: model.TypeClusterIP}
 	z := after(empty(t, nil), gateway("a/in", 1, "10.96.0.9", "", true), gateway("a/out", 1, "192.0.2.5", "", true),
-		route("a/r", 2, "api.home.arpa", true, "a/in", "a/out"), func(e *model.Edit) { e.SetService(front) })
+		route("a/r", 2, "api.home.arpa", true, "a/in", "a/out"), func(e *model.Editor) { e.SetService(front) })
 	if got := ask(t, z, "api.home.arpa"); got != "192.0.2.5" {
 		t.Errorf("got %s, want only the address of the other Gateway", got)
 	}

@@ -16,7 +16,7 @@ func BenchmarkChange(b *testing.B) {
 	for _, size := range []struct{ services, endpoints int }{{1_000, 10}, {10_000, 2}} {
 		b.Run(fmt.Sprintf("%dx%d", size.services, size.endpoints), func(b *testing.B) {
 			p := start(b, filepath.Join(b.TempDir(), "names"))
-			snapshot := model.Empty().With(func(e *model.Edit) {
+			snapshot := model.EmptySnapshot().Edit(func(e *model.Editor) {
 				e.SetNamespace("default", true)
 				for i := range size.services {
 					e.SetService(numbered(i, size.endpoints, 0))
@@ -30,7 +30,7 @@ func BenchmarkChange(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
 				n++
-				snapshot = snapshot.With(func(e *model.Edit) { e.SetService(numbered(n%size.services, size.endpoints, n)) })
+				snapshot = snapshot.Edit(func(e *model.Editor) { e.SetService(numbered(n%size.services, size.endpoints, n)) })
 				p.show(b, snapshot)
 				b.StartTimer()
 				if !p.write() {

@@ -10,14 +10,14 @@ import (
 // The content of a frame is damaged before the checksum is computed, so that the checksum does not detect it.
 func FuzzRestore(f *testing.F) {
 	p := start(f, filepath.Join(f.TempDir(), "names"))
-	p.show(f, model.Empty().With(func(e *model.Edit) {
+	p.show(f, model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(numbered(1, 2, 0))
 		e.SetNamespace("default", true)
 		e.SetComplete()
 	}))
 	now := content{table: p.table.State(), config: &model.DNSConfig{Corefile: "x"}}
 	b := now.since(content{})[header:]
-	f.Add(b, len(now.table.Append(nil, nil)), []byte("null"), 0)
+	f.Add(b, len(now.table.AppendChanges(nil, nil)), []byte("null"), 0)
 	f.Fuzz(func(t *testing.T, first []byte, firstTable int, second []byte, secondTable int) {
 		file := []byte(magic)
 		for _, frame := range []struct {

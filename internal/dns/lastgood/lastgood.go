@@ -32,17 +32,17 @@ type Config struct {
 	File     string // the folder must exist; empty: nothing is kept
 	Table    *dns.Table
 	Corefile interface {
-		InForce() *model.DNSConfig
+		ActiveConfig() *model.DNSConfig
 		Restore(*model.DNSConfig)
 	}
 	Log *slog.Logger
 
-	Rest  time.Duration // how long changes are collected before a write; default: 50 ms
-	Least time.Duration // shortest pause after a write, at least 100 times its duration; default: 1 s
+	WriteDelay       time.Duration // how long changes are collected before a write; default: 50 ms
+	MinWriteInterval time.Duration // shortest pause after a write, at least 100 times its duration; default: 1 s
 }
 
-// Keeper is an apply.Publisher that must come after the table and the Corefile. Create it with New.
-type Keeper struct {
+// Store is an apply.Publisher that must come after the table and the Corefile. Create it with New.
+type Store struct {
 	cfg     Config
 	changed wake.Signal
 
@@ -58,26 +58,26 @@ type content struct {
 }
 
 // New returns a Keeper.
-func New(cfg Config) *Keeper {
-	cfg.Rest = cmp.Or(cfg.Rest, 50*time.Millisecond)
-	cfg.Least = cmp.Or(cfg.Least, time.Second)
-	return &Keeper{cfg: cfg, changed: wake.New(), file: journal{path: cfg.File, floor: 256 << 10}}
+func New(cfg Config) *Store {
+	cfg.WriteDelay = cmp.Or(cfg.WriteDelay, 50*time.Millisecond)
+	cfg.MinWriteInterval = cmp.Or(cfg.MinWriteInterval, time.Second)
+	return &Store{cfg: cfg, changed: wake.New(), file: journal{path: cfg.File, floor: 256 << 10}}
 }
 
 // Name returns the component's name in reports.
-func (*Keeper) Name() string { return "dns on disk" }
+func (*Store) Name() string { return "dns on disk" }
 
 // Withdraw does nothing. Run removes deleted names from the file soon after the next Publish.
-func (*Keeper) Withdraw(context.Context, *model.Snapshot) error { return nil }
+func (*Store) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish tells Run to write the file soon.
-func (k *Keeper) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
+func (k *Store) Publish(context.Context, *model.Snapshot, func(model.ServiceName) bool) error {
 	k.changed.Notify()
 	return nil
 }
 
 // Run writes the file after changes until ctx ends, and then a last time if something has changed. It returns nil.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Store) Run(ctx context.Context) error {
 	defer k.file.close()
 	const share = 100
 	var next time.Time // earliest time of the next write
@@ -88,19 +88,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 			return nil
 		case <-k.changed:
 		}
-		if wake.Sleep(ctx, max(k.cfg.Rest, time.Until(next))) != nil {
+		if wake.Sleep(ctx, max(k.cfg.WriteDelay, time.Until(next))) != nil {
 			continue
 		}
 		if began := time.Now(); k.write() {
-			next = time.Now().Add(max(k.cfg.Least, share*time.Since(began)))
+			next = time.Now().Add(max(k.cfg.MinWriteInterval, share*time.Since(began)))
 		}
 	}
 }
 
 // write updates the file and reports whether there was something to write. After an error, the next change rewrites the
 // whole file. An error that repeats is logged only once.
-func (k *Keeper) write() bool {
-	now := content{k.cfg.Table.State(), k.cfg.Corefile.InForce()}
+func (k *Store) write() bool {
+	now := content{k.cfg.Table.State(), k.cfg.Corefile.ActiveConfig()}
 	if now.table == nil || k.cfg.File == "" {
 		return false
 	}
@@ -131,7 +131,7 @@ func (k *Keeper) write() bool {
 
 // since returns a frame with the changes since old, or nil if there are none.
 func (c content) since(old content) []byte {
-	b := c.table.Append(make([]byte, header), old.table)
+	b := c.table.AppendChanges(make([]byte, header), old.table)
 	table := len(b) - header
 	if old.table == nil || !c.config.Equal(old.config) {
 		text, err := json.Marshal(c.config)
@@ -149,7 +149,7 @@ func (c content) since(old content) []byte {
 
 // Restore loads the file into the table and the Corefile, which must still be empty. It reports whether a table was
 // restored. A missing file is normal; an unusable file is logged and ignored.
-func (k *Keeper) Restore() bool {
+func (k *Store) Restore() bool {
 	info, err := os.Stat(k.cfg.File)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false
@@ -174,14 +174,14 @@ func (k *Keeper) Restore() bool {
 
 // RestoreCorefile loads only the Corefile, for a process that has no use for the last names. It stays in force if the
 // one in the API is invalid.
-func (k *Keeper) RestoreCorefile() {
+func (k *Store) RestoreCorefile() {
 	if _, config, _, err := k.read(); err == nil && config != nil { // without a usable file, there is no earlier one
 		k.cfg.Corefile.Restore(config)
 	}
 }
 
 // restore returns the number of bytes at the end of the file that could not be used.
-func (k *Keeper) restore() (lost int, err error) {
+func (k *Store) restore() (lost int, err error) {
 	tables, config, lost, err := k.read()
 	if err != nil {
 		return 0, err
@@ -196,7 +196,7 @@ func (k *Keeper) restore() (lost int, err error) {
 }
 
 // read returns the content of the file, and the number of damaged bytes at its end.
-func (k *Keeper) read() (tables [][]byte, config *model.DNSConfig, lost int, err error) {
+func (k *Store) read() (tables [][]byte, config *model.DNSConfig, lost int, err error) {
 	b, err := os.ReadFile(k.cfg.File)
 	if err != nil {
 		return nil, nil, 0, err

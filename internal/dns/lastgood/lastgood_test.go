@@ -23,7 +23,7 @@ type settings struct {
 	table  *dns.Table
 }
 
-func (s *settings) InForce() *model.DNSConfig { return s.config }
+func (s *settings) ActiveConfig() *model.DNSConfig { return s.config }
 
 func (s *settings) Restore(c *model.DNSConfig) {
 	s.config = c
@@ -32,7 +32,7 @@ func (s *settings) Restore(c *model.DNSConfig) {
 
 // process is the DNS part of one process of a node.
 type process struct {
-	*Keeper
+	*Store
 	table    *dns.Table
 	settings settings
 	log      bytes.Buffer
@@ -45,14 +45,14 @@ func start(t testing.TB, file string) *process {
 		t.Fatal(err)
 	}
 	p := &process{table: table, settings: settings{table: table}}
-	p.Keeper = New(Config{File: file, Table: table, Corefile: &p.settings, Log: slog.New(slog.NewTextHandler(&p.log, nil)),
-		Rest: time.Millisecond, Least: time.Millisecond})
+	p.Store = New(Config{File: file, Table: table, Corefile: &p.settings, Log: slog.New(slog.NewTextHandler(&p.log, nil)),
+		WriteDelay: time.Millisecond, MinWriteInterval: time.Millisecond})
 	return p
 }
 
 func (p *process) publish(t *testing.T, services ...string) {
 	t.Helper()
-	p.show(t, model.Empty().With(func(e *model.Edit) {
+	p.show(t, model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for _, name := range services {
 			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "default", Name: name},
 				ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.1")},
@@ -65,7 +65,7 @@ func (p *process) publish(t *testing.T, services ...string) {
 func (p *process) show(t testing.TB, s *model.Snapshot) {
 	t.Helper()
 	for _, publish := range []func(context.Context, *model.Snapshot, func(model.ServiceName) bool) error{p.table.Publish,
-		p.Keeper.Publish} {
+		p.Store.Publish} {
 		if err := publish(t.Context(), s, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -31,7 +31,7 @@ func TestWhatIsRestoredIsWhatWasLastWritten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h := &history{t: t, world: model.Empty().With((*model.Edit).SetComplete), frames: frames}
+		h := &history{t: t, world: model.EmptySnapshot().Edit((*model.Editor).SetComplete), frames: frames}
 		h.start(filepath.Join(dir, "names"))
 		defer func() { h.now.file.close() }()
 		r.Repeat(map[string]func(*rapid.T){
@@ -72,7 +72,7 @@ func (h *history) check(r *rapid.T) {
 
 // edit makes a few changes. Some Services cannot be programmed, and some changes get no further than Withdraw.
 func (h *history) edit(r *rapid.T) {
-	h.world = h.world.With(func(e *model.Edit) {
+	h.world = h.world.Edit(func(e *model.Editor) {
 		for range rapid.IntRange(1, 3).Draw(r, "changes") {
 			i := rapid.IntRange(0, 7).Draw(r, "service")
 			s := numbered(i, rapid.IntRange(0, 3).Draw(r, "endpoints"), rapid.IntRange(0, 2).Draw(r, "generation"))
@@ -94,7 +94,7 @@ func (h *history) edit(r *rapid.T) {
 // grow writes small changes one by one, so that frames are appended whatever the random steps were.
 func (h *history) grow(r *rapid.T) {
 	for i := range 3 {
-		h.world = h.world.With(func(e *model.Edit) { e.SetService(numbered(8+i, 0, 0)) })
+		h.world = h.world.Edit(func(e *model.Editor) { e.SetService(numbered(8+i, 0, 0)) })
 		h.publish(true, model.ServiceName{})
 		h.write(r)
 		h.check(r)

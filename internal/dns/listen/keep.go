@@ -12,10 +12,10 @@ import (
 // keepInterval is how often Keep looks at the addresses and redirects.
 const keepInterval = time.Second
 
-// Keep restores the addresses and redirects after another program has removed them, as a firewall does with `nft flush
-// ruleset`. It returns when ctx ends, which has to be before Close, or at once if the namespace is not shared.
-func (s *Sockets) Keep(ctx context.Context) {
-	if s.cfg.Own || !s.cfg.Shared && len(s.redirects) == 0 {
+// Reconcile restores the addresses and redirects after another program has removed them, as a firewall does with `nft
+// flush ruleset`. It returns when ctx ends, which has to be before Close, or at once if the namespace is not shared.
+func (s *Sockets) Reconcile(ctx context.Context) {
+	if s.cfg.AddrsExist || !s.cfg.SharedNetns && len(s.redirects) == 0 {
 		return
 	}
 	tick := time.NewTicker(keepInterval)
@@ -28,7 +28,7 @@ func (s *Sockets) Keep(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if s.cfg.Handover.Handed() {
+		if s.cfg.Handover.HasSuccessor() {
 			return
 		}
 		err := errors.Join(s.repairAddrs(), k.repairRedirects(s))

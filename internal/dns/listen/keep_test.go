@@ -11,21 +11,21 @@ import (
 )
 
 func TestKeepRestoresRedirectsAndAddresses(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	state := func() string { return onLo(t, ns) + netnstest.Run(t, ns, "nft", "list", "ruleset") }
 	empty := state()
 	s, err := Open(t.Context(), Config{Netns: ns, Addrs: []netip.Addr{dnsAddr, netip.MustParseAddr("fd00:10::a")},
-		Port: 53, Sockets: 1, Shared: true, Log: discard})
+		Port: 53, UDPSocketsPerAddr: 1, SharedNetns: true, Log: discard})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
-	go func() { s.Keep(ctx); close(done) }()
+	go func() { s.Reconcile(ctx); close(done) }()
 	for _, change := range []string{"nft flush ruleset; ip address del 10.96.0.10/32 dev lo",
 		"nft flush chain ip6 minato-dns output; ip address del fd00:10::a/128 dev lo"} {
 		netnstest.Run(t, ns, "sh", "-ec", change)
-		for deadline := time.Now().Add(netnstest.Wait); ; time.Sleep(100 * time.Millisecond) {
+		for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(100 * time.Millisecond) {
 			now := state()
 			if strings.Count(now, "dnat to") == 8 && strings.Contains(now, "0.10/32") && strings.Contains(now, "::a/128") {
 				break

@@ -22,25 +22,25 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// ErrPortTaken means that another program has the port on one of the addresses.
-var ErrPortTaken = errors.New("port in use")
+// ErrPortInUse means that another program has the port on one of the addresses.
+var ErrPortInUse = errors.New("port in use")
 
 // Config says where to listen. Everything but Addrs and Port can be empty.
 type Config struct {
-	Netns   netns.NS
-	Addrs   []netip.Addr // Open adds them to lo, unless Own is set
-	Port    uint16       // over UDP and TCP
-	Metrics uint16       // another port over TCP; 0: none
-	Sockets int          // over UDP, for each address; they share the port
+	Netns             netns.NS
+	Addrs             []netip.Addr // Open adds them to lo, unless Own is set
+	Port              uint16       // over UDP and TCP
+	MetricsPort       uint16       // another port over TCP; 0: none
+	UDPSocketsPerAddr int          // over UDP, for each address; they share the port
 
-	// Own says that the machine already has the addresses. Open does not touch them then, and fails if another program
-	// has the port.
-	Own bool
-	// Shared says that other programs may want the ports in the namespace, now or later. Open then listens on free
+	// AddrsExist says that the machine already has the addresses. Open does not touch them then, and fails if another
+	// program has the port.
+	AddrsExist bool
+	// SharedNetns says that other programs may want the ports in the namespace, now or later. Open then listens on free
 	// ports, to which the usual ones are redirected.
-	Shared   bool
-	Handover *handover.Set // passes sockets between an old and a new process
-	Log      *slog.Logger
+	SharedNetns bool
+	Handover    *handover.Set // passes sockets between an old and a new process
+	Log         *slog.Logger
 }
 
 // Sockets are open sockets.
@@ -66,7 +66,7 @@ func Open(ctx context.Context, cfg Config) (*Sockets, error) {
 }
 
 func (s *Sockets) open(ctx context.Context) (err error) {
-	if !s.cfg.Own {
+	if !s.cfg.AddrsExist {
 		if s.added, err = addAddrs(s.cfg.Netns, s.cfg.Addrs); err != nil {
 			return err
 		}
@@ -75,10 +75,10 @@ func (s *Sockets) open(ctx context.Context) (err error) {
 		if err := s.openDNS(ctx, netip.AddrPortFrom(a, s.cfg.Port)); err != nil {
 			return fmt.Errorf("listen for DNS in the namespace of node %s: %w", s.cfg.Netns, err)
 		}
-		if s.cfg.Metrics == 0 {
+		if s.cfg.MetricsPort == 0 {
 			continue
 		}
-		at := netip.AddrPortFrom(a, s.cfg.Metrics)
+		at := netip.AddrPortFrom(a, s.cfg.MetricsPort)
 		l, err := s.listenTCP(ctx, at)
 		if err != nil {
 			s.cfg.Log.Warn("dns: no metrics", "address", at, "error", err)
@@ -89,8 +89,8 @@ func (s *Sockets) open(ctx context.Context) (err error) {
 	return s.redirect()
 }
 
-// Stop makes the server read no more questions. It can still answer those that it has read.
-func (s *Sockets) Stop() {
+// StopReading makes the server read no more questions. It can still answer those that it has read.
+func (s *Sockets) StopReading() {
 	for _, c := range s.UDP {
 		c.SetReadDeadline(time.Unix(1, 0))
 	}
@@ -108,7 +108,7 @@ func (s *Sockets) Close() error {
 	for _, l := range slices.Concat(s.Metrics, s.TCP) {
 		l.Close()
 	}
-	if s.cfg.Handover.Handed() {
+	if s.cfg.Handover.HasSuccessor() {
 		return nil
 	}
 	var err error
@@ -126,7 +126,7 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 	}
 	s.TCP = append(s.TCP, l)
 	here := at // where the first socket is, and so all that share its port
-	for i := range s.cfg.Sockets {
+	for i := range s.cfg.UDPSocketsPerAddr {
 		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, at, i)
 		inherited := true
 		c, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
@@ -203,7 +203,7 @@ func taken(at netip.AddrPort, protocol string, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf(
 			"%w: another program has %s %s; stop it, or let it listen on other addresses (`ss -lnp 'sport = %d'` names it)",
-			ErrPortTaken, protocol, at, at.Port())
+			ErrPortInUse, protocol, at, at.Port())
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func onLo(t *testing.T, ns netns.NS) string {
 // run opens sockets and sends back everything that they receive.
 func run(t *testing.T, cfg Config) (stop func() error) {
 	t.Helper()
-	cfg.Port, cfg.Log, cfg.Sockets = 53, discard, max(cfg.Sockets, 1)
+	cfg.Port, cfg.Log, cfg.UDPSocketsPerAddr = 53, discard, max(cfg.UDPSocketsPerAddr, 1)
 	s, err := Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -67,10 +67,10 @@ func run(t *testing.T, cfg Config) (stop func() error) {
 }
 
 func TestAddressIsThereWhileTheServerRuns(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	before := onLo(t, ns)
 	vip4, vip6 := dnsAddr, netip.MustParseAddr("fd00:10::a")
-	stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, Sockets: 2})
+	stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, UDPSocketsPerAddr: 2})
 	wantAnswers(t, ns, vip4)
 	wantAnswers(t, ns, vip6)
 	if err := stop(); err != nil {
@@ -82,7 +82,7 @@ func TestAddressIsThereWhileTheServerRuns(t *testing.T) {
 }
 
 func TestAnAddressThatWasThereStays(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	netnstest.Run(t, ns, "ip", "address", "add", "10.96.0.10/32", "dev", "lo")
 	if err := run(t, Config{Netns: ns, Addrs: []netip.Addr{dnsAddr}})(); err != nil {
 		t.Error(err)
@@ -93,7 +93,7 @@ func TestAnAddressThatWasThereStays(t *testing.T) {
 }
 
 func TestAnAddressLeftByACrashIsTakenOver(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	if _, err := addAddrs(ns, []netip.Addr{dnsAddr}); err != nil { // and nobody removes it
 		t.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func redirects(t *testing.T, ns netns.NS) (n int) {
 }
 
 func TestAPortThatAnotherProgramHasIsRedirected(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	vip4, vip6 := dnsAddr, netip.MustParseAddr("fd00:10::a")
 	for _, c := range []struct {
 		at       string
@@ -191,7 +191,7 @@ func TestAPortThatAnotherProgramHasIsRedirected(t *testing.T) {
 		{"[::]:53", []string{"udp", "tcp"}, 2},
 	} {
 		free := occupy(t, ns, c.at, c.networks...)
-		stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, Sockets: 2})
+		stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, UDPSocketsPerAddr: 2})
 		if got := redirects(t, ns); got != c.tables {
 			t.Errorf("%s %v: tables of redirects in %d families, want %d", c.at, c.networks, got, c.tables)
 		}
@@ -208,7 +208,7 @@ func TestAPortThatAnotherProgramHasIsRedirected(t *testing.T) {
 }
 
 func TestARedirectLeftByACrashGoesWhenThePortIsFree(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	if err := setRedirects(ns, []redirect{{dnsAddr, unix.IPPROTO_UDP, 53, 1}}); err != nil {
 		t.Fatal(err)
 	}
@@ -223,21 +223,21 @@ func TestARedirectLeftByACrashGoesWhenThePortIsFree(t *testing.T) {
 }
 
 func TestATakenPortOfLoopbackIsSaidClearly(t *testing.T) {
-	ns, at := netnstest.Namespace(t, "node"), netip.MustParseAddr("127.0.0.1")
+	ns, at := netnstest.NewNamespace(t, "node"), netip.MustParseAddr("127.0.0.1")
 	defer occupy(t, ns, "127.0.0.1:53", "udp")()
-	_, err := Open(t.Context(), Config{Netns: ns, Addrs: []netip.Addr{at}, Port: 53, Sockets: 1, Log: discard})
-	if !errors.Is(err, ErrPortTaken) || !strings.Contains(err.Error(), "127.0.0.1:53") {
+	_, err := Open(t.Context(), Config{Netns: ns, Addrs: []netip.Addr{at}, Port: 53, UDPSocketsPerAddr: 1, Log: discard})
+	if !errors.Is(err, ErrPortInUse) || !strings.Contains(err.Error(), "127.0.0.1:53") {
 		t.Errorf("got %v", err)
 	}
 }
 
 // The agent of a node listens at the node's own address, to which Services translate.
 func TestAnAddressOfTheNodeIsLeftAlone(t *testing.T) {
-	ns, node := netnstest.Namespace(t, "node"), netip.MustParseAddr("172.30.0.11")
+	ns, node := netnstest.NewNamespace(t, "node"), netip.MustParseAddr("172.30.0.11")
 	netnstest.Run(t, ns, "ip", "link", "add", "eth0", "up", "type", "veth", "peer", "name", "peer")
 	netnstest.Run(t, ns, "ip", "address", "add", "172.30.0.11/24", "dev", "eth0")
 	before := netnstest.Run(t, ns, "ip", "-brief", "address")
-	cfg := Config{Netns: ns, Addrs: []netip.Addr{node}, Own: true, Port: 10053, Sockets: 1, Log: discard}
+	cfg := Config{Netns: ns, Addrs: []netip.Addr{node}, AddrsExist: true, Port: 10053, UDPSocketsPerAddr: 1, Log: discard}
 	s, err := Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -245,7 +245,7 @@ func TestAnAddressOfTheNodeIsLeftAlone(t *testing.T) {
 	if during := netnstest.Run(t, ns, "ip", "-brief", "address"); during != before {
 		t.Errorf("the server has changed\n%s to\n%s", before, during)
 	}
-	if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrPortTaken) {
+	if _, err := Open(t.Context(), cfg); !errors.Is(err, ErrPortInUse) {
 		t.Errorf("a second server gets %v", err)
 	}
 	if err := s.Close(); err != nil {
@@ -257,9 +257,10 @@ func TestAnAddressOfTheNodeIsLeftAlone(t *testing.T) {
 }
 
 func TestSharedPortsAreLeftToProgramsThatStartLater(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	vip4, vip6 := dnsAddr, netip.MustParseAddr("fd00:10::a")
-	stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, Sockets: 2, Shared: true, Metrics: 9153})
+	stop := run(t, Config{Netns: ns, Addrs: []netip.Addr{vip4, vip6}, UDPSocketsPerAddr: 2,
+		SharedNetns: true, MetricsPort: 9153})
 	defer occupy(t, ns, "[::]:53", "udp", "tcp")()
 	defer occupy(t, ns, "[::]:9153", "tcp")()
 	wantAnswers(t, ns, vip4)

@@ -108,10 +108,10 @@ func (r redirect) exprs(f nfnl.Family) []nfnl.Expr {
 // address, to which the port can be redirected.
 func elsewhere[T any](at netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
 	free := netip.AddrPortFrom(at.Addr(), 0)
-	if cfg.Own || at.Addr().IsLoopback() { // packets to loopback, or from a Service, are not translated again
+	if cfg.AddrsExist || at.Addr().IsLoopback() { // packets to loopback, or from a Service, are not translated again
 		return open(at)
 	}
-	if cfg.Shared {
+	if cfg.SharedNetns {
 		return open(free)
 	}
 	c, err := open(at)
@@ -130,11 +130,11 @@ func (s *Sockets) redirected(at netip.AddrPort, protocol byte, to netip.AddrPort
 
 // redirect sends packets for the usual ports to the sockets.
 func (s *Sockets) redirect() error {
-	if s.cfg.Own || !slices.ContainsFunc(s.cfg.Addrs, func(a netip.Addr) bool { return !a.IsLoopback() }) {
+	if s.cfg.AddrsExist || !slices.ContainsFunc(s.cfg.Addrs, func(a netip.Addr) bool { return !a.IsLoopback() }) {
 		return nil
 	}
 	for _, r := range s.redirects {
-		if !s.cfg.Shared {
+		if !s.cfg.SharedNetns {
 			s.cfg.Log.Warn("dns: another program has the port, so it is redirected; to end that, stop the program or let it "+
 				"listen on other addresses, and restart", "address", netip.AddrPortFrom(r.addr, r.from),
 				"protocol", protocolName(r.protocol), "port", r.to, "see", fmt.Sprintf("ss -lnp 'sport = %d'", r.from))

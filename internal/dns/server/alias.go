@@ -80,7 +80,7 @@ func (r *responder) followExternalName(out, b []byte, a dns.Answer) []byte {
 	if err := aliases.Unpack(out); err != nil {
 		return r.finish(out, flags, dns.RcodeSuccess, a.Answers, 0, 0)
 	}
-	return r.follow(a.Chase, out, b, func(q *query, out []byte, found *mdns.Msg) []byte {
+	return r.follow(a.CNAMETarget, out, b, func(q *query, out []byte, found *mdns.Msg) []byte {
 		if found != nil {
 			aliases.Answer = append(aliases.Answer, found.Answer...)
 		}

@@ -10,9 +10,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Ask looks up the addresses of a fully qualified name at a DNS server, as a client in a network namespace does. A name
-// that does not exist has none; an error means that there was no answer.
-func Ask(ctx context.Context, ns netns.NS, server netip.AddrPort, name string) (addrs []netip.Addr, err error) {
+// LookupAddrs looks up the addresses of a fully qualified name at a DNS server, as a client in a network namespace
+// does. A name that does not exist has none; an error means that there was no answer.
+func LookupAddrs(ctx context.Context, ns netns.NS, server netip.AddrPort, name string) (addrs []netip.Addr, err error) {
 	conn, err := ns.DialContext(ctx, "tcp", server.String()) // over TCP no answer is too long
 	if err != nil {
 		return nil, err

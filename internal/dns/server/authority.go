@@ -11,7 +11,7 @@ import (
 )
 
 // Authority answers all queries of a server that has one zone, and neither the cluster's names nor upstreams.
-type Authority func(directive.Question) *directive.Reply
+type Authority func(directive.Query) *directive.Reply
 
 // Serve answers on the sockets until ctx ends or one of them fails. The caller closes them.
 func (a Authority) Serve(ctx context.Context, socks *listen.Sockets, log *slog.Logger) error {
@@ -21,7 +21,7 @@ func (a Authority) Serve(ctx context.Context, socks *listen.Sockets, log *slog.L
 	var wg sync.WaitGroup
 	s.serve(serving, stop, &wg, socks)
 	<-serving.Done()
-	socks.Stop()
+	socks.StopReading()
 	wg.Wait()
 	if ctx.Err() != nil {
 		return nil
@@ -30,7 +30,7 @@ func (a Authority) Serve(ctx context.Context, socks *listen.Sockets, log *slog.L
 }
 
 func (r *responder) fromAuthority(out []byte) []byte {
-	reply := r.s.authority(directive.Question{Name: &r.q.name, Type: r.q.qtype, Client: r.client})
+	reply := r.s.authority(directive.Query{Name: &r.q.name, Type: r.q.qtype, Client: r.client})
 	if reply.Rcode == dns.RcodeRefused {
 		return r.finish(out, 0, reply.Rcode, 0, 0, 0)
 	}

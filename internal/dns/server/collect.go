@@ -54,7 +54,7 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 	set := s.settings.Load()
 	broken := 0.0
 	for r := range set.Routes() {
-		if !r.Pool.Usable() {
+		if !r.Pool.HasUsableUpstream() {
 			broken = 1
 		}
 	}

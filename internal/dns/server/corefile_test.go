@@ -64,7 +64,7 @@ func TestServerBlocksOfACorefile(t *testing.T) {
 		if strings.Contains(text, "(up)") {
 			files["a.server"] = "corp {\nimport up\n}"
 		}
-		c, err := corefile.Parse(expand(text), files, corefile.Host{Domain: testZone.Domain})
+		c, err := corefile.Parse(expand(text), files, corefile.Environment{Domain: testZone.Domain})
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}

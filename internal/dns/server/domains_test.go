@@ -14,11 +14,11 @@ import (
 // withDomains is withCorefile with the options of kubernetes, and with ExternalNames that point into the cluster.
 func withDomains(t *testing.T, text string) string {
 	t.Helper()
-	c, err := corefile.Parse(strings.ReplaceAll(text, "; ", "\n"), nil, corefile.Host{Domain: testZone.Domain})
+	c, err := corefile.Parse(strings.ReplaceAll(text, "; ", "\n"), nil, corefile.Environment{Domain: testZone.Domain})
 	if err != nil {
 		t.Fatal(err)
 	}
-	table := testTable(t, world().With(func(e *model.Edit) {
+	table := testTable(t, world().Edit(func(e *model.Editor) {
 		for name, target := range map[string]string{"in": "web.default.svc.corp", "lost": "no.default.svc.corp",
 			"ping": "pong.default.svc.corp", "pong": "ping.default.svc.cluster.local"} {
 			e.SetService(&model.Service{Name: model.ServiceName{Namespace: "default", Name: name},

@@ -31,9 +31,9 @@ func (s *sampler) sample() int64 {
 // logFailure logs a query that a limit has rejected, and one without an answer if the Corefile wants that.
 func (s *Server) logFailure(q *query, client netip.Addr, a *forward.Answer) {
 	switch {
-	case a.Limit != "":
+	case a.ExceededLimit != "":
 		if n := s.rejections.sample(); n > 0 {
-			s.log.Warn("dns: a limit has rejected queries", "limit", a.Limit, "client", client, "name", q.name.String(),
+			s.log.Warn("dns: a limit has rejected queries", "limit", a.ExceededLimit, "client", client, "name", q.name.String(),
 				"queries", n)
 		}
 	case a.Rcode == mdns.RcodeServerFailure && s.settings.Load().LogErrors:

@@ -40,7 +40,7 @@ func TestForwardAndCacheOfACorefile(t *testing.T) {
 			count := dnstest.Start(t, dnstest.Answering("192.0.2.1", 600))
 			none := dnstest.Start(t, dnstest.Rcode(mdns.RcodeNameError))
 			text := strings.NewReplacer(";", "\n", "COUNT", count.Addr.String(), "NONE", none.Addr.String()).Replace(c.text)
-			config, err := corefile.Parse(text, nil, corefile.Host{Domain: "cluster.local"})
+			config, err := corefile.Parse(text, nil, corefile.Environment{Domain: "cluster.local"})
 			if err != nil || len(config.Warnings) > 0 {
 				t.Fatalf("%v, %+v", err, config)
 			}

@@ -119,9 +119,9 @@ func (s *Server) newCounters(proto string, ipv6 bool) *counters {
 	return c
 }
 
-// Arrivals counts the queries over UDP and the connections over TCP. It stops growing when the nodes' proxies no longer
-// send clients to this server.
-func (s *Server) Arrivals() uint64 {
+// RequestCount counts the queries over UDP and the connections over TCP. It stops growing when the nodes' proxies no
+// longer send clients to this server.
+func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()
 	n := s.accepted.Load()

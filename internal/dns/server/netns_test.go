@@ -14,7 +14,7 @@ import (
 
 // In one-machine mode the resolver of the host may listen on its loopback only; ours asks from there.
 func TestUpstreamsAreAskedFromTheirNamespace(t *testing.T) {
-	ns, host := netnstest.Namespace(t, "node"), netns.NS{}
+	ns, host := netnstest.NewNamespace(t, "node"), netns.NS{}
 	u := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)) // on loopback of the test's own namespace
 	vip := netip.MustParseAddr("10.96.0.10")
 	startServer(t, Config{Netns: ns, Addrs: []netip.Addr{vip}, Table: testTable(t, world()), Settings: asking(u),
@@ -38,7 +38,7 @@ func TestUpstreamsAreAskedFromTheirNamespace(t *testing.T) {
 
 // The host cannot reach ClusterIPs and pods, so upstreams at such addresses are asked from the node.
 func TestUpstreamsInTheClusterAreAskedFromTheNode(t *testing.T) {
-	ns, host := netnstest.Namespace(t, "node"), netnstest.Namespace(t, "host")
+	ns, host := netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "host")
 	netnstest.Run(t, ns, "ip", "address", "add", "10.96.0.53/32", "dev", "lo")
 	const consul = "10.96.0.53:8600"
 	l, err := ns.Listen(t.Context(), "tcp", consul)
@@ -47,8 +47,8 @@ func TestUpstreamsInTheClusterAreAskedFromTheNode(t *testing.T) {
 	}
 	dnstest.Serve(t, &mdns.Server{Listener: l, Handler: dnstest.Answering("192.0.2.1", 60)})
 	_, at := startServer(t, Config{Netns: ns, Addrs: testZone.Addrs, Table: testTable(t, world()), UpstreamNetns: host,
-		Cluster: testZone.Reverse, Settings: asking(&dnstest.Upstream{Addr: netip.MustParseAddrPort(consul)})})
-	addrs, err := Ask(t.Context(), ns, netip.MustParseAddrPort(at), "db.consul.")
+		ClusterCIDRs: testZone.ReverseCIDRs, Settings: asking(&dnstest.Upstream{Addr: netip.MustParseAddrPort(consul)})})
+	addrs, err := LookupAddrs(t.Context(), ns, netip.MustParseAddrPort(at), "db.consul.")
 	if err != nil || len(addrs) != 1 {
 		t.Errorf("got %v (%v), want one address", addrs, err)
 	}

@@ -19,7 +19,7 @@ func (r *responder) fromUpstreams(route *directive.Route, out, b []byte) []byte 
 	switch {
 	case q.qtype == dns.TypeANY: // RFC 8482
 		return r.finish(dns.AppendANY(out), flagRA, dns.RcodeSuccess, 1, 0, 0)
-	case q.qtype == dns.TypeHINFO && r.s.forward.CameBack(q.name.Wire()):
+	case q.qtype == dns.TypeHINFO && r.s.forward.DetectLoop(q.name.Wire()):
 		return r.finish(out, flagRA, dns.RcodeNXDomain, 0, 0, 0)
 	}
 	return r.lookUp(route, string(q.name.Wire()), out, b, forwarded)
@@ -29,8 +29,8 @@ func (r *responder) fromUpstreams(route *directive.Route, out, b []byte) []byte 
 // may run in another goroutine.
 func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	complete func(q *query, out []byte, a *forward.Answer) []byte) []byte {
-	question := forward.Question{Name: name, Type: r.q.qtype, DNSSEC: r.q.do, CheckingDisabled: r.q.flags&flagCD != 0}
-	if a := route.Pool.Cached(question); a != nil {
+	question := forward.Query{Name: name, Type: r.q.qtype, DNSSEC: r.q.do, CheckingDisabled: r.q.flags&flagCD != 0}
+	if a := route.Pool.LookupCache(question); a != nil {
 		out = complete(&r.q, out, a)
 		r.count.reply(r.zone, rcode(out))
 		r.s.logFailure(&r.q, r.client, a)
@@ -39,7 +39,7 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
 		client: r.client, complete: complete, send: r.postpone()}
 	client := forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns, AD: r.q.flags&flagAD != 0}
-	route.Pool.Ask(question, client, p.deliver)
+	route.Pool.Resolve(question, client, p.deliver)
 	return out[:0]
 }
 
@@ -66,11 +66,11 @@ func (p *pending) deliver(a *forward.Answer) {
 
 // forwarded completes a reply with an upstream's answer.
 func forwarded(q *query, out []byte, a *forward.Answer) []byte {
-	flags := flagRA | truncation(a.Partial)
+	flags := flagRA | truncation(a.Truncated)
 	if a.Authoritative {
 		flags |= flagAA
 	}
-	if a.Authentic && (q.do || q.flags&flagAD != 0) { // RFC 6840, 5.8
+	if a.AuthenticatedData && (q.do || q.flags&flagAD != 0) { // RFC 6840, 5.8
 		flags |= flagAD
 	}
 	start := len(out)
@@ -78,7 +78,7 @@ func forwarded(q *query, out []byte, a *forward.Answer) []byte {
 	counts := [3]uint16{a.Answers, a.Authority, a.Extra}
 	if len(out) > q.room() {
 		total := int(a.Answers) + int(a.Authority) + int(a.Extra)
-		body, left := dns.Fit(out[start:], total, q.room()-start)
+		body, left := dns.TruncateRecords(out[start:], total, q.room()-start)
 		out = out[:start+len(body)]
 		for i := range counts {
 			counts[i] = min(counts[i], uint16(left))
@@ -94,7 +94,7 @@ func forwarded(q *query, out []byte, a *forward.Answer) []byte {
 // chase looks up the target of an ExternalName, and adds its addresses to the answer. out has the CNAMEs that lead to
 // the target.
 func (r *responder) chase(out, b []byte, a dns.Answer) []byte {
-	route := r.set.Route([]byte(a.Chase))
+	route := r.set.MatchRoute([]byte(a.CNAMETarget))
 	r.q.shuffle = r.block.Shuffles()
 	aliases := new(mdns.Msg)
 	binary.BigEndian.PutUint16(out[6:], a.Answers)
@@ -108,9 +108,9 @@ func (r *responder) chase(out, b []byte, a dns.Answer) []byte {
 		if err != nil || a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain {
 			found = nil // the CNAME alone, as with CoreDNS
 		}
-		return q.write(out, flagAA|flagRA|truncation(a.Partial), &directive.Reply{Answer: append(aliases.Answer, found...)})
+		return q.write(out, flagAA|flagRA|truncation(a.Truncated), &directive.Reply{Answer: append(aliases.Answer, found...)})
 	}
-	return r.lookUp(route, a.Chase, out[:r.q.end], b, complete)
+	return r.lookUp(route, a.CNAMETarget, out[:r.q.end], b, complete)
 }
 
 func truncation(partial bool) uint16 {

@@ -101,7 +101,9 @@ func TestAnUpstreamThatIsOurselvesIsFound(t *testing.T) {
 		return dnstest.Exchange(t, "udp", server, dnstest.Question(name, mdns.TypeA)).Rcode
 	}
 	ask("first.example.com.") // an upstream is probed when it is first used
-	dnstest.Await(t, "the loop to be found", func() bool { return !s.settings.Load().Route([]byte{0}).Pool.Usable() })
+	dnstest.Await(t, "the loop to be found", func() bool {
+		return !s.settings.Load().MatchRoute([]byte{0}).Pool.HasUsableUpstream()
+	})
 	if rcode := ask("second.example.com."); rcode != mdns.RcodeServerFailure || relayed.Load() {
 		t.Errorf("got %s; the upstream was asked: %t", mdns.RcodeToString[rcode], relayed.Load())
 	}
@@ -147,7 +149,7 @@ func TestMoreQuestionsThanMaxConcurrentAreRefused(t *testing.T) {
 	other := dnstest.Start(t, dnstest.Answering("192.0.2.2", 60))
 	s, at := configured(t, directive.Settings{Forward: []forward.Rule{
 		{Zone: ".", Upstreams: []netip.AddrPort{slow.Addr}, MaxConcurrent: 2},
-		{Server: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{other.Addr}},
+		{ServerZone: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{other.Addr}},
 	}})
 	var wg sync.WaitGroup
 	ask := func(name string) {
@@ -158,7 +160,7 @@ func TestMoreQuestionsThanMaxConcurrentAreRefused(t *testing.T) {
 	ask("a.example.com.")
 	ask("b.example.com.")
 	waiting := func(n int) func() bool {
-		return func() bool { return s.forward.Waiting() == n }
+		return func() bool { return s.forward.PendingQueries() == n }
 	}
 	dnstest.Await(t, "both to wait", waiting(2))
 	for range 3 {

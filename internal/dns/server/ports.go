@@ -38,7 +38,7 @@ func (s *Server) configurePorts(c directive.Settings) (directive.Settings, error
 	if in.closed || len(c.Ports)+len(in.byPort) == 0 {
 		return c, nil
 	}
-	if err := c.Check(); err != nil {
+	if err := c.Validate(); err != nil {
 		return c, err
 	}
 	if in.byPort == nil {

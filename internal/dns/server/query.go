@@ -73,7 +73,7 @@ func (q *query) parse(b []byte, limit int) bool {
 		q.rcode = dns.RcodeNotImp
 		return true
 	}
-	q.rcode = dns.RcodeFormat
+	q.rcode = dns.RcodeFormErr
 	if binary.BigEndian.Uint16(b[4:]) != 1 {
 		return true
 	}
@@ -97,7 +97,7 @@ func (q *query) parse(b []byte, limit int) bool {
 // options finds the OPT record of a query. It returns false if there are two, or if a record is malformed.
 func (q *query) options(b []byte, at, records int) bool {
 	for range records {
-		next := dns.NextRecord(b, at)
+		next := dns.NextRecordOffset(b, at)
 		if next < 0 {
 			return false
 		}

@@ -38,10 +38,10 @@ func TestResolveAgreesWithTheServer(t *testing.T) {
 			"out.default.svc.cluster.local", "web.corp", "gone.corp", "www.example.com"} {
 			var want dns.Resolution
 			for _, rr := range dnstest.Exchange(t, "tcp", at, dnstest.Question(name+".", mdns.TypeA)).Answer {
-				want.Add(rr)
+				want.AddRecord(rr)
 			}
 			got := s.Directives().Resolve(s.cfg.Table.View().Resolve, name, netip.MustParseAddr("127.0.0.1"))
-			if got.Outside {
+			if got.NeedsUpstream {
 				got.Addrs = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 			}
 			if !slices.Equal(got.Addrs, want.Addrs) {

@@ -21,7 +21,7 @@ type responder struct {
 	later func() (send func(reply []byte))
 
 	q         query
-	question  directive.Question // q for the plugins; as a field, it needs no allocation
+	question  directive.Query // q for the plugins; as a field, it needs no allocation
 	turn      uint32
 	zone      int // of the question: ownZone or otherZone
 	set       *directive.Blocks
@@ -48,13 +48,13 @@ func (r *responder) respond(out, b []byte, limit int) []byte {
 	}
 	r.turn++
 	r.set = r.s.settings.Load()
-	r.block = r.set.Of(q.name.Wire())
+	r.block = r.set.Match(q.name.Wire())
 	return r.run(r.block.Chain, out, b)
 }
 
 // run passes the question down a chain of plugins. out has the beginning of the reply.
-func (r *responder) run(chain []directive.Link, out, b []byte) []byte {
-	r.question = directive.Question{Name: &r.q.name, Type: r.q.qtype, Client: r.client}
+func (r *responder) run(chain []directive.CompiledStep, out, b []byte) []byte {
+	r.question = directive.Query{Name: &r.q.name, Type: r.q.qtype, Client: r.client}
 	r.observers = r.observers[:0]
 	reply := r.walk(chain, out, b)
 	for _, observe := range r.observers {
@@ -63,7 +63,7 @@ func (r *responder) run(chain []directive.Link, out, b []byte) []byte {
 	return reply
 }
 
-func (r *responder) walk(chain []directive.Link, out, b []byte) []byte {
+func (r *responder) walk(chain []directive.CompiledStep, out, b []byte) []byte {
 	for i := range chain {
 		switch action := chain[i].Handle(&r.question).(type) {
 		case nil:
@@ -73,7 +73,7 @@ func (r *responder) walk(chain []directive.Link, out, b []byte) []byte {
 			}
 		case directive.Observer:
 			r.observers = append(r.observers, action)
-		case *directive.Rewritten:
+		case *directive.QueryRewrite:
 			return r.answerInstead(action, chain[i+1:], out, b)
 		default:
 			return r.outsideCluster(action, out, b)
@@ -103,20 +103,20 @@ func (r *responder) fromCluster(lookup *directive.ClusterLookup, out, b []byte) 
 	q, view := &r.q, r.s.cfg.Table.View()
 	var a dns.Answer
 	if q.qtype == dns.TypePTR {
-		out, a = view.AppendPTR(out, &q.name, lookup.Primary, q.room())
+		out, a = view.AppendPTR(out, &q.name, lookup.PrimaryDomain, q.room())
 	} else {
-		out, a = view.Append(out, &q.name, q.qtype, q.room(), r.turn)
+		out, a = view.AppendAnswer(out, &q.name, q.qtype, q.room(), r.turn)
 	}
-	if a.Foreign || a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Has(q.name.Wire()) {
+	if a.NeedsUpstream || a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire()) {
 		return nil, false
 	}
 	r.zone = ownZone
 	r.count.question(ownZone, q)
 	switch {
-	case a.Chase == "":
+	case a.CNAMETarget == "":
 		flags := r.recursion() | flagAA | truncation(a.Truncated)
 		return r.finish(out, flags, int(a.Rcode), a.Answers, a.Authority, a.Extra), true
-	case !a.Inside && r.set.OnlyForwards([]byte(a.Chase)):
+	case !a.TargetInCluster && r.set.OnlyForwards([]byte(a.CNAMETarget)):
 		return r.chase(out, b, a), true
 	}
 	return r.followExternalName(out, b, a), true
@@ -137,7 +137,7 @@ func (r *responder) outsideCluster(action directive.Action, out, b []byte) []byt
 		}
 		return r.finish(out, 0, action.Rcode, 0, 0, 0)
 	}
-	return r.finish(out, r.recursion(), r.block.Unanswered(), 0, 0, 0)
+	return r.finish(out, r.recursion(), r.block.FallbackRcode(), 0, 0, 0)
 }
 
 func (r *responder) fromPlugin(answer *directive.Reply, out, b []byte) []byte {
@@ -162,7 +162,7 @@ func (r *responder) finish(out []byte, flags uint16, rcode int, answers, authori
 	return r.q.finish(out, flags, rcode, answers, authority, extra)
 }
 
-// refuse is the reply to a client outside Config.Clients.
+// refuse is the reply to a client outside Config.AllowedClients.
 func (r *responder) refuse(out, b []byte) []byte {
 	r.zone = otherZone
 	if !r.q.parse(b, maxUDP) {

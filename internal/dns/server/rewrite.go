@@ -11,7 +11,9 @@ import (
 )
 
 // answerInstead answers a rewritten question. The reply has the name and type of b's question.
-func (r *responder) answerInstead(instead *directive.Rewritten, rest []directive.Link, out, b []byte) []byte {
+func (r *responder) answerInstead(
+	instead *directive.QueryRewrite, rest []directive.CompiledStep, out, b []byte,
+) []byte {
 	wire, asked := make([]byte, 255), new(mdns.Msg)
 	n, err := mdns.PackDomainName(mdns.Fqdn(instead.Name), wire, 0, nil, false) // the client's name may have escapes
 	if err != nil || asked.Unpack(out) != nil {
@@ -28,7 +30,7 @@ func (r *responder) answerInstead(instead *directive.Rewritten, rest []directive
 		if m.Unpack(reply) != nil || len(m.Question) != 1 {
 			return reply
 		}
-		instead.Restore(m, asked.Question[0])
+		instead.RestoreReply(m, asked.Question[0])
 		m.Compress = true
 		if m.Truncate(limit); m.Len() > limit {
 			m.Answer, m.Ns, m.Truncated = nil, nil, true

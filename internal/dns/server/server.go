@@ -54,31 +54,32 @@ import (
 
 // Config is what a Server needs. Netns, Addrs and Table are required.
 type Config struct {
-	Netns netns.NS     // namespace in which it listens
-	Addrs []netip.Addr // addresses to listen on; unless Own is set, the server adds them to lo and removes them later
-	Own   bool         // see listen.Config
-	Port  uint16       // 0: 53
-	Table *dns.Table   // answers of the own zones
-	Log   *slog.Logger // nil: slog.Default()
+	Netns      netns.NS     // namespace in which it listens
+	Addrs      []netip.Addr // addresses to listen on; unless Own is set, the server adds them to lo and removes them later
+	AddrsExist bool         // see listen.Config
+	Port       uint16       // 0: 53
+	Table      *dns.Table   // answers of the own zones
+	Log        *slog.Logger // nil: slog.Default()
 
-	// Clients are the address ranges whose questions are answered. The server's own addresses are always allowed.
+	// AllowedClients are the address ranges whose questions are answered. The server's own addresses are always allowed.
 	// Empty: all are.
-	Clients []netip.Prefix
-	// Member reports whether an address outside Clients belongs to the cluster, and so is answered too. It may be nil.
-	Member func(netip.Addr) bool
+	AllowedClients []netip.Prefix
+	// IsClusterClient reports whether an address outside Clients belongs to the cluster, and so is answered too. It may be
+	// nil.
+	IsClusterClient func(netip.Addr) bool
 
-	// Configured returns an error until the server may answer with its settings. It may be nil.
-	Configured func() error
+	// CheckConfigured returns an error until the server may answer with its settings. It may be nil.
+	CheckConfigured func() error
 
 	Settings      directive.Settings // in force until Configure is called
-	Machine       []netip.Addr       // see directive.Settings; it holds with all settings
+	HostAddrs     []netip.Addr       // see directive.Settings; it holds with all settings
 	UpstreamNetns netns.NS           // namespace from which upstreams are asked: the host's, where 127.0.0.53 works
-	Cluster       []netip.Prefix     // ranges of Services and pods; upstreams in these are asked from Netns
+	ClusterCIDRs  []netip.Prefix     // ranges of Services and pods; upstreams in these are asked from Netns
 
-	Shared   bool          // see listen.Config
-	Metrics  uint16        // port for /metrics at the same addresses; 0: none
-	Handover *handover.Set // passes sockets between an old and a new process; nil: none
-	Sockets  int           // UDP sockets for each address; 0: one, or with more than two processors one for each
+	SharedNetns       bool          // see listen.Config
+	MetricsPort       uint16        // port for /metrics at the same addresses; 0: none
+	Handover          *handover.Set // passes sockets between an old and a new process; nil: none
+	UDPSocketsPerAddr int           // UDP sockets for each address; 0: one, or with more than two processors one for each
 }
 
 // Server is the DNS server of one node. Make it with New and call Run once. It is a prometheus.Collector.
@@ -93,7 +94,7 @@ type Server struct {
 	forward              *forward.Forwarder
 	failures, rejections sampler // for the log
 	inner                innerServers
-	refused              atomic.Uint64 // questions of clients outside Config.Clients
+	refused              atomic.Uint64 // questions of clients outside Config.AllowedClients
 	accepted             atomic.Uint64 // TCP connections
 
 	countersMu sync.Mutex
@@ -107,10 +108,10 @@ func New(cfg Config) (*Server, error) {
 	}
 	cfg.Port = cmp.Or(cfg.Port, 53)
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
-	if cfg.Sockets == 0 {
-		cfg.Sockets = 1
+	if cfg.UDPSocketsPerAddr == 0 {
+		cfg.UDPSocketsPerAddr = 1
 		if n := runtime.GOMAXPROCS(0); n > 2 {
-			cfg.Sockets = n
+			cfg.UDPSocketsPerAddr = n
 		}
 	}
 	s := &Server{cfg: cfg, log: cfg.Log}
@@ -118,8 +119,8 @@ func New(cfg Config) (*Server, error) {
 	for _, a := range cfg.Addrs {
 		own = append(own, netip.AddrPortFrom(a, cfg.Port))
 	}
-	s.forward = forward.New(forward.Config{Own: own, Netns: cfg.UpstreamNetns, Server: s.name(), Log: cfg.Log,
-		Cluster: cfg.Cluster, ClusterNetns: cfg.Netns})
+	s.forward = forward.New(forward.Config{ListenAddrs: own, Netns: cfg.UpstreamNetns, ServerLabel: s.name(), Log: cfg.Log,
+		ClusterCIDRs: cfg.ClusterCIDRs, ClusterNetns: cfg.Netns})
 	s.settings.Store(&directive.Blocks{})
 	if err := s.Configure(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)
@@ -140,7 +141,7 @@ func (s *Server) Configure(c directive.Settings) error {
 	if err != nil {
 		return err
 	}
-	c.Machine = s.cfg.Machine
+	c.HostAddrs = s.cfg.HostAddrs
 	next, err := c.Compile()
 	if err != nil {
 		return err
@@ -148,10 +149,10 @@ func (s *Server) Configure(c directive.Settings) error {
 	last := map[string]*forward.Pool{} // of each server block
 	for r := range next.Routes() {
 		pool := s.forward.NewPool(r.Rule)
-		if before := last[r.Server]; before != nil {
+		if before := last[r.ServerZone]; before != nil {
 			before.SetNext(pool)
 		}
-		r.Pool, last[r.Server] = pool, pool
+		r.Pool, last[r.ServerZone] = pool, pool
 	}
 	old := s.settings.Swap(next)
 	s.forward.ClearCache()
@@ -170,12 +171,12 @@ func (s *Server) admits(client netip.Addr) bool {
 	switch {
 	case client.IsLoopback() || slices.Contains(s.cfg.Addrs, client):
 		return true
-	case s.cfg.Member != nil && s.Directives().MembersOnly:
-		return s.cfg.Member(client)
-	case len(s.cfg.Clients) == 0 || model.Within(s.cfg.Clients, client):
+	case s.cfg.IsClusterClient != nil && s.Directives().ClusterClientsOnly:
+		return s.cfg.IsClusterClient(client)
+	case len(s.cfg.AllowedClients) == 0 || model.PrefixesContain(s.cfg.AllowedClients, client):
 		return true
 	}
-	return s.cfg.Member != nil && s.cfg.Member(client)
+	return s.cfg.IsClusterClient != nil && s.cfg.IsClusterClient(client)
 }
 
 // Ready reports whether questions about the own zones are answered, and the reason if not.
@@ -198,7 +199,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 
 	// An endpoint waits without a socket, so that clients are refused at once and can try another one. But a successor
 	// has to claim the old process's sockets before that process ends.
-	refuseWhileWaiting := s.cfg.Own && !s.cfg.Handover.Succeeding()
+	refuseWhileWaiting := s.cfg.AddrsExist && !s.cfg.Handover.HasPredecessor()
 	if refuseWhileWaiting && s.awaitSettings(ctx) != nil {
 		return nil
 	}
@@ -222,7 +223,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var wg sync.WaitGroup
-	wg.Go(func() { socks.Keep(serving) })
+	wg.Go(func() { socks.Reconcile(serving) })
 	s.serve(serving, stop, &wg, socks)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s)
@@ -230,7 +231,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	metrics.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	for _, l := range socks.Metrics {
 		wg.Go(func() {
-			if err := drain.Until(serving, &http.Server{Handler: metrics}, l, 0); err != nil {
+			if err := drain.ServeUntilDone(serving, &http.Server{Handler: metrics}, l, 0); err != nil {
 				s.log.Warn("dns: metrics are no longer served", "address", l.Addr(), "error", err)
 			}
 		})
@@ -240,7 +241,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		"sockets", len(socks.UDP))
 	<-serving.Done()
 	s.notReady("stopping")
-	socks.Stop()
+	socks.StopReading()
 	defer time.AfterFunc(grace, s.forward.Cancel).Stop()
 	wg.Wait()
 	s.forward.Close() // while the sockets are there to send the last answers
@@ -274,10 +275,18 @@ const relisten = 2 * time.Second
 // the port is free.
 func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 	for warned := false; ; warned = true {
-		socks, err := listen.Open(ctx, listen.Config{Netns: s.cfg.Netns, Addrs: s.cfg.Addrs, Port: s.cfg.Port,
-			Own: s.cfg.Own, Metrics: s.cfg.Metrics, Sockets: s.cfg.Sockets, Shared: s.cfg.Shared, Handover: s.cfg.Handover,
-			Log: s.log})
-		if !s.cfg.Own || !errors.Is(err, listen.ErrPortTaken) {
+		socks, err := listen.Open(ctx, listen.Config{
+			Netns:             s.cfg.Netns,
+			Addrs:             s.cfg.Addrs,
+			Port:              s.cfg.Port,
+			AddrsExist:        s.cfg.AddrsExist,
+			MetricsPort:       s.cfg.MetricsPort,
+			UDPSocketsPerAddr: s.cfg.UDPSocketsPerAddr,
+			SharedNetns:       s.cfg.SharedNetns,
+			Handover:          s.cfg.Handover,
+			Log:               s.log,
+		})
+		if !s.cfg.AddrsExist || !errors.Is(err, listen.ErrPortInUse) {
 			return socks, err
 		}
 		s.notReady(err.Error())
@@ -292,8 +301,8 @@ func (s *Server) listen(ctx context.Context) (*listen.Sockets, error) {
 
 // awaitSettings waits until the server is configured. It returns an error only if ctx ends.
 func (s *Server) awaitSettings(ctx context.Context) error {
-	for s.cfg.Configured != nil {
-		missing := s.cfg.Configured()
+	for s.cfg.CheckConfigured != nil {
+		missing := s.cfg.CheckConfigured()
 		if missing == nil {
 			break
 		}

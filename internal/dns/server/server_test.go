@@ -26,16 +26,16 @@ import (
 
 // testZone is the zone of all tests here.
 var testZone = dns.Zone{
-	Domain:  "cluster.local",
-	Reverse: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16")},
-	Addrs:   []netip.Addr{netip.MustParseAddr("10.96.0.10")},
-	Service: model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
+	Domain:       "cluster.local",
+	ReverseCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12"), netip.MustParsePrefix("10.244.0.0/16")},
+	Addrs:        []netip.Addr{netip.MustParseAddr("10.96.0.10")},
+	Service:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"},
 }
 
 // world is a small complete cluster.
 func world() *model.Snapshot {
 	addr := netip.MustParseAddr
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetNamespace("default", true)
 		e.SetService(&model.Service{
 			Name: model.ServiceName{Namespace: "default", Name: "web"}, ClusterIPs: []netip.Addr{addr("10.96.1.1")},
@@ -123,7 +123,7 @@ func TestAPortOfAnotherProgramIsTakenOnceItIsFree(t *testing.T) {
 	other, l := dnstest.BothFree(t)
 	l.Close()
 	at := netip.MustParseAddrPort(other.LocalAddr().String())
-	s, err := New(Config{Addrs: []netip.Addr{at.Addr()}, Port: at.Port(), Own: true, Table: testTable(t, world()),
+	s, err := New(Config{Addrs: []netip.Addr{at.Addr()}, Port: at.Port(), AddrsExist: true, Table: testTable(t, world()),
 		Log: discard})
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +168,7 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 	stopFirst, firstEnded := run(predecessor)
 	served, release := context.WithCancel(t.Context())
 	defer release()
-	go predecessor.Serve(served, path, func() {}, func() {})
+	go predecessor.AwaitSuccessor(served, path, func() {}, func() {})
 	dnstest.Await(t, "the predecessor to offer its sockets", func() bool { _, err := os.Stat(path); return err == nil })
 
 	// Clients ask all the time; each question is sent once.
@@ -191,7 +191,7 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 			}
 		})
 	}
-	next, err := handover.Take(t.Context(), path)
+	next, err := handover.Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -206,7 +206,7 @@ func TestASuccessorTakesOverWithoutALostQuestion(t *testing.T) {
 	stopNext, nextEnded := run(next)
 	before := asked.Load()
 	dnstest.Await(t, "questions to both", func() bool { return asked.Load() > before+100 })
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Error(err)
 	}
 	stopFirst()
@@ -233,7 +233,7 @@ func TestMetricsOverHTTP(t *testing.T) {
 	defer pc.Close()
 	port := l.Addr().(*net.TCPAddr).AddrPort().Port()
 	l.Close()
-	start(t, Config{Table: testTable(t, world()), Metrics: port})
+	start(t, Config{Table: testTable(t, world()), MetricsPort: port})
 	r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", port))
 	if err != nil {
 		t.Fatal(err)

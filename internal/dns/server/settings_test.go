@@ -23,14 +23,14 @@ func configured(t *testing.T, c directive.Settings) (*Server, string) {
 }
 
 func chain(server string, p directive.Plugin) []directive.Step {
-	return []directive.Step{{Server: server, Plugin: p}}
+	return []directive.Step{{ServerZone: server, Plugin: p}}
 }
 
 func TestNamesOfAStubDomainGoToItsUpstream(t *testing.T) {
 	general, stub := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)), dnstest.Start(t, dnstest.Answering("192.0.2.2", 60))
 	_, at := configured(t, directive.Settings{Forward: []forward.Rule{
 		{Zone: ".", Upstreams: []netip.AddrPort{general.Addr}},
-		{Server: "Corp.Example.", Zone: ".", Upstreams: []netip.AddrPort{stub.Addr}},
+		{ServerZone: "Corp.Example.", Zone: ".", Upstreams: []netip.AddrPort{stub.Addr}},
 	}})
 	for name, want := range map[string]string{
 		"www.example.com.": "192.0.2.1", "corp.example.": "192.0.2.2", "a.CORP.example.": "192.0.2.2",
@@ -124,7 +124,7 @@ func TestANameIsLookedForInEveryListOfItsServerBlock(t *testing.T) {
 	one, two := dnstest.Start(t, dnstest.Answering("192.0.2.1", 60)), dnstest.Start(t, dnstest.Answering("192.0.2.2", 60))
 	_, at := configured(t, directive.Settings{
 		Forward: []forward.Rule{{Zone: ".", Upstreams: []netip.AddrPort{one.Addr}},
-			{Server: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{two.Addr}}},
+			{ServerZone: "corp.example", Zone: ".", Upstreams: []netip.AddrPort{two.Addr}}},
 		Steps: append(chain("", corefile.HostsLists{
 			list("a.example", "192.0.2.10", corefile.Hosts{}),
 			list("b.example.org", "192.0.2.11",
@@ -200,8 +200,10 @@ func TestRewrites(t *testing.T) {
 			{Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "old-"}, To: "new-"},
 			{Match: corefile.Match{Kind: corefile.MatchSubstring, Text: "-mid-"}, To: "-middle-"},
 			{Match: corefile.Match{Kind: corefile.MatchRegex, Text: `^(.*)\.(.*)\.stage\.example\.com\.$`}, To: "{1}.{2}.svc.cluster.local"},
-			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".slow.example"}, TTL: [2]int{300, 600}},
-			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchExact, Text: "fast.example"}, TTL: [2]int{0, 7}, Continue: true},
+			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchSuffix, Text: ".slow.example"},
+				TTLRange: [2]int{300, 600}},
+			{Field: corefile.RewriteTTL, Match: corefile.Match{Kind: corefile.MatchExact, Text: "fast.example"},
+				TTLRange: [2]int{0, 7}, Continue: true},
 			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "fast.example"}, To: "www.example.com"},
 			{Field: corefile.RewriteRcode, Match: corefile.Match{Kind: corefile.MatchPrefix, Text: "quiet."}, From: "NXDOMAIN", To: "NOERROR", Continue: true},
 			{Match: corefile.Match{Kind: corefile.MatchExact, Text: "quiet.example"}, To: "nothere.default.svc.cluster.local"},
@@ -235,8 +237,8 @@ func TestRewrites(t *testing.T) {
 
 func TestOnlyClientsOfTheClusterAreAnswered(t *testing.T) {
 	s, err := New(Config{Table: testTable(t, world()), Addrs: testZone.Addrs, Log: discard,
-		Clients: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fe80::/10")},
-		Member:  func(a netip.Addr) bool { return a == netip.MustParseAddr("198.51.100.1") }})
+		AllowedClients:  []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fe80::/10")},
+		IsClusterClient: func(a netip.Addr) bool { return a == netip.MustParseAddr("198.51.100.1") }})
 	if err != nil {
 		t.Fatal(err)
 	}

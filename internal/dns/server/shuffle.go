@@ -14,7 +14,7 @@ func shuffleAddrs(msg []byte, at, answers int) {
 	var owner []byte // name and type of the records in addrs
 	addrs := make([][]byte, 0, 16)
 	for ; answers > 0; answers-- {
-		next := dns.NextRecord(msg, at)
+		next := dns.NextRecordOffset(msg, at)
 		if next < 0 {
 			return
 		}

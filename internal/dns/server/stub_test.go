@@ -22,7 +22,7 @@ func withCorefile(t *testing.T, text string) (*Server, string) {
 
 func applyCorefile(t testing.TB, s *Server, text string) {
 	t.Helper()
-	c, err := corefile.Parse(strings.ReplaceAll(text, "; ", "\n"), nil, corefile.Host{Domain: testZone.Domain})
+	c, err := corefile.Parse(strings.ReplaceAll(text, "; ", "\n"), nil, corefile.Environment{Domain: testZone.Domain})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestLoopsAreLookedForInTheZoneOfTheForward(t *testing.T) {
 		back.Store(&at)
 		dnstest.Exchange(t, "udp", at, dnstest.Question("a.in.corp.", mdns.TypeA))
 		dnstest.Await(t, "the loop to be found", func() bool {
-			return !s.settings.Load().Route([]byte("\x02in\x04corp\x00")).Pool.Usable()
+			return !s.settings.Load().MatchRoute([]byte("\x02in\x04corp\x00")).Pool.HasUsableUpstream()
 		})
 	}
 }

@@ -33,7 +33,7 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	open := clients{most: tcpConns, mostEach: tcpPerClient}
-	if s.cfg.Own {
+	if s.cfg.AddrsExist {
 		open.most, open.mostEach = tcpCaches*tcpConns, tcpCaches*tcpPerClient
 	}
 	count := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP.To4() == nil)
@@ -97,7 +97,7 @@ func (c *clients) leave(a netip.Addr) {
 func (s *Server) serveConn(ctx context.Context, c net.Conn, client netip.Addr, count *counters) {
 	stream := &stream{conn: c}
 	defer stream.finish()
-	if s.cfg.Own {
+	if s.cfg.AddrsExist {
 		defer func() {
 			if ctx.Err() != nil {
 				stream.sayGoodbye()

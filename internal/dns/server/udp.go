@@ -23,7 +23,7 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 		to := from
 		return func(reply []byte) { c.WriteToUDPAddrPort(reply, to) } //nolint:errcheck // the client asks again
 	}
-	var sent [batch.Size]struct{ zone, size int }
+	var sent [batch.MaxMessages]struct{ zone, size int }
 	for failed := 0; ; {
 		n, err := m.Read()
 		if errors.Is(err, net.ErrClosed) || errors.Is(err, os.ErrDeadlineExceeded) {
@@ -43,17 +43,17 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 			r.client = from.Addr()
 			var b []byte
 			if s.admits(r.client) {
-				b = r.respond(m.Buffer(), m.Message(i), maxUDP)
+				b = r.respond(m.ReplyBuffer(), m.Message(i), maxUDP)
 			} else {
-				b = r.refuse(m.Buffer(), m.Message(i))
+				b = r.refuse(m.ReplyBuffer(), m.Message(i))
 			}
 			if len(b) > 0 {
-				m.Reply(i, b)
+				m.QueueReply(i, b)
 				sent[replies].zone, sent[replies].size = r.zone, len(b)
 				replies++
 			}
 		}
-		if err := m.Write(); errors.Is(err, net.ErrClosed) {
+		if err := m.Flush(); errors.Is(err, net.ErrClosed) {
 			return nil
 		}
 		took := time.Since(r.began)

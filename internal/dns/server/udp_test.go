@@ -17,7 +17,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			listening, err := net.ListenPacket("udp", at)
 			if err != nil {
-				need.Missing(t, "the loopback lacks an address; enable IPv6: "+err.Error())
+				need.SkipUnsupported(t, "the loopback lacks an address; enable IPv6: "+err.Error())
 			}
 			defer listening.Close()
 			conn := listening.(*net.UDPConn)
@@ -45,8 +45,8 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 					t.Fatalf("read %d messages: %v", n, err)
 				}
 				from = m.Sender(0)
-				m.Reply(0, r.respond(m.Buffer(), m.Message(0), maxUDP))
-				if err := m.Write(); err != nil {
+				m.QueueReply(0, r.respond(m.ReplyBuffer(), m.Message(0), maxUDP))
+				if err := m.Flush(); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := client.Read(reply); err != nil {
@@ -69,7 +69,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 
 func TestBatchesAnswerEveryClient(t *testing.T) {
 	server := start(t, Config{Table: testTable(t, world())})
-	const clients = 3 * batch.Size
+	const clients = 3 * batch.MaxMessages
 	var conns []*mdns.Conn
 	for i := range clients {
 		c, err := mdns.Dial("udp", server)

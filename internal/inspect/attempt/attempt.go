@@ -43,7 +43,7 @@ const (
 
 // Prober acts where the client is. It tells the user beforehand what it runs or creates.
 type Prober interface {
-	Run(ctx context.Context, s Steps) (Seen, error)
+	Run(ctx context.Context, s Steps) (Observations, error)
 	// Sockets returns the content of /proc/net/PROTOCOL and /proc/net/PROTOCOL6 of a pod, which is NAMESPACE/NAME.
 	Sockets(ctx context.Context, pod, protocol string) (string, error)
 }
@@ -79,7 +79,7 @@ const (
 	Refused     Outcome = "refused"
 	Unreachable Outcome = "unreachable"
 	TimedOut    Outcome = "timed out"
-	Silent      Outcome = "no answer" // UDP, HTTP and DNS
+	NoAnswer    Outcome = "no answer" // UDP, HTTP and DNS
 	Unknown     Outcome = "unknown"   // the prober cannot do this step
 )
 
@@ -100,25 +100,25 @@ type Observation struct {
 	server  netip.Addr // see Unanswered
 }
 
-// Unanswered returns the Observation for a DNS query that got no reply.
-func Unanswered(servers []string) Observation {
+// DNSTimeoutObservation returns the Observation for a DNS query that got no reply.
+func DNSTimeoutObservation(servers []string) Observation {
 	all := strings.Join(servers, ", ")
 	only, _ := netip.ParseAddr(all) // invalid for several ones
-	return Observation{Outcome: Silent, Detail: "asked " + all, server: only}
+	return Observation{Outcome: NoAnswer, Detail: "asked " + all, server: only}
 }
 
-// Seen holds the observations for Steps.
-type Seen struct {
+// Observations holds the observations for Steps.
+type Observations struct {
 	From     string        `json:"From"`    // where the connections started, in words
 	Sidecar  string        `json:"Sidecar"` // the container of a service mesh that intercepts them, if there is one
 	Name     Observation   `json:"Name"`
 	Addrs    []netip.Addr  `json:"Addrs"` // of the name
-	Addr     netip.Addr    `json:"Addr"`  // that was tried; see Steps.Choose
+	Addr     netip.Addr    `json:"Addr"`  // that was tried; see Steps.ChooseAddr
 	Tries    []Observation `json:"Tries"`
 	Backends []Observation `json:"Backends"` // in the order of Steps.Backends
 	HTTP     Observation   `json:"HTTP"`
 	Status   int           `json:"Status"`
-	Answer
+	HTTPResponse
 }
 
 // Explainer calculates the answer for another destination, with the same client.
@@ -126,14 +126,14 @@ type Explainer func(to string) (explain.Result, error)
 
 // Probe makes the connection that r explains, and corrects r by what happened. After an error, r keeps its verdict.
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
-	defer r.Settle()
+	defer r.Finalize()
 	calculated := *r
 	reopen(r)
 	seen, err := connect(ctx, r, p, explainer)
 	settled := false
 	if err == nil && seen != nil {
 		if settled, err = (follower{p, explainer}).finish(ctx, r, *seen, calculated.Fault); err != nil {
-			err = Failed(r, err)
+			err = RecordFailure(r, err)
 		}
 	}
 	if calculated.Fault != "" {
@@ -143,19 +143,19 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 }
 
 // connect makes the first connection. It returns nil if there was nothing to try.
-func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Seen, error) {
+func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Observations, error) {
 	j, err := observe(ctx, r, p, nil)
 	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
 		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil, nil
 	} else if err != nil {
-		return nil, Failed(r, err)
+		return nil, RecordFailure(r, err)
 	}
 	// The name may lead to a Service that the calculation has not reached. Only its backends give the whole answer.
 	if next, ok := j.surprise(explainer); ok {
 		rest, err := observe(ctx, &next, p, nil)
 		if err != nil {
-			return nil, Failed(r, err)
+			return nil, RecordFailure(r, err)
 		}
 		rest.conclude()
 		j.continueWith(next)
@@ -179,18 +179,18 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 	if seen.HTTP.Outcome.fails() { // the request has a connection of its own, perhaps to another backend
 		seen.Tries = append(seen.Tries, seen.HTTP)
 	}
-	if steps.H2C && seen.HTTP.Outcome == Silent && seen.Expects == explain.H2C {
+	if steps.H2C && seen.HTTP.Outcome == NoAnswer && seen.Expects == explain.H2C {
 		seen.HTTP, seen.Expects = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}, ""
 	}
 	j := &judge{r: r, steps: steps, seen: seen, untried: untried}
 	for i, c := range backends {
-		j.backends = append(j.backends, backend{Choice: c})
+		j.backends = append(j.backends, backend{Backend: c})
 		if i < len(seen.Backends) {
 			j.backends[i].Observation = seen.Backends[i]
 		}
 	}
-	if first, _ := j.failedTry(); first.Outcome == TimedOut && r.Asked.Shortcut.IsValid() {
-		at := r.Asked.Shortcut
+	if first, _ := j.failedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
+		at := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: at.Addr(), Port: at.Port(), Protocol: steps.Protocol, Tries: 1})
 		if err == nil {
 			j.shortcut = other.Tries[0]
@@ -202,8 +202,8 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 	return j, ctx.Err()
 }
 
-// Failed records in r that the probe could not run, and returns the error for the user.
-func Failed(r *explain.Result, err error) error {
+// RecordFailure records in r that the probe could not run, and returns the error for the user.
+func RecordFailure(r *explain.Result, err error) error {
 	r.Probe = &explain.Probe{Error: err.Error()}
 	r.NotChecked.Add(model.Unchecked.Findingf("the real connection: the probe could not run, so this answer is only " +
 		"calculated"))
@@ -215,7 +215,7 @@ var errNothingToTry = errors.New("the destination has no name and no address to 
 var hostName = regexp.MustCompile(`^(\w[\w.-]*)?$`)
 
 // stepsFor returns the steps for a result, the backends among which the cause may be, and the number of other backends.
-func stepsFor(r *explain.Result) (s Steps, backends []explain.Choice, untried int, err error) {
+func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
 	switch {
 	case r.Protocol != "tcp" && r.Protocol != "udp":
 		return s, nil, 0, fmt.Errorf("only tcp and udp can be probed, not %s", r.Protocol)
@@ -224,22 +224,22 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Choice, untried in
 			r.From.Addr)
 	}
 	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
-	port, _ := strconv.ParseUint(r.Asked.Port, 10, 16) // 0 for the name of a port
-	s.Name, s.Port, s.URL, s.H2C = r.Asked.Name, uint16(port), r.Asked.URL, r.Asked.H2C
+	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for the name of a port
+	s.Name, s.Port, s.URL, s.H2C = r.Target.Name, uint16(port), r.Target.URL, r.Target.H2C
 	if !hostName.MatchString(s.Name) { // a program could take it for an option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
-	if a := r.Asked.Gateway; a.IsValid() {
+	if a := r.Target.GatewayAddr; a.IsValid() {
 		s.Name, s.Addr = "", cmp.Or(s.Addr, a)
 	}
 	all := r.Backends
 	if r.HTTP != nil {
 		all = r.HTTP.Backends
 	}
-	if len(r.Backends) > 1 || r.SeveralEntries() {
+	if len(r.Backends) > 1 || r.HasMultipleEntryNodes() {
 		s.Tries = balancedTries
 	}
-	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Choice) bool { return c.Addr.Port() == 0 })
+	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
 	if s.Port = cmp.Or(r.Addr.Port(), s.Port); s.Port == 0 && len(all) > 0 {
 		s.Port = all[0].Addr.Port() // of a headless Service
 	}
@@ -263,7 +263,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Choice, untried in
 }
 
 // sample returns up to maxBackends backends from as many nodes as possible, among them the client's own.
-func sample(all []explain.Choice, own string) []explain.Choice {
+func sample(all []explain.Backend, own string) []explain.Backend {
 	if len(all) <= maxBackends {
 		return all
 	}
@@ -272,12 +272,12 @@ func sample(all []explain.Choice, own string) []explain.Choice {
 		rank[c.Addr] = onNode[c.Node]
 		onNode[c.Node]++
 	}
-	slices.SortStableFunc(all, func(a, b explain.Choice) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
+	slices.SortStableFunc(all, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
 	return all[:maxBackends]
 }
 
-// Choose returns the address to try. That is the calculated one, unless the name resolves to other addresses.
-func (s Steps) Choose(resolved []netip.Addr) netip.Addr {
+// ChooseAddr returns the address to try. That is the calculated one, unless the name resolves to other addresses.
+func (s Steps) ChooseAddr(resolved []netip.Addr) netip.Addr {
 	if len(resolved) == 0 || slices.Contains(resolved, s.Addr) {
 		return s.Addr
 	}
@@ -300,28 +300,29 @@ func (s Steps) String() string {
 		if s.Port != 0 && len(parts) > 0 {
 			verb = "to "
 		}
-		parts = append(parts, verb+plural.Of(len(s.Backends), "backend"))
+		parts = append(parts, verb+plural.Count(len(s.Backends), "backend"))
 	}
 	if s.ViaProxy {
 		parts = append(parts, "ask this HTTP proxy for "+s.URL.Host)
 	} else if s.URL != nil {
-		parts = append(parts, "send GET "+explain.Short(s.URL.RequestURI()))
+		parts = append(parts, "send GET "+explain.ShortenURL(s.URL.RequestURI()))
 	}
 	return list(parts)
 }
 
-// TLS reports whether the request needs TLS.
-func (s Steps) TLS() bool { return explain.UsesTLS(s.URL) && !s.ViaProxy }
+// UsesTLS reports whether the request needs TLS.
+func (s Steps) UsesTLS() bool { return explain.UsesTLS(s.URL) && !s.ViaProxy }
 
-// Request returns the HTTP request for the URL. It has no credentials, even if the URL has some.
-func (s Steps) Request() string {
+// HTTPRequest returns the HTTP request for the URL. It has no credentials, even if the URL has some.
+func (s Steps) HTTPRequest() string {
 	line := "GET " + strings.ReplaceAll(s.URL.RequestURI(), " ", "%20")
 	if s.ViaProxy && explain.UsesTLS(s.URL) {
 		line = "CONNECT " + net.JoinHostPort(s.URL.Hostname(), cmp.Or(s.URL.Port(), "443"))
 	} else if s.ViaProxy {
 		line = "GET http://" + s.URL.Host + strings.TrimPrefix(line, "GET ")
 	}
-	return line + " HTTP/1.1\r\nHost: " + s.URL.Host + model.Prefixed("\r\nCookie: ", strings.Join(s.Cookies, "; ")) +
+	return line + " HTTP/1.1\r\nHost: " + s.URL.Host + model.PrefixIfNotEmpty("\r\nCookie: ",
+		strings.Join(s.Cookies, "; ")) +
 		"\r\nUser-Agent: minato-probe\r\nConnection: close\r\n\r\n"
 }
 

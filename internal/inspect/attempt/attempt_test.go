@@ -41,11 +41,11 @@ type network struct {
 	inspected []string
 }
 
-func (n *network) Run(_ context.Context, s Steps) (Seen, error) {
+func (n *network) Run(_ context.Context, s Steps) (Observations, error) {
 	n.steps = s
-	seen := Seen{From: "here", Sidecar: n.sidecar, Name: Observation{Outcome: n.name}}
+	seen := Observations{From: "here", Sidecar: n.sidecar, Name: Observation{Outcome: n.name}}
 	if n.server != "" {
-		seen.Name = Unanswered([]string{n.server})
+		seen.Name = DNSTimeoutObservation([]string{n.server})
 	}
 	if n.name == "" && s.Name != "" {
 		seen.Name.Outcome, seen.Addrs = Resolved, []netip.Addr{clusterIP}
@@ -53,7 +53,7 @@ func (n *network) Run(_ context.Context, s Steps) (Seen, error) {
 			seen.Addrs[0] = n.resolves
 		}
 	}
-	if seen.Addr = s.Choose(seen.Addrs); seen.Addr == otherNode {
+	if seen.Addr = s.ChooseAddr(seen.Addrs); seen.Addr == otherNode {
 		seen.Tries = []Observation{{Outcome: Connected}}
 	} else if seen.Addr.IsValid() && s.Port != 0 {
 		for i := range s.Tries {
@@ -78,12 +78,13 @@ func (n *network) Sockets(_ context.Context, pod, _ string) (string, error) {
 
 // delivered returns the calculation for a client on node1 and a Service with one backend on each of the given nodes.
 func delivered(nodes ...string) explain.Result {
-	r := explain.Result{Asked: explain.Asked{Name: "web", Port: "80"},
+	r := explain.Result{Target: explain.ClientTarget{Name: "web", Port: "80"},
 		Protocol: "tcp", Verdict: explain.Delivered, Service: "shop/web", Kind: "ClusterIP",
-		Node: "node1", Addr: netip.AddrPortFrom(clusterIP, 80), NotChecked: model.Unchecked.Each("whether the pods listen"),
-		From: explain.Origin{Kind: "pod", Name: "shop/cart", Node: "node1", Addr: netip.MustParseAddr("10.244.9.9")}}
+		Node: "node1", Addr: netip.AddrPortFrom(clusterIP, 80),
+		NotChecked: model.Unchecked.Findings("whether the pods listen"),
+		From:       explain.Origin{Kind: "pod", Name: "shop/cart", Node: "node1", Addr: netip.MustParseAddr("10.244.9.9")}}
 	for i, node := range nodes {
-		r.Backends = append(r.Backends, explain.Choice{Pod: fmt.Sprint("shop/web-", i), Node: node,
+		r.Backends = append(r.Backends, explain.Backend{Pod: fmt.Sprint("shop/web-", i), Node: node,
 			Addr: netip.MustParseAddrPort(fmt.Sprintf("10.244.1.%d:8080", i+2)), Verdict: explain.Delivered})
 	}
 	return r
@@ -94,24 +95,24 @@ func noService(string) (explain.Result, error) { return explain.Result{}, nil }
 func outcomes(o ...Outcome) []Outcome { return o }
 
 func TestTheVerdictFollowsWhatHappened(t *testing.T) {
-	ok, refused, timeout, silent := outcomes(Connected), outcomes(Refused), outcomes(TimedOut), outcomes(Silent)
+	ok, refused, timeout, silent := outcomes(Connected), outcomes(Refused), outcomes(TimedOut), outcomes(NoAnswer)
 	page := &url.URL{Scheme: "http", Host: "web", Path: "/"}
 	blocked := func(r *explain.Result) {
 		r.Verdict, r.Reason, r.Advice = explain.Dropped, "a policy blocks it", []string{"allow it"}
 		r.Backends[0].Verdict, r.Backends[1].Verdict = explain.Dropped, explain.Dropped
 	}
 	ingress := func(r *explain.Result) {
-		r.Asked.URL, r.HTTP, r.Backends = page, &explain.Request{Backends: r.Backends}, nil
+		r.Target.URL, r.HTTP, r.Backends = page, &explain.Request{Backends: r.Backends}, nil
 	}
 	selected := func(r *explain.Result) {
 		r.NetworkPolicies = &explain.PolicyReport{Enforced: true,
 			Decisions: []explain.PolicyDecision{{To: []string{"web"}, Verdict: explain.PolicyAllowed}}}
 	}
 	udp := func(r *explain.Result) { r.Protocol = "udp" }
-	byURL := func(r *explain.Result) { r.Asked.URL = page }
+	byURL := func(r *explain.Result) { r.Target.URL = page }
 	doubted := func(r *explain.Result) { r.Doubt, r.Advice = "kube-proxy crashes", []string{"read its log"} }
 	lan := func(r *explain.Result) {
-		r.Asked.Name, r.Kind, r.From = "", "NodePort", explain.Origin{Kind: "lan", Name: "lan"}
+		r.Target.Name, r.Kind, r.From = "", "NodePort", explain.Origin{Kind: "lan", Name: "lan"}
 	}
 	for _, c := range []struct {
 		name    string
@@ -146,37 +147,40 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			"dropped: 2 of 2 backends time out: a NetworkPolicy or a firewall", []string{"check the NetworkPolicies"}},
 		{"all backends time out without a policy", nil, network{address: timeout, backends: timeout},
 			"dropped: 2 of 2 backends time out: no NetworkPolicy blocks it, so a firewall", []string{"!NetworkPolicies"}},
-		{"minato knows that its policies allow it", func(r *explain.Result) { selected(r); r.Asked.Own = true },
+		{"minato knows that its policies allow it", func(r *explain.Result) { selected(r); r.Target.IsInstance = true },
 			network{address: timeout, backends: timeout}, "dropped: ", []string{"!NetworkPolicies"}},
 		{"a proxy fails without a policy", ingress, network{address: ok, backends: ok, http: "HTTP/1.1 502 Bad Gateway"},
 			"refused: the proxy answers with HTTP status 502", []string{"!NetworkPolic"}},
-		{"DNS is silent without a policy", nil, network{name: Silent, address: ok, backends: ok}, "no such name: ",
+		{"DNS is silent without a policy", nil, network{name: NoAnswer, address: ok, backends: ok}, "no such name: ",
 			[]string{"!NetworkPolic"}},
-		{"minato up has no kube-proxy and no bridge", func(r *explain.Result) { r.Asked.Own = true },
+		{"minato up has no kube-proxy and no bridge", func(r *explain.Result) { r.Target.IsInstance = true },
 			network{address: outcomes(Connected, TimedOut), backends: ok}, "dropped: ",
 			[]string{"minato diff", "!kube-proxy", "!br_netfilter"}},
-		{"minato up has no cloud", func(r *explain.Result) { lan(r); r.Asked.Own, r.Policy = true, "Local" },
+		{"minato up has no cloud", func(r *explain.Result) { lan(r); r.Target.IsInstance, r.Policy = true, "Local" },
 			network{address: timeout}, "dropped: ", []string{"minato status", "!cloud", "!hostname-override"}},
-		{"minato's proxy has the rule, so a 404 is the program's", func(r *explain.Result) { ingress(r); r.Asked.Own = true },
+		{"minato's proxy has the rule, so a 404 is the program's", func(r *explain.Result) {
+			ingress(r)
+			r.Target.IsInstance = true
+		},
 			network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"}, "delivered: ", []string{"!; but"}},
 		{"only the Service's way is open", nil, network{address: ok, backends: timeout},
 			"delivered: the probe reached 10.96.0.7:80", []string{"(differs"}},
 		{"hairpin", func(r *explain.Result) { r.From.Addr = r.Backends[0].Addr.Addr() },
 			network{address: outcomes(Connected, TimedOut), backends: ok}, "dropped: ", []string{"hairpin"}},
-		{"DNS is down", nil, network{name: Silent, address: ok, backends: ok},
+		{"DNS is down", nil, network{name: NoAnswer, address: ok, backends: ok},
 			"no such name: the client's DNS server does not answer; the address 10.96.0.7:80 works", []string{"kube-dns"}},
 		{"DNS lacks the name", nil, network{name: NotFound, address: ok, backends: ok},
 			"no such name: the client's DNS does not know web", []string{"Corefile"}},
 		{"the name leads elsewhere", nil, network{resolves: netip.MustParseAddr("192.0.2.1"), address: refused, backends: ok},
 			"refused: web resolves to 192.0.2.1, not to the calculated address; 192.0.2.1:80 refuses", nil},
 		{"a name that the calculation does not know", func(r *explain.Result) {
-			*r = explain.Result{Asked: r.Asked, From: r.From, Protocol: "tcp", Verdict: explain.NoSuchName,
+			*r = explain.Result{Target: r.Target, From: r.From, Protocol: "tcp", Verdict: explain.NoSuchName,
 				Advice: []string{"spell"}}
 		}, network{address: ok}, "delivered: the probe reached 10.96.0.7:80, although", []string{"!spell"}},
 		{"a calculated failure keeps its cause", blocked, network{address: timeout, backends: timeout},
 			"dropped: a policy blocks it", []string{"allow it", "!calculated", "!not checked"}},
 		{"a policy blocks one backend", func(r *explain.Result) {
-			r.Backends[1].Verdict, r.Backends[1].Beyond = explain.Dropped, "blocked by db"
+			r.Backends[1].Verdict, r.Backends[1].OnwardPath = explain.Dropped, "blocked by db"
 			r.Doubt, r.Advice = "db blocks some", []string{"apply", "this"}
 		}, network{address: ok, backends: outcomes(Connected, TimedOut)},
 			"dropped: 1 of 2 backends times out: blocked by db cause", []string{"try apply this", "!this apply"}},
@@ -191,7 +195,7 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			network{resolves: netip.MustParseAddr("192.0.2.1"), address: timeout}, "dropped: a policy blocks it", nil},
 		{"DNS is not down", func(r *explain.Result) {
 			r.Verdict, r.Reason = explain.NoSuchName, "the cluster's DNS does not answer"
-			r.Lookup = &explain.Lookup{Outage: true}
+			r.Lookup = &explain.Lookup{DNSDown: true}
 		}, network{name: NotFound, address: ok, backends: ok}, "no such name: the client's DNS does not know web", nil},
 		{"a sidecar accepts everything", blocked, network{address: ok, backends: ok, sidecar: "istio-proxy"},
 			"dropped: a policy blocks it", []string{"whether the pods listen", "sidecar istio-proxy"}},
@@ -204,7 +208,9 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			"delivered: the probe got HTTP status 503", nil},
 		{"an error of the program behind a proxy", ingress, network{address: ok, backends: ok, http: "HTTP/1.1 503 Busy"},
 			"refused: the request gets HTTP status 503", []string{"the backend probably sends", "log of pod shop/web-0"}},
-		{"the calculation knows the other workload", func(r *explain.Result) { r.OtherPods = []string{"add a label"} },
+		{"the calculation knows the other workload", func(r *explain.Result) {
+			r.AdviceFromOtherPods = []string{"add a label"}
+		},
 			network{address: refused, backends: refused, sockets: atAll80}, "refused: ", []string{"fix add a label"}},
 		{"an error of an unknown proxy", byURL, network{address: ok, backends: ok, http: "HTTP/1.1 504 Timeout"},
 			"refused: the proxy answers with HTTP status 504", nil},
@@ -222,32 +228,32 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			[]string{"a firewall probably blocks port 80", "2 backends to which the probe has not connected"}},
 		{"from outside, only the node with the backend answers", func(r *explain.Result) {
 			lan(r)
-			r.Asked.Shortcut = netip.AddrPortFrom(otherNode, 80)
+			r.Target.AlternateNodePort = netip.AddrPortFrom(otherNode, 80)
 		}, network{address: timeout}, "dropped: ", []string{"node1 does not forward packets to other nodes", "FORWARD"}},
 		{"a node of minato up does not forward", func(r *explain.Result) {
 			lan(r)
-			r.Asked.Shortcut, r.Asked.Own = netip.AddrPortFrom(otherNode, 80), true
+			r.Target.AlternateNodePort, r.Target.IsInstance = netip.AddrPortFrom(otherNode, 80), true
 		}, network{address: timeout}, "dropped: ", []string{"node1 does not forward", "FORWARD", "!plugin"}},
 		{"a load balancer without an address", func(r *explain.Result) {
 			*r = explain.Result{From: r.From, Protocol: "tcp", Verdict: explain.Dropped, Reason: "it is pending"}
 		}, network{}, "dropped: it is pending", []string{"no address to try"}},
 		{"an allowlist that may apply", func(r *explain.Result) {
-			r.Asked.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
-			r.Asked.Forbidden = model.Finding{Text: "the allowlist", Fix: "allow it"}
+			r.Target.URL, r.HTTP = &url.URL{Scheme: "http", Host: "web"}, &explain.Request{}
+			r.Target.Forbidden = model.Finding{Text: "the allowlist", Fix: "allow it"}
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 403 Forbidden"}, "refused: ", []string{"403: the allowlist"}},
-		{"another DNS server", func(r *explain.Result) { r.Asked.Servers = []netip.Addr{clusterIP} },
-			network{name: Silent, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
+		{"another DNS server", func(r *explain.Result) { r.Target.DNSServers = []netip.Addr{clusterIP} },
+			network{name: NoAnswer, server: "192.0.2.53", address: ok, backends: ok}, "no such name: ",
 			[]string{"not the cluster's DNS at 10.96.0.7", "clusterDNS"}},
 		{"the policy Local", func(r *explain.Result) { lan(r); r.Policy = "Local" }, network{address: timeout}, "dropped: ",
 			[]string{"--hostname-override"}},
 		{"other pods were meant", func(r *explain.Result) {
-			r.Advice, r.OtherPods = []string{"no Service selects x", "a guess"}, []string{"no Service selects x"}
+			r.Advice, r.AdviceFromOtherPods = []string{"no Service selects x", "a guess"}, []string{"no Service selects x"}
 		},
 			network{address: refused, backends: refused, sockets: atAll80}, "refused: ", []string{"selects x", "!a guess"}},
 		{"a bridge without netfilter", nil, network{address: outcomes(Connected, TimedOut), backends: ok},
 			"dropped: 10.96.0.7:80 times out 2 of 4 times, but its backends answer", []string{"br_netfilter"}},
 		{"a broken pod network takes DNS with it", func(r *explain.Result) { r.Backends = r.Backends[1:] },
-			network{name: Silent, address: timeout, backends: timeout}, "no such name: ",
+			network{name: NoAnswer, address: timeout, backends: timeout}, "no such name: ",
 			[]string{"no NetworkPolicy applies, so the pod network from node1", "8472"}},
 		{"one backend listens nowhere", nil,
 			network{address: ok, backends: outcomes(Connected, Refused), sockets: "header"}, "refused: ", []string{"selector"}},
@@ -258,12 +264,12 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			[]string{"the listener demands a client certificate, and the probe has none", "!port speaks"}},
 		{"a Gateway with a fault has no name either", func(r *explain.Result) {
 			r.Verdict, r.Reason, r.Gateway = explain.Refused, "the listener is invalid", &explain.GatewayPath{}
-			r.Cause, r.Cure = "its Secret is missing", "create it"
+			r.Cause, r.Fix = "its Secret is missing", "create it"
 		}, network{name: NotFound, address: refused, backends: ok}, "no such name: ",
 			[]string{"cause its Secret is missing; also, the client's DNS does not know web", "fix create it"}},
 		{"the backend does not know the prefix", func(r *explain.Result) {
 			ingress(r)
-			r.NotChecked = model.UncheckedPath.Each("whether the backend knows the path /")
+			r.NotChecked = model.UncheckedPath.Findings("whether the backend knows the path /")
 		}, network{address: ok, backends: ok, http: "HTTP/1.1 404 Not Found"},
 			"probably delivered: the probe got HTTP status 404", []string{"; but the backend gets the whole path", "rewrite-target"}},
 	} {
@@ -274,11 +280,11 @@ func TestTheVerdictFollowsWhatHappened(t *testing.T) {
 			}
 			var out strings.Builder
 			err := Probe(t.Context(), &r, &c.network, noService)
-			if err := errors.Join(err, printer.Result(&out, r, layout.Layout{})); err != nil {
+			if err := errors.Join(err, printer.WriteResult(&out, r, layout.Layout{})); err != nil {
 				t.Fatal(err)
 			}
-			if (r.Fails() || r.Doubt != "") == (r.Cause == "") || r.Cure == "" && len(r.Advice) > 0 && r.Cause != "" {
-				t.Errorf("the cause is %q, and the cure %q:\n%s", r.Cause, r.Cure, &out)
+			if (r.Fails() || r.Doubt != "") == (r.Cause == "") || r.Fix == "" && len(r.Advice) > 0 && r.Cause != "" {
+				t.Errorf("the cause is %q, and the cure %q:\n%s", r.Cause, r.Fix, &out)
 			}
 			text := strings.Join(strings.Fields(out.String()), " ")
 			if !strings.HasPrefix(text, "verdict "+c.first) {
@@ -309,9 +315,9 @@ func TestALargeServiceGetsFewConnectionsOnManyNodes(t *testing.T) {
 			tried[s.Node] = true
 		}
 	}
-	if len(n.steps.Backends) != 16 || len(tried) != 16 || !tried["node1"] || r.Probe.Untried != 125 ||
+	if len(n.steps.Backends) != 16 || len(tried) != 16 || !tried["node1"] || r.Probe.UntriedBackends != 125 ||
 		len(n.inspected) != 2 {
-		t.Errorf("tried %v on %v, left %d, inspected %v", n.steps.Backends, tried, r.Probe.Untried, n.inspected)
+		t.Errorf("tried %v on %v, left %d, inspected %v", n.steps.Backends, tried, r.Probe.UntriedBackends, n.inspected)
 	}
 }
 
@@ -326,7 +332,7 @@ func TestNoPodIsInspectedWithoutARefusalAndNoneIsDialedFromOutside(t *testing.T)
 func TestAProbeThatCannotRunKeepsTheCalculation(t *testing.T) {
 	for want, change := range map[string]func(*explain.Result, context.CancelFunc){
 		"not sctp":              func(r *explain.Result, _ context.CancelFunc) { r.Protocol = "sctp" },
-		"not a valid host name": func(r *explain.Result, _ context.CancelFunc) { r.Asked.Name = "-debug" },
+		"not a valid host name": func(r *explain.Result, _ context.CancelFunc) { r.Target.Name = "-debug" },
 		"no pod or node has":    func(r *explain.Result, _ context.CancelFunc) { r.From.Kind, r.From.Name = "lan", "" },
 		"canceled":              func(_ *explain.Result, cancel context.CancelFunc) { cancel() },
 	} {
@@ -342,16 +348,17 @@ func TestAProbeThatCannotRunKeepsTheCalculation(t *testing.T) {
 
 func TestANameThatSurprisesIsFollowedToTheBackendsOfItsService(t *testing.T) {
 	real := delivered("node1", "node2")
-	r := explain.Result{To: "old:80", Asked: explain.Asked{Name: "old", Port: "80"}, From: real.From, Protocol: "tcp",
+	r := explain.Result{To: "old:80", Target: explain.ClientTarget{Name: "old", Port: "80"},
+		From: real.From, Protocol: "tcp",
 		Verdict: explain.NoSuchName}
 	n := network{address: outcomes(Connected), backends: outcomes(Connected, Refused), sockets: atAll80}
 	err := Probe(t.Context(), &r, &n, func(to string) (explain.Result, error) {
-		if real.Asked.Name = ""; to != "10.96.0.7:80" {
+		if real.Target.Name = ""; to != "10.96.0.7:80" {
 			t.Errorf("explained %s", to)
 		}
 		return real, nil
 	})
-	if err != nil || r.To != "old:80" || r.Verdict != explain.Refused || r.Probe.Calculated != explain.NoSuchName ||
+	if err != nil || r.To != "old:80" || r.Verdict != explain.Refused || r.Probe.CalculatedVerdict != explain.NoSuchName ||
 		!strings.HasPrefix(r.Reason, "old really leads to Service shop/web; 1 of 2 backends refuses") ||
 		len(r.Probe.Steps) != 4 || !r.Probe.Steps[0].Differs {
 		t.Errorf("got %+v with %+v: %v", r, r.Probe, err)

@@ -19,7 +19,7 @@ func (j *judge) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	p := j.r.NetworkPolicies
 	return j.r.NotChecked.Has(model.UncheckedPolicy) ||
-		p != nil && p.Enforced && (!j.r.Asked.Own || slices.ContainsFunc(p.Decisions, undecided))
+		p != nil && p.Enforced && (!j.r.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided))
 }
 
 // ifPolicies returns a part of a sentence about NetworkPolicies, or nothing if they cannot be the cause.
@@ -35,7 +35,7 @@ func (j *judge) nameFailure(rest finding) finding {
 	f, o := finding{verdict: explain.NoSuchName}, j.seen.Name
 	outside := j.r.HTTP != nil || j.r.From.Kind != "pod"
 	switch {
-	case o.Outcome == Silent:
+	case o.Outcome == NoAnswer:
 		f.reason = "the client's DNS server does not answer"
 		f.advice = []string{"`minato explain svc/kube-system/kube-dns:53 --protocol udp --probe`, with the same --from, " +
 			"tests the way to the cluster's DNS" + j.ifPolicies("; a NetworkPolicy must allow egress to port 53")}
@@ -53,13 +53,13 @@ func (j *judge) nameFailure(rest finding) finding {
 		f.reason += " (" + o.Detail + ")"
 	}
 	if asked := o.server; asked.IsValid() && !asked.IsLinkLocalUnicast() &&
-		len(j.r.Asked.Servers) > 0 && !slices.Contains(j.r.Asked.Servers, asked) {
-		f.reason += ", which is not the cluster's DNS at " + few(j.r.Asked.Servers)
+		len(j.r.Target.DNSServers) > 0 && !slices.Contains(j.r.Target.DNSServers, asked) {
+		f.reason += ", which is not the cluster's DNS at " + few(j.r.Target.DNSServers)
 		f.advice = []string{"set clusterDNS in the configuration of the kubelet on " + j.r.From.Node +
 			", and create the pod again"}
 	} else if rest.verdict == explain.Delivered && j.seen.Addr.IsValid() {
 		f.reason += "; the address " + j.addr().String() + " works"
-	} else if o.Outcome == Silent && rest.verdict == explain.Dropped { // the queries most likely fail for the same reason
+	} else if o.Outcome == NoAnswer && rest.verdict == explain.Dropped { // the queries most likely fail for the same reason
 		f.reason, f.advice = f.reason+", and without the name, "+rest.reason, rest.advice
 	}
 	return f
@@ -74,28 +74,28 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 		f.reason += fmt.Sprintf(" %d of %d times", failed, len(j.seen.Tries))
 	}
 	node := cmp.Or(r.Node, "the node")
-	if r.Policy == "Local" && o.Outcome == TimedOut && !r.SeveralEntries() && !r.Asked.Own && !r.Spreads() {
+	if r.Policy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() && !r.Target.IsInstance && !r.UsesDSR() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
 		}()
 	}
 	working := slices.DeleteFunc(slices.Clone(j.backends), func(b backend) bool { return !b.Outcome.works() })
 	switch {
-	case r.Asked.Own && (r.Kind != "" || r.HTTP != nil) && !j.elsewhere() && r.BGP == nil && j.untried == 0 &&
+	case r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !j.elsewhere() && r.BGP == nil && j.untried == 0 &&
 		!j.policiesMayBlock(): // it has no kube-proxy, no bridge and no cloud
 		if len(working) > 0 && r.HTTP == nil {
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
 		f.advice = []string{"`minato status` and `minato diff` show what is wrong on " + node}
-	case r.Spreads() && o.Outcome == TimedOut && !j.elsewhere():
+	case r.UsesDSR() && o.Outcome == TimedOut && !j.elsewhere():
 		f.advice = []string{"check the firewalls on the way, and that switches and hypervisors let every node reply from " +
-			j.addr().Addr().String() + "; if they do not, remove the annotation " + model.DirectAnnotation}
+			j.addr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
 	case r.HTTP != nil && j.elsewhere():
-		f.reason += ", so the request does not reach " + r.Proxy()
-		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.seen.Addr, r.Proxy(), j.steps.Addr)
+		f.reason += ", so the request does not reach " + r.ProxyName()
+		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", j.steps.Name, j.seen.Addr, r.ProxyName(), j.steps.Addr)
 		f.advice = []string{"point " + j.steps.Name + " at " + j.steps.Addr.String() + ", in DNS or in /etc/hosts"}
 	case r.HTTP != nil:
-		f.reason += ", so the request does not reach " + r.Proxy()
+		f.reason += ", so the request does not reach " + r.ProxyName()
 		f.advice = []string{"check that the Ingress controller runs and has this address, and the firewalls on the way"}
 		if r.Gateway != nil {
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
@@ -107,10 +107,10 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 		}
 	case r.From.Kind == "lan" && j.shortcut.Outcome.works():
 		f.reason += fmt.Sprintf(", but %s on a node with a backend answers, so %s does not forward packets to other nodes",
-			r.Asked.Shortcut, node)
+			r.Target.AlternateNodePort, node)
 		f.advice = []string{"on " + node + ", check the policy and the rules of the FORWARD chain, and " +
-			"net.ipv4.ip_forward" + map[bool]string{false: "; also the pod of the network plugin"}[r.Asked.Own]}
-	case r.From.Kind == "lan" && r.Asked.Own && r.BGP == nil:
+			"net.ipv4.ip_forward" + map[bool]string{false: "; also the pod of the network plugin"}[r.Target.IsInstance]}
+	case r.From.Kind == "lan" && r.Target.IsInstance && r.BGP == nil:
 		f.reason += ", so a firewall or a route is probably in the way"
 		f.advice = []string{fmt.Sprintf("allow port %d/%s in the firewalls of %s and this machine; `minato status` shows "+
 			"the firewalls and routes here", j.steps.Port, j.steps.Protocol, node)}
@@ -172,10 +172,11 @@ func (j *judge) statusDoubt() (doubt, advice string) {
 	case j.seen.Status == 404 && prefixed && j.r.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
-	case j.seen.Status == 404 && j.r.HTTP.Rewritten != "":
-		return "the rule rewrites the path to " + j.r.HTTP.Rewritten + ", and the backend seems not to know that",
-			"correct the rewrite in " + cmp.Or(j.r.Asked.Hop.Object, "the rule") + ", or let the program serve that path"
-	case j.seen.Status == 404 && j.r.Asked.Own && !prefixed: // the proxy has the rule, so this is the program's own answer
+	case j.seen.Status == 404 && j.r.HTTP.RewrittenPath != "":
+		return "the rule rewrites the path to " + j.r.HTTP.RewrittenPath + ", and the backend seems not to know that",
+			"correct the rewrite in " + cmp.Or(j.r.Target.LastHop.Object, "the rule") + ", or let the program serve that path"
+	// the proxy has the rule, so this is the program's own answer
+	case j.seen.Status == 404 && j.r.Target.IsInstance && !prefixed:
 	case j.seen.Status == 404 && j.r.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
 			"read the status of " + j.r.Gateway.Route
@@ -185,7 +186,7 @@ func (j *judge) statusDoubt() (doubt, advice string) {
 	case j.seen.Status == 404:
 		return "either the backend does not know the path, or the controller has not taken the Ingress",
 			"read the log of the controller"
-	case j.seen.Status == 400 && j.seen.Expects == "" && j.r.Asked.Hop.Sends != explain.TLS:
+	case j.seen.Status == 400 && j.seen.Expects == "" && j.r.Target.LastHop.Protocol != explain.TLS:
 		return "a backend answers so if it expects TLS and gets plain HTTP", "tell the controller the backend's protocol"
 	}
 	return "", ""
@@ -202,7 +203,7 @@ func (j *judge) gatewayFailure(broken []backend) finding {
 	} else if j.seen.Status == 503 && j.r.Verdict == explain.Delivered && j.seen.Sidecar == "" && len(j.backends) > 0 &&
 		!slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.fails() }) && !j.policiesMayBlock() {
 		return finding{verdict: explain.Refused, reason: "the request gets HTTP status 503",
-			cause: "the backend probably sends the 503 itself, because " + j.r.Proxy() + " has a ready one for this rule",
+			cause: "the backend probably sends the 503 itself, because " + j.r.ProxyName() + " has a ready one for this rule",
 			advice: []string{"read the log of " + j.backends[0].title() +
 				"; if it has no such request, read that of the proxy"}}
 	}
@@ -218,8 +219,8 @@ func (j *judge) backendFailure(broken []backend) finding {
 	if b.Outcome == Refused {
 		f = j.refusal(b)
 	}
-	if b.Verdict != explain.Delivered && b.Beyond != "" && !f.certain { // the calculation knows the cause
-		f.reason, f.cause, f.advice = b.Beyond, j.r.Cause, j.r.Advice
+	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
+		f.reason, f.cause, f.advice = b.OnwardPath, j.r.Cause, j.r.Advice
 	}
 	who, n := "backend "+b.Addr.String(), 1
 	if all := len(j.backends); j.untried > 0 && len(j.steps.Backends) == 0 {
@@ -244,7 +245,9 @@ func happened(o Observation, n int) string {
 	return verbs[o.Outcome][min(n-1, 1)]
 }
 
-func (b backend) title() string { return cmp.Or(model.Prefixed("pod ", b.Pod), b.Addr.String()) }
+func (b backend) title() string {
+	return cmp.Or(model.PrefixIfNotEmpty("pod ", b.Pod), b.Addr.String())
+}
 
 // lateBackend names the cause if a proxy has taken the request, and has given no answer in time.
 func (j *judge) lateBackend() finding {
@@ -255,7 +258,7 @@ func (j *judge) lateBackend() finding {
 	return finding{verdict: explain.Dropped,
 		reason: fmt.Sprintf("the request gets no answer within %v", HTTPTimeout),
 		cause: fmt.Sprintf("%s waits for its backend, %s, which is slow or drops the packets; after its timeout, the "+
-			"client gets error 504", j.r.Proxy(), b),
+			"client gets error 504", j.r.ProxyName(), b),
 		advice: []string{"read the log of " + b + "; if the program needs so long, raise " + timeout +
 			j.ifPolicies("; NetworkPolicies must let the proxy reach the backend")}}
 }
@@ -332,7 +335,7 @@ func (j *judge) silence(broken []backend) finding {
 	const policies = "check the NetworkPolicies of the client and the backends"
 	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
-	if j.r.Asked.Own { // it has no plugin in pods
+	if j.r.Target.IsInstance { // it has no plugin in pods
 		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
 	switch node := broken[0].Node; {
@@ -352,15 +355,15 @@ func (j *judge) silence(broken []backend) finding {
 		return finding{reason: "backends on other nodes answer, so the pod network to " + node + " is probably broken",
 			advice: []string{"check that " + node + " is up", network}}
 	}
-	if !j.policiesMayBlock() && j.r.Asked.Own {
+	if !j.policiesMayBlock() && j.r.Target.IsInstance {
 		return finding{reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
 			"packets", advice: []string{network}}
 	} else if !j.policiesMayBlock() {
 		return finding{reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
-			own, plural.Of(len(failing), "other node")), advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
+			own, plural.Count(len(failing), "other node")), advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
 			"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"}}
 	}
 	return finding{reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
-		own, plural.Of(len(failing), "other node")),
+		own, plural.Count(len(failing), "other node")),
 		advice: []string{policies, "probe again from a pod on " + broken[0].Node + ": if that works, " + network}}
 }

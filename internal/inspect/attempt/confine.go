@@ -14,33 +14,33 @@ var errOutside = errors.New("the address is not known to belong to the cluster")
 // probe to connect outside the cluster with the client's address and rights.
 type confined struct {
 	follower
-	first    netip.AddrPort  // that the first request has connected to
-	host     string          // of the first request
-	resolved map[string]Seen // by name
-	next     *explain.Result // the calculation for the current request
+	first    netip.AddrPort          // that the first request has connected to
+	host     string                  // of the first request
+	resolved map[string]Observations // by name
+	next     *explain.Result         // the calculation for the current request
 }
 
 // Run resolves the name in a run of its own, and then connects to the address that it has checked. The prober gets no
 // name for that, so a second answer of DNS cannot lead it elsewhere.
-func (c confined) Run(ctx context.Context, s Steps) (Seen, error) {
+func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 	inside, again := isInside(*c.next), s.URL != nil && s.URL.Hostname() == c.host
 	if !inside && !again {
-		return Seen{}, errOutside
+		return Observations{}, errOutside
 	}
 	name, known := c.resolved[s.Name]
 	if s.Name != "" && !known {
 		var err error
 		if name, err = c.Prober.Run(ctx, Steps{Name: s.Name, Protocol: s.Protocol}); err != nil {
-			return Seen{}, err
+			return Observations{}, err
 		}
 		c.resolved[s.Name] = name
 	}
-	s.Name, s.Addr = "", s.Choose(name.Addrs)
+	s.Name, s.Addr = "", s.ChooseAddr(name.Addrs)
 	if again && c.first.IsValid() {
 		s.Addr = c.first.Addr()
 	}
 	if at := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && at != c.first && !(inside && c.owns(at)) {
-		return Seen{}, errOutside
+		return Observations{}, errOutside
 	}
 	if !inside {
 		s.Backends, s.Behind = nil, netip.AddrPort{}
@@ -62,4 +62,4 @@ func (c confined) owns(at netip.AddrPort) bool {
 	return err == nil && isInside(r)
 }
 
-func isInside(r explain.Result) bool { return r.Asked.Inside != nil && r.Asked.Inside() }
+func isInside(r explain.Result) bool { return r.Target.IsInCluster != nil && r.Target.IsInCluster() }

@@ -55,14 +55,14 @@ func TestAfterARedirectTheProbeStaysInTheCluster(t *testing.T) {
 			}
 			r := delivered()
 			if a, err := netip.ParseAddrPort(to); err == nil {
-				r.Addr, r.Asked.Inside = a, func() bool { return a.Addr().IsLoopback() || to == "10.96.0.8:80" }
+				r.Addr, r.Target.IsInCluster = a, func() bool { return a.Addr().IsLoopback() || to == "10.96.0.8:80" }
 				return r, nil
 			}
 			u, err := url.Parse(to)
 			host := u.Hostname()
-			r.Addr, r.Asked = netip.AddrPort{}, explain.Asked{Name: host, Port: cmp.Or(u.Port(), "80"), URL: u,
-				Inside: func() bool { return !slices.Contains([]string{"web", "manual", "203.0.113.10"}, host) },
-				Knows:  func(host string) bool { return host != "unknown.test" }}
+			r.Addr, r.Target = netip.AddrPort{}, explain.ClientTarget{Name: host, Port: cmp.Or(u.Port(), "80"), URL: u,
+				IsInCluster: func() bool { return !slices.Contains([]string{"web", "manual", "203.0.113.10"}, host) },
+				IsKnownHost: func(host string) bool { return host != "unknown.test" }}
 			return r, err
 		}
 		r, _ := calculate("http://web/")

@@ -13,40 +13,40 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Direct is a Prober that uses the sockets of this process.
-type Direct struct {
-	From string       // where Dial connects from, in words
-	Say  func(string) // tells the user
-	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Files are those of the client's resolver. If they are nil, the resolver of this machine is used.
-	Files *ResolverFiles
-	// InPod connects from the network of a pod, which is NAMESPACE/NAME. It may be nil.
-	InPod func(ctx context.Context, pod, network, address string) (net.Conn, error)
-	// Tables is Prober.Sockets.
-	Tables func(ctx context.Context, pod, protocol string) (string, error)
+// LocalProber is a Prober that uses the sockets of this process.
+type LocalProber struct {
+	From   string       // where Dial connects from, in words
+	Notify func(string) // tells the user
+	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
+	// ResolverFiles are those of the client's resolver. If they are nil, the resolver of this machine is used.
+	ResolverFiles *ResolverFiles
+	// DialInPod connects from the network of a pod, which is NAMESPACE/NAME. It may be nil.
+	DialInPod func(ctx context.Context, pod, network, address string) (net.Conn, error)
+	// ReadSocketTables is Prober.Sockets.
+	ReadSocketTables func(ctx context.Context, pod, protocol string) (string, error)
 }
 
 // Sockets calls d.Tables.
-func (d Direct) Sockets(ctx context.Context, pod, protocol string) (string, error) {
-	return d.Tables(ctx, pod, protocol)
+func (d LocalProber) Sockets(ctx context.Context, pod, protocol string) (string, error) {
+	return d.ReadSocketTables(ctx, pod, protocol)
 }
 
 // Run carries out the steps.
-func (d Direct) Run(ctx context.Context, s Steps) (Seen, error) {
-	d.Say("will " + s.String() + ", from " + d.From)
-	seen := Seen{From: d.From, Backends: make([]Observation, len(s.Backends))}
+func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
+	d.Notify("will " + s.String() + ", from " + d.From)
+	seen := Observations{From: d.From, Backends: make([]Observation, len(s.Backends))}
 	if s.Name != "" {
 		seen.Addrs, seen.Name = d.resolve(ctx, s.Name)
 	}
 	var wg sync.WaitGroup
-	if seen.Addr = s.Choose(seen.Addrs); seen.Addr.IsValid() && s.Port != 0 {
+	if seen.Addr = s.ChooseAddr(seen.Addrs); seen.Addr.IsValid() && s.Port != 0 {
 		to := netip.AddrPortFrom(seen.Addr, s.Port)
 		seen.Tries = make([]Observation, s.Tries)
 		for i := range seen.Tries {
 			wg.Go(func() { seen.Tries[i] = d.connect(ctx, s.Protocol, to) })
 		}
 		if s.URL != nil {
-			wg.Go(func() { seen.Status, seen.HTTP, seen.Answer = d.request(ctx, s, to) })
+			wg.Go(func() { seen.Status, seen.HTTP, seen.HTTPResponse = d.request(ctx, s, to) })
 		}
 	}
 	for i, to := range s.Backends {
@@ -58,7 +58,7 @@ func (d Direct) Run(ctx context.Context, s Steps) (Seen, error) {
 }
 
 // open connects, and closes the connection when ctx ends.
-func (d Direct) open(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
+func (d LocalProber) open(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
 	dialing, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	c, err := d.Dial(dialing, protocol, to.String())
@@ -68,7 +68,7 @@ func (d Direct) open(ctx context.Context, protocol string, to netip.AddrPort) (n
 	return c, err
 }
 
-func (d Direct) connect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
+func (d LocalProber) connect(ctx context.Context, protocol string, to netip.AddrPort) Observation {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c, err := d.open(ctx, protocol, to)
@@ -88,7 +88,7 @@ func (d Direct) connect(ctx context.Context, protocol string, to netip.AddrPort)
 	} else if o := failure(err); o.Outcome != TimedOut {
 		return o
 	}
-	return Observation{Outcome: Silent}
+	return Observation{Outcome: NoAnswer}
 }
 
 // failure classifies the error of a connection.

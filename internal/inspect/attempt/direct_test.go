@@ -17,8 +17,8 @@ import (
 )
 
 // redirected returns a Direct whose connections to the keys go to servers of the test. All others are refused.
-func redirected(servers map[string]string, files *ResolverFiles) Direct {
-	return Direct{Say: func(string) {}, Files: files, Dial: func(ctx context.Context, network,
+func redirected(servers map[string]string, files *ResolverFiles) LocalProber {
+	return LocalProber{Notify: func(string) {}, ResolverFiles: files, Dial: func(ctx context.Context, network,
 		to string) (net.Conn, error) {
 		if server, ok := servers[network+" "+to]; ok {
 			return new(net.Dialer).DialContext(ctx, network, server)
@@ -62,7 +62,7 @@ func TestNamesAreResolvedWithTheFilesOfThePod(t *testing.T) {
 	if o := d.connect(t.Context(), "udp", netip.MustParseAddrPort("10.96.0.10:53")); o.Outcome != Answered {
 		t.Errorf("UDP to the server: %v", o)
 	}
-	if _, o := redirected(nil, d.Files).resolve(t.Context(), "web"); o.Outcome != Silent {
+	if _, o := redirected(nil, d.ResolverFiles).resolve(t.Context(), "web"); o.Outcome != NoAnswer {
 		t.Errorf("without a server: %v", o)
 	}
 }

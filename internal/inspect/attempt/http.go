@@ -21,14 +21,14 @@ import (
 	"minato/internal/model"
 )
 
-// Answer is what a request shows beside its status. A prober may leave out any part.
-type Answer struct {
+// HTTPResponse is what a request shows beside its status. A prober may leave out any part.
+type HTTPResponse struct {
 	Location    string       `json:"Location"`    // of a redirect
 	Cookies     []string     `json:"Cookies"`     // the values of Set-Cookie
 	Certificate *Certificate `json:"Certificate"` // nil: none was seen
 	// Expects is the protocol of the program at the address or, behind a proxy, of Steps.Behind. It is empty if the
 	// probe had no reason to ask, or got no answer.
-	Expects explain.Wire `json:"Expects"`
+	Expects explain.AppProtocol `json:"Expects"`
 	// RejectsHost says that the text of an error blames the header Host.
 	RejectsHost bool `json:"RejectsHost"`
 }
@@ -52,14 +52,16 @@ const (
 )
 
 // request sends the HTTP request, and reads the head of the answer.
-func (d Direct) request(ctx context.Context, s Steps, to netip.AddrPort) (status int, o Observation, a Answer) {
+func (d LocalProber) request(
+	ctx context.Context, s Steps, to netip.AddrPort,
+) (status int, o Observation, a HTTPResponse) {
 	ctx, cancel := context.WithTimeout(ctx, HTTPTimeout)
 	defer cancel()
 	c, err := d.open(ctx, "tcp", to)
 	if err != nil {
 		return 0, failure(err), a
 	}
-	if s.TLS() {
+	if s.UsesTLS() {
 		secure := s.secure(c)
 		if c, err = secure, secure.Handshake(); err == nil {
 			a.Certificate = describe(secure.ConnectionState().PeerCertificates[0], s.URL.Hostname())
@@ -68,7 +70,7 @@ func (d Direct) request(ctx context.Context, s Steps, to netip.AddrPort) (status
 		}
 	}
 	if err == nil {
-		_, err = io.WriteString(c, s.Request())
+		_, err = io.WriteString(c, s.HTTPRequest())
 	}
 	var line string
 	text := bufio.NewReader(io.LimitReader(c, maxHead))
@@ -89,12 +91,12 @@ func (d Direct) request(ctx context.Context, s Steps, to netip.AddrPort) (status
 	}
 	for err == nil && strings.TrimSpace(line) != "" {
 		line, err = text.ReadString('\n')
-		a.ReadHeader(line)
+		a.ParseHeader(line)
 	}
 	if slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusMisdirectedRequest}, status) {
 		_ = c.SetReadDeadline(time.Now().Add(time.Second)) // without it, the request's own limit applies
 		body, _ := io.ReadAll(io.LimitReader(text, maxBody))
-		a.ReadRefusal(string(body))
+		a.ParseErrorBody(string(body))
 	}
 	return status, o, a
 }
@@ -110,9 +112,9 @@ func closed(err error) Observation {
 	case strings.Contains(text, "certificate required"), strings.Contains(text, "tls: bad certificate"):
 		return Observation{Outcome: Unknown, Detail: "the server demands a client certificate, and the probe has none"}
 	case errors.Is(err, io.EOF), strings.Contains(text, "reset"), strings.Contains(text, "broken pipe"):
-		return Observation{Outcome: Silent, Detail: "the server closes the connection"}
+		return Observation{Outcome: NoAnswer, Detail: "the server closes the connection"}
 	default:
-		return Observation{Outcome: Silent, Detail: text}
+		return Observation{Outcome: NoAnswer, Detail: text}
 	}
 }
 
@@ -124,7 +126,7 @@ func describe(leaf *x509.Certificate, host string) *Certificate {
 		c.ByCommonName = (&model.Certificate{Names: c.Names}).Covers(strings.ToLower(host))
 	}
 	for i, name := range c.Names {
-		c.Names[i] = Printable(name)
+		c.Names[i] = StripControlChars(name)
 	}
 	return c
 }
@@ -140,14 +142,14 @@ func ParseStatus(line string) (int, Observation) {
 		status, _ := strconv.Atoi(m[1])
 		return status, Observation{Outcome: Answered, Detail: "status " + m[1]}
 	} else if line != "" {
-		return 0, Observation{Outcome: Silent, Detail: "the server sent something that is not HTTP/1"}
+		return 0, Observation{Outcome: NoAnswer, Detail: "the server sent something that is not HTTP/1"}
 	}
-	return 0, Observation{Outcome: Silent}
+	return 0, Observation{Outcome: NoAnswer}
 }
 
-// ReadHeader reads one line of the head of an answer.
-func (a *Answer) ReadHeader(line string) {
-	switch name, value, _ := strings.Cut(Printable(line), ":"); strings.ToLower(name) {
+// ParseHeader reads one line of the head of an answer.
+func (a *HTTPResponse) ParseHeader(line string) {
+	switch name, value, _ := strings.Cut(StripControlChars(line), ":"); strings.ToLower(name) {
 	case "location":
 		a.Location = strings.TrimSpace(value)
 	case "set-cookie":
@@ -165,45 +167,45 @@ var wantsTLS = regexp.MustCompile(`(?i)sent to HTTPS port|HTTP request to an HTT
 var wrongHost = regexp.MustCompile(`(?i)(invalid|blocked|disallowed|untrusted|unknown|unauthorized) ?(http_)?` +
 	`(host|domain)|host(name)?\b[^<]{0,120}\bnot (allowed|trusted|permitted)|allowed_?hosts|host validation failed`)
 
-// ReadRefusal reads the body of an answer with status 400, 403 or 421.
-func (a *Answer) ReadRefusal(body string) {
+// ParseErrorBody reads the body of an answer with status 400, 403 or 421.
+func (a *HTTPResponse) ParseErrorBody(body string) {
 	a.RejectsHost = a.RejectsHost || wrongHost.MatchString(body)
 	if wantsTLS.MatchString(body) {
 		a.Expects = explain.TLS
 	}
 }
 
-// Printable removes control characters, because a server has chosen some of the text.
-func Printable(s string) string {
+// StripControlChars removes control characters, because a server has chosen some of the text.
+func StripControlChars(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
 // askForProtocol begins a TLS handshake with the program whose protocol may be the reason why a request has failed.
 // Programs that do not speak TLS answer that with an error in their own protocol.
-func (d Direct) askForProtocol(ctx context.Context, s Steps, seen *Seen) {
-	to, unanswered := netip.AddrPortFrom(seen.Addr, s.Port), seen.HTTP.Outcome == Silent
+func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observations) {
+	to, unanswered := netip.AddrPortFrom(seen.Addr, s.Port), seen.HTTP.Outcome == NoAnswer
 	switch behind := s.Behind.IsValid(); {
 	case seen.Expects != "" || s.ViaProxy:
 		return
 	case behind && slices.Contains([]int{400, 502, 503}, seen.Status):
-		if to = s.Behind; d.InPod != nil && s.BehindPod != "" {
+		if to = s.Behind; d.DialInPod != nil && s.BehindPod != "" {
 			d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-				return d.InPod(ctx, s.BehindPod, network, address)
+				return d.DialInPod(ctx, s.BehindPod, network, address)
 			}
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
 		}
-	case behind || !unanswered && seen.Status != http.StatusBadRequest || s.TLS():
+	case behind || !unanswered && seen.Status != http.StatusBadRequest || s.UsesTLS():
 		return
 	}
-	d.Say("will begin a TLS handshake with " + to.String() + ", to learn its protocol")
+	d.Notify("will begin a TLS handshake with " + to.String() + ", to learn its protocol")
 	ctx, cancel := context.WithTimeout(ctx, ConnectTimeout)
 	defer cancel()
 	if c, err := d.open(ctx, "tcp", to); err == nil {
 		seen.Expects = wireAfter(s.secure(c).Handshake())
 	}
 	if seen.Expects == "" && ctx.Err() == nil {
-		d.Say("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
+		d.Notify("will begin HTTP/2 with " + to.String() + ", to learn its protocol")
 		if c, err := d.open(ctx, "tcp", to); err == nil && speaksH2C(c) {
 			seen.Expects = explain.H2C
 		}
@@ -224,14 +226,14 @@ func speaksH2C(c net.Conn) bool {
 }
 
 // wireAfter returns the protocol that the outcome of a TLS handshake shows; empty if it shows none.
-func wireAfter(err error) explain.Wire {
+func wireAfter(err error) explain.AppProtocol {
 	var other tls.RecordHeaderError
 	var alert *net.OpError
 	switch isOther := errors.As(err, &other); {
 	case err == nil, errors.As(err, &alert) && alert.Op == "remote error":
 		return explain.TLS
 	case isOther && (string(other.RecordHeader[:]) == "HTTP/" || other.RecordHeader[0] == '<'): // Python sends only a page
-		return explain.Plain
+		return explain.PlainHTTP
 	case isOther && other.RecordHeader[0] == 0 && other.RecordHeader[3] == settingsFrame:
 		return explain.H2C
 	}

@@ -15,7 +15,7 @@ import (
 
 // backend is a backend with the outcome of its own connection. The outcome is empty if it got none.
 type backend struct {
-	explain.Choice
+	explain.Backend
 	Observation
 	sockets []netip.AddrPort // nil if they were not read
 	unread  error            // why they could not be read
@@ -25,10 +25,10 @@ type backend struct {
 type judge struct {
 	r        *explain.Result
 	steps    Steps
-	seen     Seen
+	seen     Observations
 	backends []backend
 	untried  int
-	shortcut Observation // of Asked.Shortcut; empty if it was not tried
+	shortcut Observation // of Asked.AlternateNodePort; empty if it was not tried
 }
 
 // finding is a verdict of the probe. Its verdict is empty if the observations prove nothing.
@@ -56,13 +56,13 @@ func (j *judge) addr() netip.AddrPort { return netip.AddrPortFrom(j.seen.Addr, j
 func (j *judge) elsewhere() bool {
 	a := j.seen.Addr
 	return a.IsValid() && a != j.steps.Addr && (j.r.HTTP == nil || j.steps.Addr.IsValid()) &&
-		!slices.ContainsFunc(j.r.Backends, func(c explain.Choice) bool { return c.Addr.Addr() == a })
+		!slices.ContainsFunc(j.r.Backends, func(c explain.Backend) bool { return c.Addr.Addr() == a })
 }
 
 // misled reports whether the name should have led to a Service or a pod, and did not. Names outside the cluster often
 // have other addresses for each client.
 func (j *judge) misled() bool {
-	ofPod := func(c explain.Choice) bool { return c.Pod != "" }
+	ofPod := func(c explain.Backend) bool { return c.Pod != "" }
 	return j.elsewhere() && (j.r.Kind != "" || slices.ContainsFunc(j.r.Backends, ofPod))
 }
 
@@ -111,10 +111,10 @@ func (j *judge) blocked(b *backend) bool { return b.Verdict == explain.Dropped }
 // conclude writes the steps and the verdict into the result.
 func (j *judge) conclude() {
 	r, f := j.r, j.find()
-	r.Probe = &explain.Probe{From: j.seen.From, Steps: j.record(), Untried: j.untried}
+	r.Probe = &explain.Probe{From: j.seen.From, Steps: j.record(), UntriedBackends: j.untried}
 	if doubt, advice := j.statusDoubt(); doubt != "" && r.Doubt == "" && r.Verdict == explain.Delivered &&
 		f.fault == "" {
-		r.Suspect(model.ProbeFailed.With(doubt, advice))
+		r.AddDoubt(model.ProbeFailed.Finding(doubt, advice))
 	}
 	j.updateUnchecked(f)
 	calculated, found := r.Verdict, model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
@@ -123,7 +123,7 @@ func (j *judge) conclude() {
 		return
 	case f.verdict == calculated && calculated != explain.Delivered && !j.misled() && !j.refutesOutage():
 		return // the calculation knows more about the cause
-	case f.verdict != calculated && r.DependsOnEntry(): // both may be right
+	case f.verdict != calculated && r.DependsOnEntryNode(): // both may be right
 		r.Notes = append(r.Notes, fmt.Sprintf("the router may have chosen another node than %s, at which the "+
 			"connection is %s", r.Node, strings.TrimSuffix(string(calculated)+": "+r.Reason, ": ")))
 		r.Verdict, r.Reason, r.Doubt = f.verdict, f.reason, ""
@@ -131,7 +131,7 @@ func (j *judge) conclude() {
 		r.SetDiagnosis(found)
 		return
 	case f.verdict != calculated:
-		r.Probe.Calculated, r.Probe.CalculatedReason = calculated, r.Reason
+		r.Probe.CalculatedVerdict, r.Probe.CalculatedReason = calculated, r.Reason
 	}
 	doubt := r.Doubt
 	r.Verdict, r.Doubt, r.Fault = f.verdict, "", f.fault
@@ -145,20 +145,20 @@ func (j *judge) conclude() {
 		}
 	case doubt != "" && !f.certain && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
 		r.Reason, r.Advice = f.reason+"; "+doubt, slices.Concat(r.Advice, f.advice)
-		r.Cure = cmp.Or(r.Cure, found.Fix)
+		r.Fix = cmp.Or(r.Fix, found.Fix)
 	case f.verdict == explain.Delivered:
 		r.Reason, r.Advice = f.reason+", although the calculation says "+string(calculated), f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
 		f.certain || j.misled():
 		// Sockets cannot show that the selector is meant for other pods.
 		if r.Reason, r.Advice = f.reason, f.advice; !f.local {
-			r.Advice = slices.Concat(r.OtherPods, f.advice)
+			r.Advice = slices.Concat(r.AdviceFromOtherPods, f.advice)
 		}
 		behind := r.Diagnosis()
 		r.SetDiagnosis(found.Fixf("%s", cmp.Or(r.Advice...)))
 		// A Gateway with a fault may have no address, and so no DNS record.
 		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && behind.Text != "" {
-			r.Cause, r.Cure = behind.Text+"; also, "+f.reason, cmp.Or(behind.Fix, r.Cure)
+			r.Cause, r.Fix = behind.Text+"; also, "+f.reason, cmp.Or(behind.Fix, r.Fix)
 		}
 	default: // some networks reject what others drop, for the same reason
 		r.Probe.CalculatedReason = ""
@@ -167,7 +167,7 @@ func (j *judge) conclude() {
 
 // refutesOutage reports whether DNS has answered, although the calculation says that it is down.
 func (j *judge) refutesOutage() bool {
-	return j.seen.Name == Observation{Outcome: NotFound} && j.r.Lookup != nil && j.r.Lookup.Outage
+	return j.seen.Name == Observation{Outcome: NotFound} && j.r.Lookup != nil && j.r.Lookup.DNSDown
 }
 
 // find returns the verdict of the observations alone.
@@ -233,7 +233,7 @@ func (j *judge) broken() (broken []backend, tried int) {
 
 // lacksCertificate reports whether the request got no answer from a listener that demands a client certificate.
 func (j *judge) lacksCertificate() bool {
-	return j.r.Gateway != nil && j.r.Gateway.ClientCertificate && j.seen.HTTP.Outcome == Silent
+	return j.r.Gateway != nil && j.r.Gateway.ClientCertificate && j.seen.HTTP.Outcome == NoAnswer
 }
 
 // success returns the verdict if no step has failed.
@@ -246,15 +246,15 @@ func (j *judge) success(connected bool) finding {
 		return finding{verdict: explain.Refused}
 	case j.r.Gateway != nil && j.r.Verdict != explain.Delivered && j.steps.URL == nil:
 		return finding{} // a proxy accepts a connection before it closes it
-	case status == 403 && j.r.Asked.Forbidden.Text != "":
-		d := j.r.Asked.Forbidden
+	case status == 403 && j.r.Target.Forbidden.Text != "":
+		d := j.r.Target.Forbidden
 		return finding{verdict: explain.Refused, reason: explain.ForbiddenReason(d), cause: d.Text,
 			advice: []string{d.Fix}, certain: true}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, j.addr())
 	case !connected, j.seen.Sidecar != "", j.r.HTTP != nil && j.seen.HTTP.Outcome == Unknown, j.lacksCertificate():
 		return finding{}
-	case j.r.HTTP != nil && j.seen.HTTP == Observation{Outcome: Silent} && len(j.backends) > 0:
+	case j.r.HTTP != nil && j.seen.HTTP == Observation{Outcome: NoAnswer} && len(j.backends) > 0:
 		return j.lateBackend()
 	case j.steps.URL != nil && j.seen.HTTP.Outcome != Unknown && j.seen.HTTP.Outcome != Answered && len(j.seen.Tries) > 0:
 		f = finding{verdict: explain.Dropped,
@@ -276,7 +276,8 @@ func (j *judge) success(connected bool) finding {
 		}
 	}
 	if reached > 0 && len(j.seen.Tries) > 0 && !j.elsewhere() {
-		f.reason += fmt.Sprintf("; %d of %s also answered directly", reached, plural.Of(len(j.backends)+j.untried, "backend"))
+		f.reason += fmt.Sprintf("; %d of %s also answered directly", reached,
+			plural.Count(len(j.backends)+j.untried, "backend"))
 	}
 	return f
 }
@@ -304,7 +305,7 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 		if failed > 0 && failed < len(seen.Tries) {
 			o.Detail = strings.TrimSpace(fmt.Sprintf("%d of %d times %s", failed, len(seen.Tries), o.Detail))
 		}
-		add("address", j.addr().String(), o, differs(o, expected) && !r.DependsOnEntry())
+		add("address", j.addr().String(), o, differs(o, expected) && !r.DependsOnEntryNode())
 	}
 	for _, b := range j.backends {
 		if b.Outcome == "" && b.sockets == nil {
@@ -318,7 +319,7 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 		s.Pod, s.Node, s.Listening = b.Pod, b.Node, b.sockets
 	}
 	if seen.HTTP.Outcome != "" {
-		add("http", "GET "+explain.Short(j.steps.URL.RequestURI()), seen.HTTP,
+		add("http", "GET "+explain.ShortenURL(j.steps.URL.RequestURI()), seen.HTTP,
 			r.Verdict == explain.Delivered && j.gatewayError()).Status = seen.Status
 	}
 	return steps

@@ -12,34 +12,37 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// OrderFlag is the flag of minato-agent whose value is an Order in JSON.
-const OrderFlag = "probe-order"
+// RequestFlag is the flag of minato-agent whose value is an Order in JSON.
+const RequestFlag = "probe-order"
 
-// Order is what minato's own image does in the place of a client. The image may be of another release than the command
-// line, so fields are only ever added.
-type Order struct {
+// ProbeRequest is what minato's own image does in the place of a client. The image may be of another release than the
+// command line, so fields are only ever added.
+type ProbeRequest struct {
 	Delay    time.Duration `json:"Delay"`
 	Steps    *Steps        `json:"Steps"`    // may be nil
 	Protocol string        `json:"Protocol"` // whose tables of sockets are wanted; may be empty
 }
 
-// Reply is the result of an Order.
-type Reply struct {
-	Seen
+// ProbeResponse is the result of an Order.
+type ProbeResponse struct {
+	Observations
 	Tables string `json:"Tables"` // see Prober.Sockets
 }
 
-// Obey carries out an Order from this process, and writes the Reply.
-func Obey(ctx context.Context, text string, out io.Writer) error {
-	var o Order
+// HandleRequest carries out an Order from this process, and writes the Reply.
+func HandleRequest(ctx context.Context, text string, out io.Writer) error {
+	var o ProbeRequest
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return fmt.Errorf("read the order: %w", err)
 	}
 	err := wake.Sleep(ctx, o.Delay)
-	var r Reply
+	var r ProbeResponse
 	if o.Steps != nil && err == nil {
-		r.Seen, err = Direct{Say: func(string) {}, Dial: new(net.Dialer).DialContext,
-			Files: &ResolverFiles{ResolvConf: beginning("/etc/resolv.conf"), Hosts: beginning("/etc/hosts")}}.Run(ctx, *o.Steps)
+		r.Observations, err = LocalProber{
+			Notify:        func(string) {},
+			Dial:          new(net.Dialer).DialContext,
+			ResolverFiles: &ResolverFiles{ResolvConf: beginning("/etc/resolv.conf"), Hosts: beginning("/etc/hosts")},
+		}.Run(ctx, *o.Steps)
 	}
 	if err != nil {
 		return err

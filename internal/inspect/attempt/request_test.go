@@ -89,16 +89,16 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 	future, past := time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2020, 1, 2, 0, 0, 0, 0, time.UTC)
 	good := &x509.Certificate{DNSNames: []string{"web"}, NotAfter: future}
 	const web, secure, backend, proxy = "10.96.0.7:80", "10.96.0.7:443", "10.244.1.2:8080", "192.0.2.9:3128"
-	ingress := func(sends explain.Wire) func(*explain.Result) {
+	ingress := func(sends explain.AppProtocol) func(*explain.Result) {
 		return func(r *explain.Result) {
 			r.HTTP, r.Backends = &explain.Request{Backends: r.Backends}, nil
-			r.Asked.Hop = explain.Hop{By: explain.ByIngress, Sends: sends, Object: "Ingress shop/web"}
+			r.Target.LastHop = explain.Hop{Sender: explain.SenderIngress, Protocol: sends, Object: "Ingress shop/web"}
 		}
 	}
-	proxied := func(r *explain.Result) { r.Asked.HTTPProxy = &url.URL{Scheme: "http", Host: proxy} }
+	proxied := func(r *explain.Result) { r.Target.HTTPProxy = &url.URL{Scheme: "http", Host: proxy} }
 	calculated := func(f explain.Fault) func(*explain.Result) {
 		return func(r *explain.Result) {
-			r.Fail(f, "calculated", model.Finding{Text: "the Secret", Fix: "fix it"})
+			r.FailRequest(f, "calculated", model.Finding{Text: "the Secret", Fix: "fix it"})
 		}
 	}
 	type servers map[string]string
@@ -118,14 +118,14 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 		{"a wrong header Host", "http://web/", servers{web: server(t, nil, refuse(400, "Invalid HTTP_HOST header"))}, nil,
 			"", "does not accept the host web"},
 		{"TLS ends before the proxy", "https://web/", servers{secure: server(t, good, redirect("https://web/"))},
-			func(r *explain.Result) { r.Asked.ForcesTLS = func() string { return "Ingress shop/web" } },
+			func(r *explain.Result) { r.Target.TLSRedirectIngress = func() string { return "Ingress shop/web" } },
 			explain.FaultRedirect, "so Ingress shop/web redirects to HTTPS"},
 		{"HTTP to TLS", "http://web/", servers{web: server(t, good, status(200))}, nil, explain.FaultProtocol,
 			"ask with https://"},
 		{"TLS to HTTP", "https://web/", servers{secure: server(t, nil, status(200))}, nil, explain.FaultProtocol,
 			"set that targetPort to a port at which the program has TLS, or ask with http://"},
 		{"a proxy sends HTTP to TLS", "http://web/",
-			servers{web: server(t, nil, status(502)), backend: server(t, good, status(200))}, ingress(explain.Plain),
+			servers{web: server(t, nil, status(502)), backend: server(t, good, status(200))}, ingress(explain.PlainHTTP),
 			explain.FaultProtocol, "backend-protocol: HTTPS to Ingress shop/web"},
 		{"a proxy sends TLS to HTTP", "http://web/", servers{web: server(t, nil, status(502))}, ingress(explain.TLS),
 			explain.FaultProtocol, "remove the annotation"},
@@ -141,7 +141,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 		{"only a common name", "https://web/", servers{secure: server(t,
 			&x509.Certificate{Subject: pkix.Name{CommonName: "web"}, NotAfter: future}, status(200))}, nil, "", "common name"},
 		{"a host that is made up", "https://web/", servers{secure: server(t, &x509.Certificate{}, status(200))},
-			func(r *explain.Result) { r.Asked.Name = "" }, "", "status 200"},
+			func(r *explain.Result) { r.Target.Name = "" }, "", "status 200"},
 		{"the calculation knows the Secret", "https://web/", servers{secure: server(t, &x509.Certificate{}, status(200))},
 			calculated(explain.FaultCertificate), explain.FaultCertificate, "the Secret"},
 		{"the calculation is refuted", "https://web/", servers{secure: server(t, good, status(200))},
@@ -158,7 +158,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 		{"a redirect out of the cluster", "http://web/", servers{web: server(t, nil, redirect("https://login.invalid/"))},
 			nil, "", "status 302"},
 		{"a loop behind a proxy", "https://web/", servers{secure: server(t, good, redirect("https://web:443/"))},
-			ingress(explain.Plain), explain.FaultRedirect, "the Ingress proxy terminates TLS"},
+			ingress(explain.PlainHTTP), explain.FaultRedirect, "the Ingress proxy terminates TLS"},
 		{"redirects without an end", "http://web/", servers{web: server(t, nil, redirect("more/"))}, nil,
 			explain.FaultRedirect, "give up after 20"},
 		{"a redirect for a cookie", "http://web/", servers{web: server(t, nil, func(w http.ResponseWriter, r *http.Request) {
@@ -184,8 +184,8 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 		{"an expired cookie", "http://web/", servers{web: server(t, nil, login("s=1; Max-Age=0"))}, nil,
 			explain.FaultRedirect, "loop"},
 		{"a protected page for signing in", "http://web/", servers{web: server(t, nil, redirect("/login?rd=1"))},
-			func(r *explain.Result) { r.Asked.SignInLoop.Text = "auth-signin" }, explain.FaultRedirect, "auth-signin"},
-		{"declared HTTP/2", "http://web/", servers{web: h2cServer(t)}, func(r *explain.Result) { r.Asked.H2C = true }, "",
+			func(r *explain.Result) { r.Target.SignInLoop.Text = "auth-signin" }, explain.FaultRedirect, "auth-signin"},
+		{"declared HTTP/2", "http://web/", servers{web: h2cServer(t)}, func(r *explain.Result) { r.Target.H2C = true }, "",
 			"the probe reached"},
 		{"undeclared HTTP/2", "http://web/", servers{web: h2cServer(t)}, nil, explain.FaultProtocol, "expects HTTP/2"},
 		{"an HTTP proxy that does not know the name", "http://web/", servers{web: server(t, nil, status(200)),
@@ -205,7 +205,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 				ways["tcp "+at] = s
 			}
 			d := redirected(ways, &ResolverFiles{Hosts: "10.96.0.7 web"})
-			d.Tables = func(context.Context, string, string) (string, error) { return atAll8080, nil }
+			d.ReadSocketTables = func(context.Context, string, string) (string, error) { return atAll8080, nil }
 			calculate := func(to string) (explain.Result, error) {
 				r := delivered("node1")
 				u, err := url.Parse(to)
@@ -213,8 +213,8 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 					return explain.Result{}, err
 				}
 				port := map[string]uint16{"http": 80, "https": 443}[u.Scheme]
-				r.Asked.URL, r.Addr = u, netip.AddrPortFrom(clusterIP, cmp.Or(explain.Number(u.Port()), port))
-				r.Asked.Inside = func() bool { return true }
+				r.Target.URL, r.Addr = u, netip.AddrPortFrom(clusterIP, cmp.Or(explain.ParsePort(u.Port()), port))
+				r.Target.IsInCluster = func() bool { return true }
 				if c.change != nil {
 					c.change(&r)
 				}
@@ -222,7 +222,7 @@ func TestARequestIsJudgedAsItsClientWould(t *testing.T) {
 			}
 			r, _ := calculate(c.url)
 			err := Probe(t.Context(), &r, d, calculate)
-			if said := fmt.Sprintln(r.Reason, r.Cause, r.Cure); err != nil || r.Fault != c.fault ||
+			if said := fmt.Sprintln(r.Reason, r.Cause, r.Fix); err != nil || r.Fault != c.fault ||
 				r.Fails() != (c.fault != "") || !strings.Contains(said, c.want) {
 				t.Errorf("%s (%s): %s%v", r.Verdict, r.Fault, said, err)
 			}
@@ -234,8 +234,8 @@ func TestAProxyThatGivesNoAnswerWaitsForItsBackend(t *testing.T) {
 	r := delivered("node1")
 	r.HTTP, r.Backends = &explain.Request{Backends: r.Backends}, nil
 	j := judge{r: &r, steps: Steps{URL: &url.URL{Scheme: "http", Host: "web"}},
-		seen:     Seen{Tries: []Observation{{Outcome: Connected}}, HTTP: Observation{Outcome: Silent}},
-		backends: []backend{{Choice: r.HTTP.Backends[0]}}}
+		seen:     Observations{Tries: []Observation{{Outcome: Connected}}, HTTP: Observation{Outcome: NoAnswer}},
+		backends: []backend{{Backend: r.HTTP.Backends[0]}}}
 	if f := j.find(); f.verdict != explain.Dropped || !strings.Contains(f.cause, "waits for its backend, pod ") {
 		t.Errorf("%+v", f)
 	}

@@ -17,16 +17,16 @@ type ResolverFiles struct{ ResolvConf, Hosts string }
 
 // resolve looks a name up as the C library does: in the hosts file, then along the search path. It stops at the first
 // name for which no server answers.
-func (d Direct) resolve(ctx context.Context, name string) ([]netip.Addr, Observation) {
-	if d.Files == nil {
+func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Observation) {
+	if d.ResolverFiles == nil {
 		return resolveHere(ctx, name)
 	}
-	if addrs := inHosts(d.Files.Hosts, name); len(addrs) > 0 {
+	if addrs := inHosts(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
 		return addrs, Observation{Outcome: Resolved, Detail: "by /etc/hosts"}
 	}
-	conf, err := dns.ClientConfigFromReader(strings.NewReader(d.Files.ResolvConf))
+	conf, err := dns.ClientConfigFromReader(strings.NewReader(d.ResolverFiles.ResolvConf))
 	if err != nil || len(conf.Servers) == 0 {
-		return nil, Observation{Outcome: Silent, Detail: "/etc/resolv.conf names no server"}
+		return nil, Observation{Outcome: NoAnswer, Detail: "/etc/resolv.conf names no server"}
 	}
 	missing := Observation{Outcome: NotFound}
 	for _, full := range conf.NameList(name) {
@@ -34,7 +34,7 @@ func (d Direct) resolve(ctx context.Context, name string) ([]netip.Addr, Observa
 		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
 			answer := d.query(ctx, conf.Servers, new(dns.Msg).SetQuestion(full, kind))
 			if answer == nil && len(addrs) == 0 {
-				return nil, Unanswered(conf.Servers)
+				return nil, DNSTimeoutObservation(conf.Servers)
 			} else if answer == nil {
 				break
 			}
@@ -58,7 +58,7 @@ func (d Direct) resolve(ctx context.Context, name string) ([]netip.Addr, Observa
 }
 
 // query returns the answer of the first server that gives one, or nil.
-func (d Direct) query(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
+func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	const maxServers = 3 // the C library ignores further ones
@@ -103,7 +103,7 @@ func resolveHere(ctx context.Context, name string) ([]netip.Addr, Observation) {
 	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.IsNotFound {
 		return nil, Observation{Outcome: NotFound}
 	} else if err != nil {
-		return nil, Observation{Outcome: Silent, Detail: err.Error()}
+		return nil, Observation{Outcome: NoAnswer, Detail: err.Error()}
 	}
 	for i, a := range addrs {
 		addrs[i] = a.Unmap()

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// Sockets returns the listening sockets in the tables of /proc/net for a protocol.
-func Sockets(tables string, p model.Protocol) (all []model.Socket) {
+// ParseListeningSockets returns the listening sockets in the tables of /proc/net for a protocol.
+func ParseListeningSockets(tables string, p model.Protocol) (all []model.Socket) {
 	for _, a := range listening(tables, p.String()) {
 		all = append(all, model.Socket{Addr: a, Protocol: p})
 	}

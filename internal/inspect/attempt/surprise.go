@@ -15,7 +15,7 @@ func (j *judge) surprise(explainer Explainer) (explain.Result, bool) {
 		return explain.Result{}, false
 	}
 	to := j.seen.Addr.String()
-	if port := j.r.Asked.Port; port != "" {
+	if port := j.r.Target.Port; port != "" {
 		to = net.JoinHostPort(to, port)
 	}
 	next, err := explainer(to)
@@ -38,8 +38,8 @@ func (j *judge) continueWith(next explain.Result) {
 		}
 	}
 	next.Probe.Steps[0].Differs = true
-	next.Probe.Calculated, next.Probe.CalculatedReason = r.Verdict, r.Reason
+	next.Probe.CalculatedVerdict, next.Probe.CalculatedReason = r.Verdict, r.Reason
 	next.Reason = strings.TrimSuffix(j.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")
-	next.To, next.Asked = r.To, r.Asked
+	next.To, next.Target = r.To, r.Target
 	*r = next
 }

@@ -16,11 +16,11 @@ import (
 // and the probe uses no HTTP proxy.
 func (j *judge) updateUnchecked(f finding) {
 	r, seen := j.r, j.seen
-	silent := func(o Observation) bool { return o.Outcome == Silent }
+	silent := func(o Observation) bool { return o.Outcome == NoAnswer }
 	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || f.verdict != "" && !unanswered {
-		r.CloseGap()
+		r.ClearUnknown()
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)
 		})
@@ -31,7 +31,7 @@ func (j *judge) updateUnchecked(f finding) {
 	var open []string
 	if unanswered {
 		if r.Verdict == explain.Delivered && f.verdict == "" {
-			r.SuspectOnly(model.ProbeFailed.With("the probe got no answer",
+			r.AddDoubtWithoutAdvice(model.ProbeFailed.Finding("the probe got no answer",
 				"try the program's own client: few programs answer the probe's datagram"))
 		}
 		open = append(open, "whether the datagrams arrived: UDP without an answer proves nothing")
@@ -44,7 +44,7 @@ func (j *judge) updateUnchecked(f finding) {
 	} else if j.lacksCertificate() {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
-	} else if seen.Status != 0 && j.steps.TLS() {
+	} else if seen.Status != 0 && j.steps.UsesTLS() {
 		open = append(open, map[bool]string{false: "the certificate, which this probe cannot read",
 			true: "whether the client trusts the issuer of the certificate"}[seen.Certificate != nil])
 	}
@@ -53,14 +53,14 @@ func (j *judge) updateUnchecked(f finding) {
 			"probe a URL to get an answer from a backend")
 	}
 	if r.HTTP != nil && len(j.backends) > 1 && seen.Status != 0 && !failed {
-		open = append(open, "the way from "+r.Proxy()+" to each backend: the request has reached only one")
+		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
 	} else if j.untried > 0 && !j.elsewhere() && (j.untried > 1 || len(j.backends) > 1) {
-		open = append(open, plural.Of(j.untried, "backend")+" to which the probe has not connected directly")
+		open = append(open, plural.Count(j.untried, "backend")+" to which the probe has not connected directly")
 	}
 	for _, b := range j.backends {
 		if b.unread != nil {
 			open = append(open, fmt.Sprintf("where pod %s listens: %v", b.Pod, b.unread))
 		}
 	}
-	r.NotChecked.Add(model.Unchecked.Each(open...)...)
+	r.NotChecked.Add(model.Unchecked.Findings(open...)...)
 }

@@ -11,20 +11,20 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// Agents is the status of minato's pods in a cluster.
-type Agents struct {
+// AgentStatus is the status of minato's pods in a cluster.
+type AgentStatus struct {
 	Components map[string][]Component // by node; those of the whole cluster have none
 	NotChecked []string
 }
 
 // agents asks the pods of minato. It sends no request to a cluster without the Service of the agents.
-func (c *cluster) agents(ctx context.Context) (Agents, error) {
+func (c *cluster) agents(ctx context.Context) (AgentStatus, error) {
 	if source.FindAgentService(c.Current()).Name == "" {
-		return Agents{}, nil
+		return AgentStatus{}, nil
 	}
 	s, err := c.Installed.Status(ctx, "")
 	if errors.Is(err, installed.ErrNotInstalled) {
-		return Agents{}, nil
+		return AgentStatus{}, nil
 	}
 	of := map[string][]Component{}
 	for _, p := range s.Pods {
@@ -41,7 +41,7 @@ func (c *cluster) agents(ctx context.Context) (Agents, error) {
 			of[""] = append(of[""], Component{Name: a.Address.String(), Note: problem})
 		}
 	}
-	return Agents{of, s.NotChecked}, err
+	return AgentStatus{of, s.NotChecked}, err
 }
 
 // flows asks the agents for their connections.
@@ -60,7 +60,7 @@ func (c *cluster) flows(ctx context.Context, q controlsocket.Query, w io.Writer)
 func componentsOf(p installed.PodStatus) (all []Component) {
 	if r := p.Report; r != nil {
 		for _, c := range r.Components {
-			row := componentOf(c.Entry, c.Behind > 0)
+			row := componentOf(c.Entry, c.RevisionsBehind > 0)
 			row.Name, row.Error = p.Workload+": "+c.Component, c.Fault(r.Time)
 			all = append(all, row)
 		}

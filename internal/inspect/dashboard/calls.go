@@ -23,7 +23,7 @@ func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[stri
 // so its own mistake is only a doubt.
 func (g *graph) addCall(c *check.Call) {
 	f, doubtful := g.found.doubtful[c]
-	name, e := explain.ObjectName(c.Service), Edge{Outcome: Passes}
+	name, e := explain.ParseObjectName(c.Service), Edge{Outcome: Passes}
 	if c.Service == "" && f.Cause.Kind == "Service" {
 		name = f.Cause.ObjectName
 	}
@@ -41,6 +41,6 @@ func (g *graph) addCall(c *check.Call) {
 	if doubtful && e.Outcome == Passes {
 		e.Outcome, e.Reason = Doubtful, f.Reason
 	}
-	e.Question = Question{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
+	e.Query = Query{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
 	g.connectClient(c.Workload(), to, label, e)
 }

@@ -44,11 +44,11 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 		if p.HostNetwork || !p.Addr.IsValid() {
 			continue
 		}
-		if other := d.running[c.workload]; !p.Ended() && (other == "" || c.origin < other) {
+		if other := d.running[c.workload]; !p.IsTerminated() && (other == "" || c.origin < other) {
 			d.running[c.workload] = c.origin
 		}
-		for _, a := range []netip.Addr{p.Addr, p.OtherAddr} {
-			if _, taken := d.pods[a]; a.IsValid() && !(taken && p.Ended()) {
+		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
+			if _, taken := d.pods[a]; a.IsValid() && !(taken && p.IsTerminated()) {
 				d.pods[a] = c
 			}
 		}
@@ -60,7 +60,7 @@ func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]cl
 func (d *directory) addProxies() {
 	for n := range d.snapshot.Nodes() {
 		for _, cidr := range n.PodCIDRs {
-			a := netpol.ProxyAddr(cidr)
+			a := netpol.ProxySourceAddr(cidr)
 			d.pods[a] = client{model.ObjectRef{Kind: kindProxy}, a.String()}
 		}
 	}
@@ -76,7 +76,7 @@ func (d *directory) at(a netip.Addr, pod string) client {
 		d.used[a] = c
 		return c
 	}
-	if n := d.snapshot.LocalNode(a); n != nil {
+	if n := d.snapshot.NodeByAddr(a); n != nil {
 		return client{model.ObjectRef{Kind: kindNodes}, "node/" + n.Name}
 	}
 	if pod == "" && !d.snapshot.IsNodeOrPod(a) {

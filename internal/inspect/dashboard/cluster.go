@@ -22,25 +22,25 @@ const pingInterval = 3 * time.Second
 
 // Cluster is any cluster; minato need not run there.
 type Cluster struct {
-	Name      string
-	Mirror    *mirror.Mirror
-	Installed *installed.Cluster // for the pods of minato; needed only if the cluster has them
-	Namespace string             // which is read if the account has no rights for the whole cluster
-	Only      string             // the namespace to check; empty: all that the account may read
+	Name              string
+	Mirror            *mirror.Mirror
+	Installed         *installed.Cluster // for the pods of minato; needed only if the cluster has them
+	FallbackNamespace string             // which is read if the account has no rights for the whole cluster
+	NamespaceFilter   string             // the namespace to check; empty: all that the account may read
 }
 
-// OfCluster returns the configuration of the page for a cluster. The error says why the first read has failed.
-func OfCluster(ctx context.Context, target Cluster) (Config, error) {
+// NewClusterConfig returns the configuration of the page for a cluster. The error says why the first read has failed.
+func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c, m := &cluster{Cluster: target, ctx: ctx}, target.Mirror
 	c.reads.read, c.reads.maxAge = c.read, mirror.MaxAge
 	c.pings.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pings.maxAge = pingInterval
-	c.reads.refresh(context.WithoutCancel(ctx), m.Changes())
+	c.reads.refresh(context.WithoutCancel(ctx), m.Generation())
 	if err := c.outage(); err != nil {
 		return Config{}, err
 	}
 	return Config{Instance: c.Name, Source: c, Explain: c.explain, Check: c.check, Pods: c.pods,
-		Refresh: c.refresh, Outage: c.outage, Agents: c.agents, Flows: c.flows}, nil
+		Refresh: c.refresh, Outage: c.outage, AgentStatus: c.agents, Flows: c.flows}, nil
 }
 
 // cluster is a Source that computes the cluster anew from a mirror when that has changed.
@@ -63,7 +63,7 @@ type moment struct {
 }
 
 func (c *cluster) read(context.Context) (struct{}, error) {
-	read, err := remote.Read(c.ctx, c.Mirror.Client(), c.Namespace)
+	read, err := remote.Read(c.ctx, c.Mirror.Client(), c.FallbackNamespace)
 	if err == nil {
 		snapshot := *read.World.Snapshot
 		c.revision++
@@ -76,7 +76,7 @@ func (c *cluster) read(context.Context) (struct{}, error) {
 func (c *cluster) refresh(ctx context.Context) {
 	c.pings.refresh(ctx, 0)
 	if c.pings.err() == nil {
-		c.reads.refresh(ctx, c.Mirror.Changes())
+		c.reads.refresh(ctx, c.Mirror.Generation())
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *cluster) explain(_ context.Context, q explain.Query) (explain.Result, e
 func (c *cluster) check(context.Context) (check.Report, error) {
 	m := c.locked()
 	defer m.mu.Unlock()
-	r := m.Check(c.Only)
+	r := m.Check(c.NamespaceFilter)
 	for _, objects := range c.Mirror.Unwatched() {
 		r.NotChecked = append(r.NotChecked, "the last minute's changes of "+objects+": this account may not watch them")
 	}
@@ -115,13 +115,13 @@ func (c *cluster) check(context.Context) (check.Report, error) {
 }
 
 func (c *cluster) pods(context.Context) ([]model.Pod, error) {
-	pods := kube.Pods{Ctx: c.ctx, Client: c.Mirror.Client()}
-	found, known := pods.Selected(c.Only, "")
+	pods := kube.PodLookup{Ctx: c.ctx, Client: c.Mirror.Client()}
+	found, known := pods.SelectedPods(c.NamespaceFilter, "")
 	if !known {
-		found, known = pods.Selected(c.Namespace, "")
+		found, known = pods.SelectedPods(c.FallbackNamespace, "")
 	}
 	if !known && pods.Err() == nil {
-		return nil, fmt.Errorf("this account may not list the pods in namespace %s", c.Namespace)
+		return nil, fmt.Errorf("this account may not list the pods in namespace %s", c.FallbackNamespace)
 	}
 	return found, pods.Err()
 }

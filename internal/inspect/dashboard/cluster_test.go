@@ -27,8 +27,8 @@ import (
 
 // agent is an imitated agent whose nftables have this error. It tracks one connection.
 func agent(failure string) podapi.Process {
-	body, _ := json.Marshal(report.Pod{Jobs: []string{report.Proxy}, Serving: true,
-		Components: []report.Component{{Entry: status.Entry{Component: "nftables", Applied: 40, Error: failure}}}})
+	body, _ := json.Marshal(report.Pod{EnabledComponents: []string{report.ComponentProxy}, Serving: true,
+		Components: []report.ComponentStatus{{Entry: status.Entry{Component: "nftables", Applied: 40, Error: failure}}}})
 	return func(_ []string, in io.Reader, out, _ io.Writer) int {
 		fmt.Fprint(out, controlsocket.Greeting)
 		for requests := bufio.NewReader(in); ; {
@@ -61,7 +61,7 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 			pods := podapi.New(t, http.NotFoundHandler())
 			var objects []runtime.Object
 			for i, failure := range []string{"", "no room", ""} {
-				p := podapi.Pod(installed.Agent, "minato-system", fmt.Sprint("agent-", i+1), fmt.Sprint("node", i+1))
+				p := podapi.Pod(installed.WorkloadAgent, "minato-system", fmt.Sprint("agent-", i+1), fmt.Sprint("node", i+1))
 				if i == 2 {
 					p.Status.ContainerStatuses[0].State =
 						corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
@@ -83,8 +83,9 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 			defer minato.Close()
 			minato.Timeout *= 20
 			api := fake.NewSimpleClientset(objects...)
-			config, err := dashboard.OfCluster(t.Context(),
-				dashboard.Cluster{Mirror: mirror.Of(t.Context(), api, api), Installed: minato, Namespace: "default"})
+			config, err := dashboard.NewClusterConfig(t.Context(),
+				dashboard.Cluster{Mirror: mirror.NewFromClients(t.Context(), api, api), Installed: minato,
+					FallbackNamespace: "default"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,7 +100,7 @@ func TestTheAgentsAreAskedWhereMinatoIsInstalled(t *testing.T) {
 				t.Error(diff)
 			}
 			// The agent of node3 does not run, so its connections are always missing.
-			if m, seen := state.Map, c.installed && !c.denied; (m.Basis == dashboard.FromFlows) != seen ||
+			if m, seen := state.Map, c.installed && !c.denied; (m.Basis == dashboard.MapFromFlows) != seen ||
 				seen && (len(m.Edges) != 1 || m.Edges[0].Connections != 2) ||
 				strings.Contains(m.Problem, "node3") != c.installed {
 				t.Errorf("the map: %+v", m)

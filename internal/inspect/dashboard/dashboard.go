@@ -65,31 +65,31 @@ type Config struct {
 	// declare.
 	Flows func(context.Context, controlsocket.Query, io.Writer) error
 
-	Own   map[model.ServiceName]bool // Services that every node answers itself
-	Board *status.Board              // the status of `minato up`
+	NodeLocalServices map[model.ServiceName]bool // Services that every node answers itself
+	Board             *status.Board              // the status of `minato up`
 
-	// The following fields are for a cluster that is read through a kubeconfig; see OfCluster.
+	// The following fields are for a cluster that is read through a kubeconfig; see NewClusterConfig.
 
 	Refresh func(context.Context) // brings Source and Outage up to date; it is called while a page is open
 	Outage  func() error          // returns an error while the API does not answer
-	// Agents asks the pods of minato for their status. It is called like Check.
-	Agents func(context.Context) (Agents, error)
+	// AgentStatus asks the pods of minato for their status. It is called like Check.
+	AgentStatus func(context.Context) (AgentStatus, error)
 }
 
 func (c Config) remote() bool { return c.Outage != nil }
 
-// Answer is the explanation of a connection.
-type Answer struct {
+// Explanation is the explanation of a connection.
+type Explanation struct {
 	Verdict        string   `json:"verdict"`
 	Doubtful       bool     `json:"doubtful,omitempty"` // it is delivered, but may fail all the same
 	Unknown        string   `json:"unknown,omitempty"`  // what could change the verdict, and how to find out
 	Cause          string   `json:"cause,omitempty"`    // of a failure or a doubt
-	Cure           string   `json:"cure,omitempty"`
+	Fix            string   `json:"cure,omitempty"`
 	Text           string   `json:"text"`
 	Service        string   `json:"service,omitempty"`        // "namespace/name"
 	BackendService string   `json:"backendService,omitempty"` // Service, or the one behind the path of an Ingress
 	Addrs          []string `json:"addrs"`                    // proxies and backends that may receive the connection
-	Way            []Step   `json:"way"`
+	Path           []Step   `json:"way"`
 	Advice         []string `json:"advice,omitempty"`
 	NotChecked     []string `json:"notChecked,omitempty"`
 }
@@ -109,7 +109,7 @@ const (
 type server struct {
 	Config
 	findings recent[findings]
-	agents   recent[Agents]
+	agents   recent[AgentStatus]
 	traffic  recent[traffic]
 	recorder recorder
 }
@@ -123,7 +123,7 @@ func Handler(c Config) http.Handler {
 	}
 	s := &server{Config: c}
 	s.findings.read, s.findings.maxAge = s.check, checkInterval
-	s.agents.read, s.agents.maxAge = c.Agents, agentsInterval
+	s.agents.read, s.agents.maxAge = c.AgentStatus, agentsInterval
 	s.recorder.Config, s.recorder.onCure = c, func() { s.findings.stale.Store(true) }
 	if s.traffic.read, s.traffic.maxAge = s.recorder.read, flowsInterval; c.remote() {
 		s.traffic.maxAge = agentsInterval
@@ -153,7 +153,7 @@ func (s *server) refreshers() (all []func(context.Context)) {
 		all = append(all, s.Refresh)
 	}
 	all = append(all, func(ctx context.Context) { s.findings.refresh(ctx, s.Source.Current().Revision) })
-	if s.Agents != nil {
+	if s.AgentStatus != nil {
 		all = append(all, func(ctx context.Context) { s.agents.refresh(ctx, 0) })
 	}
 	if s.Flows != nil {
@@ -162,9 +162,9 @@ func (s *server) refreshers() (all []func(context.Context)) {
 	return all
 }
 
-// Only returns a page that lists one namespace, or all if namespace is empty. It is a filter and no protection:
-// explanations still cover the whole cluster.
-func Only(namespace string, page http.Handler) http.Handler {
+// FilterNamespace returns a page that lists one namespace, or all if namespace is empty. It is a filter and no
+// protection: explanations still cover the whole cluster.
+func FilterNamespace(namespace string, page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.Clone(r.Context())
 		q := r.URL.Query()
@@ -260,18 +260,18 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 			Namespace: cmp.Or(q.Get("namespace"), filterOf(r).namespace)})
 	var text strings.Builder
 	if err == nil {
-		err = printer.Result(&text, result, layout.Layout{})
+		err = printer.WriteResult(&text, result, layout.Layout{})
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	a := Answer{Verdict: string(result.Verdict), Text: text.String(), Service: result.Service,
-		BackendService: result.Service, Addrs: []string{}, Way: wayOf(result, s.Source.Current()),
-		Cause: result.Cause, Cure: result.Cure, NotChecked: result.NotChecked.Texts(), Doubtful: result.Doubt != "",
-		Unknown: result.Gap.String(),
+	a := Explanation{Verdict: string(result.Verdict), Text: text.String(), Service: result.Service,
+		BackendService: result.Service, Addrs: []string{}, Path: wayOf(result, s.Source.Current()),
+		Cause: result.Cause, Fix: result.Fix, NotChecked: result.NotChecked.Texts(), Doubtful: result.Doubt != "",
+		Unknown: result.Unknown.String(),
 		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool { // these are shown first
-			return line == result.Cause || line == result.Cure || line == result.Cause+": "+result.Cure
+			return line == result.Cause || line == result.Fix || line == result.Cause+": "+result.Fix
 		})}
 	reached := result.Backends
 	if result.HTTP != nil {

@@ -34,10 +34,10 @@ func (s *snapshots) Subscribe() (<-chan struct{}, func()) { return s.changed, fu
 
 func name(n string) model.ServiceName { return model.ServiceName{Namespace: "default", Name: n} }
 
-func config(s *model.Snapshot, b *status.Board, findings ...check.Finding) dashboard.Config {
+func config(s *model.Snapshot, b *status.Board, findings ...check.Entry) dashboard.Config {
 	return dashboard.Config{Instance: "test", Source: &snapshots{now: s, changed: make(chan struct{}, 1)}, Board: b,
-		Own:   map[model.ServiceName]bool{name("dns"): true},
-		Check: func(context.Context) (check.Report, error) { return check.Report{Findings: findings}, nil },
+		NodeLocalServices: map[model.ServiceName]bool{name("dns"): true},
+		Check:             func(context.Context) (check.Report, error) { return check.Report{Findings: findings}, nil },
 		Explain: func(_ context.Context, q explain.Query) (explain.Result, error) {
 			if q.To == "" {
 				return explain.Result{}, errors.New("say where it goes")
@@ -63,16 +63,16 @@ func take(t *testing.T, s *model.Snapshot, text string) dashboard.State {
 }
 
 func backend(addr, pod string, ready, terminating bool) model.Backend {
-	return model.Backend{Addr: netip.MustParseAddrPort(addr), Target: pod, NodeName: "node1", Ready: ready,
+	return model.Backend{Addr: netip.MustParseAddrPort(addr), Pod: pod, NodeName: "node1", Ready: ready,
 		Terminating: terminating, Protocol: model.TCP}
 }
 
 func TestAServiceIsShownWithItsEndpointsOnceEach(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}, Ready: true})
 		e.SetService(&model.Service{
 			Name: name("web"), Selector: "app=web", Ports: []model.Port{{Protocol: model.TCP, Port: 80}},
-			Findings: model.ValueInvalid.Each("an odd field"),
+			Findings: model.ValueInvalid.Findings("an odd field"),
 			Frontends: []model.Frontend{{Addr: netip.MustParseAddrPort("10.96.0.7:80"), Protocol: model.TCP,
 				Kind: model.ClusterIP}},
 			Slices: []*model.BackendSlice{{Backends: []model.Backend{
@@ -103,7 +103,7 @@ func TestAServiceIsShownWithItsEndpointsOnceEach(t *testing.T) {
 }
 
 func TestServicesAreFoundAndTheListEnds(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for i := range dashboard.MaxServices + 10 {
 			e.SetService(&model.Service{Name: name(fmt.Sprintf("many-%d", i))})
 		}
@@ -112,33 +112,34 @@ func TestServicesAreFoundAndTheListEnds(t *testing.T) {
 		e.SetService(&model.Service{Name: name("dns")})
 	})
 	all := take(t, s, "many")
-	if all.Total != dashboard.MaxServices+12 || all.Matching != dashboard.MaxServices+10 ||
+	if all.TotalServices != dashboard.MaxServices+12 || all.MatchingServices != dashboard.MaxServices+10 ||
 		len(all.Services) != dashboard.MaxServices {
-		t.Errorf("%d in all, %d match, %d listed", all.Total, all.Matching, len(all.Services))
+		t.Errorf("%d in all, %d match, %d listed", all.TotalServices, all.MatchingServices, len(all.Services))
 	}
 	for _, text := range []string{"default/one", "app=shop", "10.96.3.4"} {
-		if got := take(t, s, text); got.Matching != 1 || got.Services[0].Name != "one" ||
+		if got := take(t, s, text); got.MatchingServices != 1 || got.Services[0].Name != "one" ||
 			got.Services[0].Problems[0] != "no endpoints" {
 			t.Errorf("%q finds %+v", text, got.Services)
 		}
 	}
-	if got := take(t, s, "dns").Services[0]; !got.Own || len(got.Problems) > 0 {
+	if got := take(t, s, "dns").Services[0]; !got.NodeLocal || len(got.Problems) > 0 {
 		t.Errorf("what every node answers by itself: %+v", got)
 	}
 }
 
 func TestComponentsAreShownWithTheirNode(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) { e.SetNode(&model.Node{Name: "node1"}) })
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: "node1"}) })
 	board := new(status.Board)
 	board.Report("node1", "nftables", 3, nil)
 	board.Report("node1", "nftables", 4, errors.New("no room"))
 	board.Report("", "addresses", 4, nil)
 	got := ask[dashboard.State](t, dashboard.Handler(config(s, board)), "/state")
-	if c := got.Nodes[0].Components; len(c) != 1 || c[0].Applied != 3 || c[0].Seen != 4 || c[0].Error != "no room" {
+	if c := got.Nodes[0].Components; len(c) != 1 || c[0].AppliedRevision != 3 ||
+		c[0].SeenRevision != 4 || c[0].Error != "no room" {
 		t.Errorf("of the node: %+v", c)
 	}
-	if len(got.Cluster) != 1 || got.Cluster[0].Name != "addresses" {
-		t.Errorf("of no node: %+v", got.Cluster)
+	if len(got.ClusterComponents) != 1 || got.ClusterComponents[0].Name != "addresses" {
+		t.Errorf("of no node: %+v", got.ClusterComponents)
 	}
 }
 
@@ -157,7 +158,7 @@ func get(t *testing.T, url string) (*http.Response, string) {
 }
 
 func TestThePageIsWholeAndLoadsNothingFromElsewhere(t *testing.T) {
-	server := httptest.NewServer(dashboard.Handler(config(model.Empty(), new(status.Board))))
+	server := httptest.NewServer(dashboard.Handler(config(model.EmptySnapshot(), new(status.Board))))
 	defer server.Close()
 	for file, kind := range map[string]string{"/": "text/html", "/app.js": "text/javascript", "/style.css": "text/css",
 		"/dom.js": "text/javascript", "/lists.js": "text/javascript", "/way.js": "text/javascript",
@@ -174,9 +175,9 @@ func TestThePageIsWholeAndLoadsNothingFromElsewhere(t *testing.T) {
 }
 
 func TestAQuestionIsAnsweredOrSaidToBeWrong(t *testing.T) {
-	server := httptest.NewServer(dashboard.Handler(config(model.Empty(), new(status.Board))))
+	server := httptest.NewServer(dashboard.Handler(config(model.EmptySnapshot(), new(status.Board))))
 	defer server.Close()
-	var answer dashboard.Answer
+	var answer dashboard.Explanation
 	if res, body := get(t, server.URL+"/explain?to=web:80&from=lan&protocol=udp"); res.StatusCode != http.StatusOK ||
 		json.Unmarshal([]byte(body), &answer) != nil || !strings.Contains(answer.Text, "lan udp web:80") {
 		t.Errorf("%s: %s", res.Status, body)
@@ -188,12 +189,12 @@ func TestAQuestionIsAnsweredOrSaidToBeWrong(t *testing.T) {
 }
 
 func TestTheCauseAndTheCureAreNotRepeatedAsAdvice(t *testing.T) {
-	c := config(model.Empty(), nil)
+	c := config(model.EmptySnapshot(), nil)
 	c.Explain = func(context.Context, explain.Query) (explain.Result, error) {
-		return explain.Result{Verdict: explain.Refused, Cause: "no pod", Cure: "start one",
+		return explain.Result{Verdict: explain.Refused, Cause: "no pod", Fix: "start one",
 			Advice: []string{"no pod: start one", "start one", "read the log"}}, nil
 	}
-	if a := ask[dashboard.Answer](t, dashboard.Handler(c), "/explain"); a.Cause != "no pod" || a.Cure != "start one" ||
+	if a := ask[dashboard.Explanation](t, dashboard.Handler(c), "/explain"); a.Cause != "no pod" || a.Fix != "start one" ||
 		strings.Join(a.Advice, "|") != "read the log" {
 		t.Errorf("%+v", a)
 	}
@@ -231,26 +232,26 @@ func TestChangesComeAsTheyHappen(t *testing.T) {
 		t.Fatal("the stream has ended: ", lines.Err())
 		return s
 	}
-	if first := next(); len(first.Cluster) != 0 {
-		t.Errorf("%+v", first.Cluster)
+	if first := next(); len(first.ClusterComponents) != 0 {
+		t.Errorf("%+v", first.ClusterComponents)
 	}
 	c.Board.Report("", "addresses", 1, errors.New("no pool")) // must be noticed without a new revision
 	second := next()
-	if len(second.Cluster) == 0 && second.Checked { // the end of the first check is a change too
+	if len(second.ClusterComponents) == 0 && second.Checked { // the end of the first check is a change too
 		second = next()
 	}
-	if len(second.Cluster) != 1 || second.Cluster[0].Error != "no pool" {
-		t.Errorf("%+v", second.Cluster)
+	if len(second.ClusterComponents) != 1 || second.ClusterComponents[0].Error != "no pool" {
+		t.Errorf("%+v", second.ClusterComponents)
 	}
 }
 
 func TestThePageGetsEmptyListsAndNeverNull(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "without-addresses"})
 		e.SetService(&model.Service{Name: name("without-anything")})
 		e.SetIngress(&model.Ingress{Name: name("without-rules")})
 	})
-	for _, s := range []*model.Snapshot{model.Empty(), s} {
+	for _, s := range []*model.Snapshot{model.EmptySnapshot(), s} {
 		if state, err := json.Marshal(take(t, s, "")); err != nil || strings.Contains(string(state), "null") {
 			t.Errorf("%s, %v", state, err)
 		}

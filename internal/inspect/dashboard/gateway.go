@@ -18,10 +18,10 @@ func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, f
 		Addrs: append([]string{}, cause.GatewayAddresses(s, g)...)}
 	whole := contains(text, g.Ref.String(), g.Class) || contains(text, out.Addrs...)
 	for _, l := range g.AllListeners() {
-		attached, _ := s.GatewayAPI.Attached.Get(l.Ref)
-		if name := route.ListenerText(l); whole || contains(text, name) {
+		attached, _ := s.GatewayAPI.AttachedRoutes.Get(l.Ref)
+		if name := route.DescribeListener(l); whole || contains(text, name) {
 			out.add(func() Route {
-				return Route{name, plural.Of(attached, "route"), "gateway/" + g.Ref.ObjectName.String() + ":" + l.Ref.Name}
+				return Route{name, plural.Count(attached, "route"), "gateway/" + g.Ref.ObjectName.String() + ":" + l.Ref.Name}
 			})
 		}
 	}
@@ -36,9 +36,9 @@ func routeOf(s *model.Snapshot, r *model.Route, text string) (out Ingress, found
 	}
 	whole := contains(text, r.Ref.String()) || contains(text, out.Addrs...) || contains(text, r.Hostnames...)
 	for i := range r.Rules {
-		rule, target := ruleText(r, i), route.Target(&r.Rules[i])
+		rule, target := ruleText(r, i), route.DescribeTarget(&r.Rules[i])
 		if whole || contains(text, rule, target) {
-			out.add(func() Route { return Route{rule, target, question.RouteExample(s, r, i)} })
+			out.add(func() Route { return Route{rule, target, question.ExampleDestination(s, r, i)} })
 		}
 	}
 	return out, whole || len(out.Routes) > 0
@@ -59,7 +59,7 @@ func ruleText(r *model.Route, rule int) string {
 
 func (i *Ingress) add(r func() Route) {
 	if len(i.Routes) == MaxRoutes {
-		i.More++
+		i.OmittedRoutes++
 		return
 	}
 	i.Routes = append(i.Routes, r())
@@ -79,7 +79,7 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 		if f.covers(g.Ref.Namespace) && g.Class != "" { // one without a class is made up
 			listed, matches := gatewayOf(s, g, f.text)
 			add(g.Ref, listed, matches)
-			for _, set := range g.Sets {
+			for _, set := range g.ListenerSets {
 				if len(found.gateways[set.Ref].Findings) > 0 {
 					add(set.Ref, Ingress{Kind: set.Ref.Kind, Namespace: set.Ref.Namespace, Name: set.Ref.Name,
 						Routes: []Route{}, Addrs: []string{g.Ref.String()}}, contains(f.text, set.Ref.String()))
@@ -93,7 +93,7 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 			add(r.Ref, listed, matches)
 		}
 	}
-	for p := range s.GatewayAPI.Policies.Values() {
+	for p := range s.GatewayAPI.BackendTLSPolicies.Values() {
 		if f.covers(p.Ref.Namespace) && len(found.gateways[p.Ref].Findings) > 0 {
 			add(p.Ref, Ingress{Kind: p.Ref.Kind, Namespace: p.Ref.Namespace, Name: p.Ref.Name, Routes: []Route{},
 				Addrs: []string{}}, contains(f.text, p.Ref.String()))

@@ -40,7 +40,7 @@ func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	objects.Fill(b)
+	objects.Populate(b)
 	s := b.Current()
 	stray := model.ObjectRef{Kind: model.KindHTTPRoute, ObjectName: model.ObjectName{Namespace: "default", Name: "stray"}}
 	listed := func(text string) (lines []string) {
@@ -48,7 +48,8 @@ func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
 		addIngresses(&state, s, findings{gateways: map[model.ObjectRef]Health{stray: {Broken: true, Rank: 1}}},
 			filter{text: text})
 		for _, i := range state.Ingresses {
-			r, err := trace.Explain(explain.World{Snapshot: s, Planned: true}, explain.Query{To: i.Routes[0].URL, From: "lan"})
+			r, err := trace.Explain(explain.World{Snapshot: s, FromManifests: true},
+				explain.Query{To: i.Routes[0].URL, From: "lan"})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -90,11 +90,11 @@ func (g *graph) connect(from, to *Box, label string, e Edge) {
 	key := [2]string{from.ID, to.ID}
 	sum := g.edges[key]
 	if sum == nil {
-		sum = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Question: e.Question}
+		sum = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
 		g.edges[key] = sum
 	}
 	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || worse == 0 && e.Observed && !sum.Observed {
-		sum.Outcome, sum.Reason, sum.Question = e.Outcome, e.Reason, e.Question
+		sum.Outcome, sum.Reason, sum.Query = e.Outcome, e.Reason, e.Query
 	}
 	sum.Observed, sum.Connections = sum.Observed || e.Observed, sum.Connections+e.Connections
 	if label != "" && len(sum.Labels) < maxLabels && !slices.Contains(sum.Labels, label) {
@@ -108,12 +108,12 @@ func (g *graph) outside() *Box { return g.box(model.ObjectRef{Kind: kindOutside}
 func (g *graph) toPort(s *model.Service, index int, external bool) Edge {
 	h, p := g.found.of(s).at(s, index, external), s.Ports[index]
 	e := Edge{Outcome: h.outcome(), Reason: h.reason(),
-		Question: Question{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace}}
+		Query: Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace}}
 	if p.Protocol != model.TCP {
-		e.Question.Protocol = p.Protocol.String()
+		e.Query.Protocol = p.Protocol.String()
 	}
 	if external {
-		e.Question.To = fmt.Sprintf("svc/%s:%d", s.Name, p.Port)
+		e.Query.To = fmt.Sprintf("svc/%s:%d", s.Name, p.Port)
 	}
 	return e
 }
@@ -123,7 +123,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	b.service = s
 	g.finds(b, func() bool { return matches(s, g.filter.text) })
 	for backend := range s.AllBackends() {
-		if w, known := workloads[backend.Target]; known {
+		if w, known := workloads[backend.Pod]; known {
 			if b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name); g.aliases[w] == nil || w.ObjectName == s.Name {
 				g.aliases[w] = b
 			}
@@ -133,7 +133,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }) {
 		for i, p := range s.Ports {
 			e := g.toPort(s, i, true)
-			e.Question.From = explain.FromLAN
+			e.Query.From = explain.FromLAN
 			g.connect(g.outside(), b, portText(p), e)
 		}
 	}
@@ -154,18 +154,18 @@ func (g *graph) describe(b *Box, own bool) {
 	case r.ready == 0 || r.complete():
 		b.Detail = fmt.Sprintf("%d/%d ready", r.ready, r.known)
 	}
-	b.Question = Question{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
+	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
 	var worst Outcome
 	for i := range s.Ports {
 		if e := g.toPort(s, i, false); i == 0 || e.Outcome.compare(worst) < 0 {
-			b.Question, worst = e.Question, e.Outcome
+			b.Query, worst = e.Query, e.Outcome
 		}
 	}
 }
 
 // toBackend connects an Ingress, a Gateway or a route to a Service. problem says why the reference cannot be used.
 func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port *model.Port, problem *model.Finding,
-	ask Question) Outcome {
+	ask Query) Outcome {
 	s, e := g.snapshot.Service(name), Edge{Outcome: Passes}
 	to := g.end(serviceRef(name))
 	if s != nil && port != nil {
@@ -178,14 +178,14 @@ func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port 
 	if s == nil {
 		to.Detail, to.Outcome, to.Reason, to.rank = "not found", e.Outcome, e.Reason, from.rank
 	}
-	e.Question = ask
+	e.Query = ask
 	g.connect(from, to, label, e)
 	return e.Outcome
 }
 
 // enter connects a Box to the one before it. The Edge has the Box's trouble, unless a backend is to blame for that.
-func (g *graph) enter(from, b *Box, backends Outcome, ask Question) {
-	e := Edge{Outcome: Passes, Question: ask}
+func (g *graph) enter(from, b *Box, backends Outcome, ask Query) {
+	e := Edge{Outcome: Passes, Query: ask}
 	if b.Outcome.compare(backends) < 0 {
 		e.Outcome, e.Reason = b.Outcome, b.Reason
 	}
@@ -198,7 +198,7 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 		return nil
 	}
 	if g.routes == nil {
-		g.routes = route.New(g.snapshot.On(new(model.Node)))
+		g.routes = route.New(g.snapshot.ForNode(new(model.Node)))
 	}
 	return g.routes.CanaryPaths(i)
 }
@@ -207,38 +207,38 @@ func (g *graph) addIngress(i *model.Ingress) {
 	b := g.box(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.found.ingresses[i.Name])
 	g.finds(b, func() bool { _, found := ingressOf(i, g.filter.text); return found })
 	worst := Passes
-	b.Question = Question{From: explain.FromLAN, To: "ingress/" + i.Name.String()}
+	b.Query = Query{From: explain.FromLAN, To: "ingress/" + i.Name.String()}
 	eachPath(i, g.canaryPaths(i), func(rule, host, path string, backend model.IngressBackend) {
-		if backend.Service == "" || backend.PortName == cause.ByAnnotation {
+		if backend.Service == "" || backend.PortName == cause.UseAnnotationPort {
 			return
 		}
 		var problem *model.Finding
 		if b.Outcome != Passes {
 			problem = route.BackendProblem(g.snapshot, i, backend)
 		}
-		ask := Question{From: explain.FromLAN, To: example(i, host, path), Namespace: i.Name.Namespace}
+		ask := Query{From: explain.FromLAN, To: example(i, host, path), Namespace: i.Name.Namespace}
 		outcome := g.toBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
 			route.BackendPort(g.snapshot, i, backend), problem, ask)
 		if outcome.compare(worst) < 0 {
-			worst, b.Question = outcome, ask
+			worst, b.Query = outcome, ask
 		}
 	})
-	g.enter(g.outside(), b, worst, b.Question)
+	g.enter(g.outside(), b, worst, b.Query)
 }
 
 func (g *graph) addGateway(gateway *model.Gateway) {
 	b := g.box(gateway.Ref, g.found.gateways[gateway.Ref])
 	g.finds(b, func() bool { _, found := gatewayOf(g.snapshot, gateway, g.filter.text); return found })
-	b.Question = Question{From: explain.FromLAN, To: "gateway/" + gateway.Ref.ObjectName.String()}
+	b.Query = Query{From: explain.FromLAN, To: "gateway/" + gateway.Ref.ObjectName.String()}
 	if listeners := gateway.AllListeners(); len(listeners) > 0 {
-		b.Question.To += ":" + listeners[0].Ref.Name
+		b.Query.To += ":" + listeners[0].Ref.Name
 	}
-	g.aliases[serviceRef(model.FrontOf(gateway.Ref.ObjectName))] = b
-	if gateway.Internal() {
-		b.Question.From = "" // any pod
+	g.aliases[serviceRef(model.GatewayService(gateway.Ref.ObjectName))] = b
+	if gateway.IsInternal() {
+		b.Query.From = "" // any pod
 		return
 	}
-	g.enter(g.outside(), b, Passes, b.Question)
+	g.enter(g.outside(), b, Passes, b.Query)
 }
 
 func (g *graph) addRoute(r *model.Route) {
@@ -246,12 +246,12 @@ func (g *graph) addRoute(r *model.Route) {
 	g.finds(b, func() bool { _, found := routeOf(g.snapshot, r, g.filter.text); return found })
 	worst := Passes
 	from := explain.FromLAN
-	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).Internal() {
+	if len(r.Parents) > 0 && g.snapshot.GatewayAPI.Gateway(r.Parents[0].Gateway).IsInternal() {
 		from = "" // any pod
 	}
-	b.Question = Question{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
+	b.Query = Query{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
 	for i, rule := range r.Rules {
-		ask := Question{From: from, To: question.RouteExample(g.snapshot, r, i), Namespace: r.Ref.Namespace}
+		ask := Query{From: from, To: question.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
 		for _, backend := range rule.Backends {
 			if backend.Kind != "Service" || backend.Weight == 0 {
 				continue
@@ -259,20 +259,20 @@ func (g *graph) addRoute(r *model.Route) {
 			outcome := g.toBackend(b, ruleText(r, i), backend.Service, route.RouteBackendPort(g.snapshot, backend),
 				backend.Problem, ask)
 			if outcome.compare(worst) < 0 {
-				worst, b.Question = outcome, ask
+				worst, b.Query = outcome, ask
 			}
 		}
 	}
 	for _, p := range r.Parents {
 		if gateway := g.boxes[model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}.String()]; gateway != nil {
-			g.enter(gateway, b, worst, b.Question)
+			g.enter(gateway, b, worst, b.Query)
 		}
 	}
 }
 
 // addLink adds connections that the nodes have seen. fresh says that its denials are.
 func (g *graph) addLink(l link, fresh bool) {
-	e := Edge{Outcome: Passes, Question: Question{To: l.addr.String(), Protocol: l.protocol}}
+	e := Edge{Outcome: Passes, Query: Query{To: l.addr.String(), Protocol: l.protocol}}
 	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
 	if l.protocol == "icmp" { // explain knows only connections to ports
 		return
@@ -281,10 +281,10 @@ func (g *graph) addLink(l link, fresh bool) {
 		if s, i := g.portOf(l); i >= 0 {
 			e, label = g.toPort(s, i, l.external), portText(s.Ports[i])
 		} else if why := g.vanished(l); why != "" {
-			e.Outcome, e.Reason, e.Question.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
+			e.Outcome, e.Reason, e.Query.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
 		if l.external || l.from.Namespace == "" { // only pods resolve the names of Services
-			e.Question.To = l.addr.String()
+			e.Query.To = l.addr.String()
 		}
 	}
 	if outcome, reason := l.outcome(fresh); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
@@ -295,7 +295,7 @@ func (g *graph) addLink(l link, fresh bool) {
 		return
 	}
 	e.Observed, e.Connections = true, l.count
-	e.Question.From, e.Question.Namespace = l.origin, cmp.Or(l.from.Namespace, e.Question.Namespace)
+	e.Query.From, e.Query.Namespace = l.origin, cmp.Or(l.from.Namespace, e.Query.Namespace)
 	to := g.end(l.to)
 	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
 		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.vanished(l)
@@ -353,7 +353,7 @@ func (l link) outcome(fresh bool) (o Outcome, reason string) {
 	case l.denied > 0:
 		return Doubtful, "a NetworkPolicy has denied it earlier"
 	case l.unanswered > 0 && l.unanswered == l.count:
-		return Fails, plural.Of(l.count, "connection") + " got no answer"
+		return Fails, plural.Count(l.count, "connection") + " got no answer"
 	case l.unanswered > 0:
 		return Doubtful, fmt.Sprintf("%d of %d connections got no answer", l.unanswered, l.count)
 	}

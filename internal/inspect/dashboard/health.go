@@ -15,13 +15,13 @@ const maxFindings = 10
 
 // Health is what the last check has found about an object.
 type Health struct {
-	Broken   bool      `json:"broken,omitempty"`
-	Rank     int       `json:"rank,omitempty"` // 1 for the object with the worst finding; 0 if it has none
-	Findings []Finding `json:"findings,omitempty"`
+	Broken   bool    `json:"broken,omitempty"`
+	Rank     int     `json:"rank,omitempty"` // 1 for the object with the worst finding; 0 if it has none
+	Findings []Cause `json:"findings,omitempty"`
 }
 
-// Finding is one cause. If it is not Broken, it looks like a mistake but may work.
-type Finding struct {
+// Cause is one cause. If it is not Broken, it looks like a mistake but may work.
+type Cause struct {
 	Reason string `json:"reason"`
 	Advice string `json:"advice,omitempty"` // the first one
 	Broken bool   `json:"broken,omitempty"`
@@ -56,7 +56,7 @@ func (h Health) reason() string {
 // at returns the part of a Service's Health that concerns the connections to one of its ports. external says that they
 // do not go to its ClusterIP.
 func (h Health) at(s *model.Service, port int, external bool) Health {
-	return h.without(func(f Finding) bool {
+	return h.without(func(f Cause) bool {
 		if f.code == model.AddressMissing || f.code == model.AddressUnreachable || f.code == model.AddressConflict {
 			return !external
 		}
@@ -69,14 +69,14 @@ func (h Health) at(s *model.Service, port int, external bool) Health {
 	})
 }
 
-func (h Health) without(drop func(Finding) bool) Health {
+func (h Health) without(drop func(Cause) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
 	}
 	if h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), drop); len(h.Findings) == 0 {
 		return Health{}
 	}
-	h.Broken = slices.ContainsFunc(h.Findings, func(f Finding) bool { return f.Broken })
+	h.Broken = slices.ContainsFunc(h.Findings, func(f Cause) bool { return f.Broken })
 	return h
 }
 
@@ -86,12 +86,12 @@ type findings struct {
 	gateways            map[model.ObjectRef]Health // and routes
 	notChecked          []string
 	calls               []*check.Call
-	doubtful            map[*check.Call]check.Finding // those of the calls that have a finding
+	doubtful            map[*check.Call]check.Entry // those of the calls that have a finding
 }
 
 // of returns the Health of a Service. A check is older than the snapshot, so it may miss endpoints that the page shows.
 func (f findings) of(s *model.Service) Health {
-	return f.services[s.Name].without(func(f Finding) bool {
+	return f.services[s.Name].without(func(f Cause) bool {
 		return f.code == model.NoEndpoints && readinessOf(s).complete()
 	})
 }
@@ -103,7 +103,7 @@ func (s *server) check(ctx context.Context) (findings, error) {
 	}
 	unchecked := slices.Concat(report.Errors, report.NotChecked)
 	out := findings{map[model.ObjectName]Health{}, map[model.ObjectName]Health{}, map[model.ObjectRef]Health{},
-		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Finding{}}
+		unchecked[:min(len(unchecked), maxFindings)], report.Calls, map[*check.Call]check.Entry{}}
 	for i, f := range report.Findings {
 		o := model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
 		switch {
@@ -120,11 +120,11 @@ func (s *server) check(ctx context.Context) (findings, error) {
 	return out, nil
 }
 
-func (h Health) with(f check.Finding, rank int) Health {
+func (h Health) with(f check.Entry, rank int) Health {
 	broken := f.Severity == check.Broken
 	h.Rank, h.Broken = cmp.Or(h.Rank, rank), h.Broken || broken
 	if len(h.Findings) < maxFindings {
-		h.Findings = append(h.Findings, Finding{f.Reason, cmp.Or(f.Advice...), broken, f.Code, f.Field})
+		h.Findings = append(h.Findings, Cause{f.Reason, cmp.Or(f.Advice...), broken, f.Code, f.Field})
 	}
 	return h
 }

@@ -13,13 +13,13 @@ import (
 
 // Ingress is one Ingress with its paths, a Gateway with its listeners, or a route with its rules.
 type Ingress struct {
-	Kind      string   `json:"kind,omitempty"` // empty for an Ingress
-	Namespace string   `json:"namespace"`
-	Name      string   `json:"name"`
-	Class     string   `json:"class,omitempty"`
-	Addrs     []string `json:"addrs"` // addresses and host names of its status; the parents of a route
-	Routes    []Route  `json:"routes"`
-	More      int      `json:"more,omitempty"` // number of routes that are not listed
+	Kind          string   `json:"kind,omitempty"` // empty for an Ingress
+	Namespace     string   `json:"namespace"`
+	Name          string   `json:"name"`
+	Class         string   `json:"class,omitempty"`
+	Addrs         []string `json:"addrs"` // addresses and host names of its status; the parents of a route
+	Routes        []Route  `json:"routes"`
+	OmittedRoutes int      `json:"more,omitempty"` // number of routes that are not listed
 	Health
 }
 
@@ -42,7 +42,7 @@ func ingressOf(i *model.Ingress, text string) (out Ingress, found bool) {
 		switch {
 		case !whole && !contains(text, rule, b.String()):
 		case len(out.Routes) == MaxRoutes:
-			out.More++
+			out.OmittedRoutes++
 		default:
 			out.Routes = append(out.Routes, Route{rule, b.String(), example(i, host, path)})
 		}
@@ -56,24 +56,24 @@ func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 	add func(rule, host, path string, b model.IngressBackend)) {
 	for _, r := range i.Rules {
 		for _, p := range r.Paths {
-			if !ingress.IsCopy(canaryPaths, r.Host, p) {
+			if !ingress.IsCopiedPath(canaryPaths, r.Host, p) {
 				add(cmp.Or(r.Host, "*")+p.Path, r.Host, p.Path, p.Backend)
 			}
 		}
 	}
-	if i.Default != nil && len(canaryPaths) == 0 {
+	if i.DefaultBackend != nil && len(canaryPaths) == 0 {
 		host := ""
 		if len(i.Rules) > 0 {
 			host = i.Rules[0].Host
 		}
-		add("all other paths", host, "/any-other-path", *i.Default)
+		add("all other paths", host, "/any-other-path", *i.DefaultBackend)
 	}
 }
 
 // example returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
 // would usually end at a redirect.
 func example(i *model.Ingress, host, path string) string {
-	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: question.PathExample(i, path)}
+	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: question.ExamplePath(i, path)}
 	if slices.ContainsFunc(i.TLS, func(t model.IngressTLS) bool {
 		return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host)
 	}) {

@@ -16,37 +16,37 @@ const (
 	maxNeighbors = 3
 )
 
-// Basis says where the edges of a Map come from.
-type Basis string
+// MapSource says where the edges of a Map come from.
+type MapSource string
 
 // The bases. The edges that objects declare are part of every Map.
 const (
-	Reading     Basis = "reading" // the nodes have not answered yet
-	FromFlows   Basis = "flows"
-	FromObjects Basis = "objects"
+	MapLoading     MapSource = "reading" // the nodes have not answered yet
+	MapFromFlows   MapSource = "flows"
+	MapFromObjects MapSource = "objects"
 )
 
 // Map shows who connects to whom. Its lists are sorted by ID.
 type Map struct {
-	Basis     Basis   `json:"basis"`
-	Problem   string  `json:"problem,omitempty"` // why connections may be missing
-	Boxes     []*Box  `json:"boxes"`
-	Edges     []*Edge `json:"edges"`
-	MoreBoxes int     `json:"moreBoxes,omitempty"` // that pass the filter, but are beyond the limit
-	MoreEdges int     `json:"moreEdges,omitempty"`
+	Basis        MapSource `json:"basis"`
+	Problem      string    `json:"problem,omitempty"` // why connections may be missing
+	Boxes        []*Box    `json:"boxes"`
+	Edges        []*Edge   `json:"edges"`
+	OmittedBoxes int       `json:"moreBoxes,omitempty"` // that pass the filter, but are beyond the limit
+	OmittedEdges int       `json:"moreEdges,omitempty"`
 }
 
 // Box is the outside, an Ingress, a Gateway, a workload, or a Service together with the workload behind it.
 type Box struct {
-	ID        string   `json:"id"` // such as "Service shop/web"
-	Kind      string   `json:"kind"`
-	Namespace string   `json:"namespace,omitempty"`
-	Name      string   `json:"name"`
-	Workload  string   `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; may be unknown
-	Detail    string   `json:"detail,omitempty"`   // a few words
-	Outcome   Outcome  `json:"outcome"`
-	Reason    string   `json:"reason,omitempty"`  // for an Outcome other than Passes
-	Question  Question `json:"question,omitzero"` // zero: that of its worst edge
+	ID        string  `json:"id"` // such as "Service shop/web"
+	Kind      string  `json:"kind"`
+	Namespace string  `json:"namespace,omitempty"`
+	Name      string  `json:"name"`
+	Workload  string  `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; may be unknown
+	Detail    string  `json:"detail,omitempty"`   // a few words
+	Outcome   Outcome `json:"outcome"`
+	Reason    string  `json:"reason,omitempty"`  // for an Outcome other than Passes
+	Query     Query   `json:"question,omitzero"` // zero: that of its worst edge
 
 	rank    int  // as in Health
 	matches bool // it passes the filter
@@ -62,11 +62,11 @@ type Edge struct {
 	Labels      []string `json:"labels"`                // its first ports or paths
 	Outcome     Outcome  `json:"outcome"`               // the worst one
 	Reason      string   `json:"reason,omitempty"`
-	Question    Question `json:"question"` // about a connection with this Outcome
+	Query       Query    `json:"question"` // about a connection with this Outcome
 }
 
-// Question is the explain.Query that a click asks.
-type Question struct {
+// Query is the explain.Query that a click asks.
+type Query struct {
 	From      string `json:"from,omitempty"`
 	To        string `json:"to,omitempty"`
 	Namespace string `json:"namespace,omitempty"`
@@ -80,19 +80,19 @@ func (o Outcome) compare(other Outcome) int {
 }
 
 func (s *server) mapOf(snapshot *model.Snapshot, found findings, f filter) Map {
-	m, seen := Map{Basis: FromObjects}, traffic{}
+	m, seen := Map{Basis: MapFromObjects}, traffic{}
 	if last := s.traffic.last.Load(); last != nil {
 		if seen, m.Problem = last.value, last.value.problem; seen.observed {
-			m.Basis = FromFlows
+			m.Basis = MapFromFlows
 		}
 	} else if s.Flows != nil {
-		m.Basis = Reading
+		m.Basis = MapLoading
 	}
 	g := newGraph(snapshot, found, f, seen)
 	m.choose(g)
 	for _, b := range m.Boxes {
 		if b.service != nil {
-			g.describe(b, s.Own[b.service.Name])
+			g.describe(b, s.NodeLocalServices[b.service.Name])
 		}
 	}
 	return m
@@ -151,7 +151,7 @@ func (m *Map) choose(g *graph) {
 			m.Edges = append(m.Edges, e)
 		}
 	}
-	m.MoreBoxes, m.MoreEdges = len(boxes)-len(m.Boxes), len(edges)-len(m.Edges)
+	m.OmittedBoxes, m.OmittedEdges = len(boxes)-len(m.Boxes), len(edges)-len(m.Edges)
 	slices.SortFunc(m.Boxes, func(a, b *Box) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(m.Edges, compareEdges)
 }

@@ -31,7 +31,7 @@ type site struct {
 	snapshot *model.Snapshot
 	pods     []model.Pod
 	source   *snapshots // of the page
-	findings []check.Finding
+	findings []check.Entry
 	calls    []*check.Call
 	flows    []flows.Flow
 	begun    []flows.Flow // for a watch
@@ -43,7 +43,7 @@ type site struct {
 // withSite runs a test with the Deployments web and api, their Services, and two pods of the Deployment cart.
 func withSite(t *testing.T, test func(*site)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{t: t, snapshot: model.Empty().With(func(e *model.Edit) {
+		s := &site{t: t, snapshot: model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")},
 				PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}})
 		})}
@@ -70,7 +70,7 @@ func (s *site) service(n model.ServiceName, addr string, edits ...func(*model.Se
 	for _, edit := range edits {
 		edit(svc)
 	}
-	s.snapshot = s.snapshot.With(func(e *model.Edit) { e.SetService(svc) })
+	s.snapshot = s.snapshot.Edit(func(e *model.Editor) { e.SetService(svc) })
 }
 
 func (s *site) broken(code model.Code, kind, name, field string) {
@@ -146,8 +146,8 @@ func TestTheMapJoinsWorkloadsAndNotPods(t *testing.T) {
 		m := s.expect("", "CronJob report > Service web passes", "Deployment cart > Service web passes",
 			"Pod debug > Service web passes", "Service web > Service api passes", "nodes > Service web passes",
 			"other pods > Service web passes", "outside > Service web passes")
-		want := dashboard.Question{From: "pod/default/cart-a", To: "web.default:80", Namespace: "default"}
-		if e := m.Edges[1]; m.Basis != dashboard.FromFlows || !e.Observed || e.Connections != 2 || e.Question != want {
+		want := dashboard.Query{From: "pod/default/cart-a", To: "web.default:80", Namespace: "default"}
+		if e := m.Edges[1]; m.Basis != dashboard.MapFromFlows || !e.Observed || e.Connections != 2 || e.Query != want {
 			s.t.Errorf("%s: %+v", m.Basis, e)
 		}
 	})
@@ -160,7 +160,7 @@ func TestAConnectionOutlivesItsPodAndIsForgottenLater(t *testing.T) {
 		s.expect("", edge)
 		s.pods = s.pods[1:]
 		s.expect("", edge)
-		if from := s.expect("", edge).Edges[0].Question.From; from != "pod/default/cart-b" {
+		if from := s.expect("", edge).Edges[0].Query.From; from != "pod/default/cart-b" {
 			s.t.Errorf("a click asks from %s", from)
 		}
 		s.flows = nil
@@ -192,7 +192,7 @@ func TestAHandshakeFailsOnlyIfItStaysUnanswered(t *testing.T) {
 		s.expect("", "Deployment cart > Service web fails")
 		s.flows = append(s.flows, flow("10.1.0.1", "default/web", 80))
 		m := s.expect("", "Deployment cart > Service web doubtful")
-		if from := m.Edges[0].Question.From; from != "pod/default/cart-b" {
+		if from := m.Edges[0].Query.From; from != "pod/default/cart-b" {
 			s.t.Errorf("a click asks from %s, which gets answers", from)
 		}
 	})
@@ -206,7 +206,7 @@ func TestADenialIsAFailureWhileItsPacketsGrow(t *testing.T) {
 		}
 		s.flows = []flows.Flow{denial("10.1.0.4:8080"), denial("192.0.2.1:443"), flow("10.1.0.1", "default/api", 80)}
 		m := s.expect("", "Deployment cart > Service api fails", "Deployment cart > outside fails")
-		if a, b := m.Edges[0].Question.To, m.Edges[1].Question.To; a != "api.default:80" || b != "192.0.2.1:443" {
+		if a, b := m.Edges[0].Query.To, m.Edges[1].Query.To; a != "api.default:80" || b != "192.0.2.1:443" {
 			s.t.Errorf("clicks ask for %s and %s", a, b)
 		}
 		time.Sleep(time.Minute)
@@ -248,7 +248,7 @@ func TestWithoutFlowsTheMapHasTheWaysFromOutsideAndSaysWhy(t *testing.T) {
 		path := func(service string) model.IngressPath {
 			return model.IngressPath{Path: "/" + service, Backend: model.IngressBackend{Service: service, Port: 80}}
 		}
-		s.snapshot = s.snapshot.With(func(e *model.Edit) {
+		s.snapshot = s.snapshot.Edit(func(e *model.Editor) {
 			e.SetIngress(&model.Ingress{Name: name("shop"),
 				Rules: []model.IngressRule{{Host: "shop.example", Paths: []model.IngressPath{path("web"), path("gone")}}}})
 			e.SetIngress(&model.Ingress{Name: name("unserved"),
@@ -259,8 +259,8 @@ func TestWithoutFlowsTheMapHasTheWaysFromOutsideAndSaysWhy(t *testing.T) {
 		s.err = errors.New("no right to exec")
 		m := s.expect("", "Ingress shop > Service gone fails", "Ingress shop > Service web passes",
 			"Ingress unserved > Service api passes", "outside > Ingress shop passes", "outside > Ingress unserved fails")
-		if m.Basis != dashboard.FromObjects || m.Problem != "no right to exec" ||
-			m.Edges[0].Question.To != "http://shop.example/gone" {
+		if m.Basis != dashboard.MapFromObjects || m.Problem != "no right to exec" ||
+			m.Edges[0].Query.To != "http://shop.example/gone" {
 			s.t.Errorf("%+v, %+v", m, m.Edges[0])
 		}
 	})
@@ -277,10 +277,11 @@ func TestANamespaceIsShownWithItsNeighborsAndDNSOnlyOnRequest(t *testing.T) {
 		s.expect("in=data", "Service api > Service data/db passes")
 		s.expect("in=kube-system", "Deployment cart > Service kube-system/kube-dns passes")
 		s.expect("text=CART", "Deployment cart > Service web passes")
-		if all := s.look("in=data"); all.Total != 1 || len(all.Namespaces) != 3 || all.Fixed {
+		if all := s.look("in=data"); all.TotalServices != 1 || len(all.Namespaces) != 3 || all.NamespaceFixed {
 			s.t.Errorf("%+v", all)
 		}
-		if only := s.look("only=data&in=default"); only.Namespace != "data" || len(only.Namespaces) != 1 || !only.Fixed {
+		if only := s.look("only=data&in=default"); only.Namespace != "data" || len(only.Namespaces) != 1 ||
+			!only.NamespaceFixed {
 			s.t.Errorf("%+v", only)
 		}
 	})
@@ -301,8 +302,8 @@ func TestAFloodOfConnectionsIsBoundedAndHidesNoFailure(t *testing.T) {
 			State: flows.Denied, Backend: netip.MustParseAddrPort("10.1.0.4:8080"), Packets: 1})
 		m := s.look("").Map
 		if len(m.Boxes) != dashboard.MaxBoxes || len(m.Edges) != dashboard.MaxEdges ||
-			len(m.Boxes)+m.MoreBoxes != 103 || len(m.Edges)+m.MoreEdges != dashboard.MaxLinks+1 || m.Problem == "" {
-			s.t.Errorf("%d+%d boxes, %d+%d edges, %q", len(m.Boxes), m.MoreBoxes, len(m.Edges), m.MoreEdges, m.Problem)
+			len(m.Boxes)+m.OmittedBoxes != 103 || len(m.Edges)+m.OmittedEdges != dashboard.MaxLinks+1 || m.Problem == "" {
+			s.t.Errorf("%d+%d boxes, %d+%d edges, %q", len(m.Boxes), m.OmittedBoxes, len(m.Edges), m.OmittedEdges, m.Problem)
 		}
 		if !slices.ContainsFunc(m.Boxes, func(b *dashboard.Box) bool { return b.Name == "zebra" }) ||
 			!slices.ContainsFunc(m.Edges, func(e *dashboard.Edge) bool { return e.Outcome == dashboard.Fails }) {
@@ -352,7 +353,7 @@ func TestRecentArrowsTurnRedWhenTheirPortOrServiceIsGone(t *testing.T) {
 		s.expect("", "Deployment cart > Service api passes", "Deployment cart > Service web passes")
 		s.flows = nil
 		s.service(name("web"), "10.1.0.3", func(web *model.Service) { web.Ports[0].Port = 81 })
-		s.source.now = s.snapshot.With(func(e *model.Edit) { e.DeleteService(name("api")) })
+		s.source.now = s.snapshot.Edit(func(e *model.Editor) { e.DeleteService(name("api")) })
 		m := s.expect("", "Deployment cart > Service api fails", "Deployment cart > Service web fails")
 		if !strings.Contains(m.Edges[0].Reason, "deleted") || !strings.Contains(m.Edges[1].Reason, "no longer has port 80") {
 			s.t.Errorf("%+v", m.Edges)
@@ -370,9 +371,9 @@ func TestTheMapDrawsTheCallsOfWorkloadsWithoutAnyConnection(t *testing.T) {
 		}
 		s.calls = []*check.Call{call("default/web", 80, explain.Delivered), call("default/api", 81, explain.Refused),
 			call("", 443, explain.Delivered)}
-		s.findings = []check.Finding{{Severity: check.Doubtful, Code: model.PortMissing, Call: s.calls[1]}}
+		s.findings = []check.Entry{{Severity: check.Doubtful, Code: model.PortMissing, Call: s.calls[1]}}
 		m := s.expect("", "Deployment cart > Service api doubtful", "Deployment cart > Service web passes")
-		if e := m.Edges[1]; e.Observed || e.Question.From != "pod/default/cart-a" {
+		if e := m.Edges[1]; e.Observed || e.Query.From != "pod/default/cart-a" {
 			s.t.Errorf("%+v", e)
 		}
 	})
@@ -383,13 +384,13 @@ func TestTheMapLeavesOutTheCopiedPathsOfACanary(t *testing.T) {
 		s.service(name("api-canary"), "10.1.0.5")
 		storefront := func(ingress, api string, canary *model.Canary) *model.Ingress {
 			web := model.IngressBackend{Service: "web", Port: 80}
-			return &model.Ingress{Name: name(ingress), Served: true, Canary: canary, Default: &web,
+			return &model.Ingress{Name: name(ingress), Served: true, Canary: canary, DefaultBackend: &web,
 				Rules: []model.IngressRule{{Host: "shop.test", Paths: []model.IngressPath{
 					{Path: "/", Backend: web},
 					{Path: "/api", Backend: model.IngressBackend{Service: api, Port: 80}},
 				}}}}
 		}
-		s.snapshot = s.snapshot.With(func(e *model.Edit) {
+		s.snapshot = s.snapshot.Edit(func(e *model.Editor) {
 			e.SetIngress(storefront("main", "api", nil))
 			e.SetIngress(storefront("next", "api-canary", &model.Canary{Weight: 10, Total: 100}))
 		})

@@ -7,8 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// Clients holds the pods that the page offers as sources.
-type Clients struct {
+// ClientPods holds the pods that the page offers as sources.
+type ClientPods struct {
 	Pods     []Pod `json:"pods"`
 	Matching int   `json:"matching"` // number of pods that match the search text; at most MaxPods are listed
 }
@@ -22,17 +22,17 @@ type Pod struct {
 
 // clientsOf returns the running pods that have the text in their namespace, name, address, node or a label. Pods that
 // are no endpoints come first, because the page shows them nowhere else. Those of the system come last.
-func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) Clients {
+func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	endpoints := map[string]bool{}
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
-			endpoints[b.Target] = true
+			endpoints[b.Pod] = true
 		}
 	}
 	var ranks [3][]Pod
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
-		if !p.Addr.IsValid() || p.Ended() || !f.covers(p.Namespace) ||
+		if !p.Addr.IsValid() || p.IsTerminated() || !f.covers(p.Namespace) ||
 			!contains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text) {
 			continue
 		}
@@ -51,7 +51,7 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) Clients {
 		})
 		all = append(all, rank...)
 	}
-	return Clients{all[:min(len(all), MaxPods)], len(all)}
+	return ClientPods{all[:min(len(all), MaxPods)], len(all)}
 }
 
 func hasLabel(p model.Pod, text string) bool {

@@ -19,7 +19,7 @@ type readiness struct {
 func readinessOf(s *model.Service) (r readiness) {
 	ready := map[string]bool{}
 	for b := range s.AllBackends() {
-		owner := cmp.Or(b.Target, b.Addr.Addr().String())
+		owner := cmp.Or(b.Pod, b.Addr.Addr().String())
 		if b.Ready && !ready[owner] {
 			r.ready++
 		}
@@ -27,7 +27,7 @@ func readinessOf(s *model.Service) (r readiness) {
 	}
 	r.known = len(ready)
 	for _, p := range s.Ports {
-		if slices.ContainsFunc(slices.Collect(s.Reachable(p.Name, p.Protocol)),
+		if slices.ContainsFunc(slices.Collect(s.ReachableBackends(p.Name, p.Protocol)),
 			func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {
 			r.served = append(r.served, portText(p))
 		} else {
@@ -51,7 +51,7 @@ func (r readiness) String() string {
 	case r.ready == 0 || r.complete():
 		return count
 	case len(r.served) == 0:
-		return plural.Of(r.known, "endpoint") + ", but none for port " + strings.Join(r.unserved, ", ")
+		return plural.Count(r.known, "endpoint") + ", but none for port " + strings.Join(r.unserved, ", ")
 	}
 	return "endpoints only for port " + strings.Join(r.served, ", ")
 }

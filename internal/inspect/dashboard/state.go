@@ -23,13 +23,14 @@ const (
 // State holds everything that the page shows: Services, nodes, and the status of components. Its lists may be empty but
 // are never nil, because the page's JavaScript would fail on null.
 type State struct {
-	Instance string      `json:"instance"`
-	Revision uint64      `json:"revision"`
-	Total    int         `json:"total"`    // number of Services
-	Matching int         `json:"matching"` // number of Services that match the search text; at most MaxServices are listed
-	Services []Service   `json:"services"`
-	Nodes    []Node      `json:"nodes"`
-	Cluster  []Component `json:"cluster"` // components that belong to no node
+	Instance      string `json:"instance"`
+	Revision      uint64 `json:"revision"`
+	TotalServices int    `json:"total"` // number of Services
+	// number of Services that match the search text; at most MaxServices are listed
+	MatchingServices  int         `json:"matching"`
+	Services          []Service   `json:"services"`
+	Nodes             []Node      `json:"nodes"`
+	ClusterComponents []Component `json:"cluster"` // components that belong to no node
 
 	Ingresses         []Ingress `json:"ingresses"`
 	MatchingIngresses int       `json:"matchingIngresses"`   // at most MaxIngresses are listed
@@ -40,9 +41,9 @@ type State struct {
 	Namespace         string    `json:"namespace,omitempty"` // the only one that is listed
 	Outage            string    `json:"outage,omitempty"`    // why the State may be out of date
 
-	Fixed      bool        `json:"fixed,omitempty"` // the command line has chosen Namespace
-	Map        Map         `json:"map"`
-	Namespaces []Namespace `json:"namespaces"` // that the page may choose
+	NamespaceFixed bool        `json:"fixed,omitempty"` // the command line has chosen Namespace
+	Map            Map         `json:"map"`
+	Namespaces     []Namespace `json:"namespaces"` // that the page may choose
 }
 
 // Namespace is a namespace that has Services, or something broken.
@@ -54,19 +55,19 @@ type Namespace struct {
 
 // Service is one Service with its addresses and endpoints.
 type Service struct {
-	Namespace    string     `json:"namespace"`
-	Name         string     `json:"name"`
-	Type         string     `json:"type"`
-	Selector     string     `json:"selector,omitempty"`
-	ExternalName string     `json:"externalName,omitempty"`
-	Ports        []string   `json:"ports"` // "80/tcp"
-	Frontends    []Frontend `json:"frontends"`
-	Backends     []Backend  `json:"backends"`
-	More         int        `json:"more,omitempty"` // number of backends that are not listed
-	Own          bool       `json:"own,omitempty"`  // every node answers itself, without endpoints
-	Problems     []string   `json:"problems,omitempty"`
-	Readiness    string     `json:"readiness,omitempty"` // such as "2 of 3 endpoints ready"
-	Working      bool       `json:"working,omitempty"`   // every port has a ready endpoint, and nothing is broken
+	Namespace       string     `json:"namespace"`
+	Name            string     `json:"name"`
+	Type            string     `json:"type"`
+	Selector        string     `json:"selector,omitempty"`
+	ExternalName    string     `json:"externalName,omitempty"`
+	Ports           []string   `json:"ports"` // "80/tcp"
+	Frontends       []Frontend `json:"frontends"`
+	Backends        []Backend  `json:"backends"`
+	OmittedBackends int        `json:"more,omitempty"` // number of backends that are not listed
+	NodeLocal       bool       `json:"own,omitempty"`  // every node answers itself, without endpoints
+	Problems        []string   `json:"problems,omitempty"`
+	Readiness       string     `json:"readiness,omitempty"` // such as "2 of 3 endpoints ready"
+	Working         bool       `json:"working,omitempty"`   // every port has a ready endpoint, and nothing is broken
 	Health
 }
 
@@ -97,13 +98,13 @@ type Node struct {
 
 // Component is the status of one component. It fails while Error is set.
 type Component struct {
-	Name    string `json:"name"`
-	Applied uint64 `json:"applied"`
-	Seen    uint64 `json:"seen"`
-	Error   string `json:"error,omitempty"`
-	Note    string `json:"note,omitempty"`   // see status.Entry
-	Since   int64  `json:"since"`            // Unix seconds
-	Behind  bool   `json:"behind,omitempty"` // it works, but has not applied the newest revision
+	Name            string `json:"name"`
+	AppliedRevision uint64 `json:"applied"`
+	SeenRevision    uint64 `json:"seen"`
+	Error           string `json:"error,omitempty"`
+	Note            string `json:"note,omitempty"`   // see status.Entry
+	Since           int64  `json:"since"`            // Unix seconds
+	Behind          bool   `json:"behind,omitempty"` // it works, but has not applied the newest revision
 }
 
 // take makes a State from the current snapshot, the status and the last check. It lists the Services and Ingresses
@@ -112,7 +113,7 @@ func (s *server) take(f filter) State {
 	snapshot := s.Source.Current()
 	out := State{Instance: s.Instance, Revision: snapshot.Revision, Services: []Service{},
 		Ingresses: []Ingress{}, NotChecked: []string{}, Remote: s.remote(), Namespace: f.namespace}
-	if out.Fixed = f.only != ""; out.Remote {
+	if out.NamespaceFixed = f.only != ""; out.Remote {
 		if err := s.Outage(); err != nil {
 			out.Outage = err.Error()
 		}
@@ -162,7 +163,7 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, found finding
 		if !f.covers(svc.Name.Namespace) {
 			continue
 		}
-		out.Total++
+		out.TotalServices++
 		if h := found.of(svc); h.Rank != 0 {
 			if health[svc] = h; h.Broken {
 				out.Broken++
@@ -179,7 +180,7 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, found finding
 	for _, c := range snapshot.Conflicts() {
 		lost[c.Loser] = append(lost[c.Loser], c.String())
 	}
-	out.Matching = len(matching)
+	out.MatchingServices = len(matching)
 	for _, svc := range matching[:min(len(matching), MaxServices)] {
 		listed := s.service(svc, lost[svc.Name])
 		listed.Health = health[svc]
@@ -220,7 +221,7 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 	} else if last != nil {
 		of, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
 	}
-	out.Cluster, out.Nodes = append([]Component{}, of[""]...), []Node{}
+	out.ClusterComponents, out.Nodes = append([]Component{}, of[""]...), []Node{}
 	for n := range snapshot.Nodes() {
 		out.Nodes = append(out.Nodes, Node{n.Name, append([]netip.Addr{}, n.Addrs...), n.Ready,
 			append([]Component{}, of[n.Name]...)})
@@ -245,10 +246,10 @@ func contains(text string, values ...string) bool {
 func (c Config) service(s *model.Service, lost []string) Service {
 	out := Service{Namespace: s.Name.Namespace, Name: s.Name.Name, Type: s.Type.String(), Selector: s.Selector,
 		ExternalName: s.ExternalName,
-		Ports:        []string{}, Frontends: []Frontend{}, Backends: []Backend{}, Own: c.Own[s.Name],
+		Ports:        []string{}, Frontends: []Frontend{}, Backends: []Backend{}, NodeLocal: c.NodeLocalServices[s.Name],
 		Problems: append(s.Findings.Texts(), lost...)}
 	r := readinessOf(s)
-	if out.Readiness, out.Working = r.String(), r.complete(); out.Own {
+	if out.Readiness, out.Working = r.String(), r.complete(); out.NodeLocal {
 		out.Readiness, out.Working = "answered by every node itself", true
 	}
 	if s.Headless {
@@ -267,7 +268,7 @@ func (c Config) service(s *model.Service, lost []string) Service {
 			i = len(at)
 			at[b.Addr.Addr()] = i
 			if i < MaxBackends {
-				out.Backends = append(out.Backends, Backend{Addr: b.Addr.Addr(), Ports: []uint16{}, Pod: b.Target,
+				out.Backends = append(out.Backends, Backend{Addr: b.Addr.Addr(), Ports: []uint16{}, Pod: b.Pod,
 					Node: b.NodeName, State: state(b), Proxy: s.Name == model.IngressService || s.GatewayUID != ""})
 			}
 		}
@@ -275,8 +276,8 @@ func (c Config) service(s *model.Service, lost []string) Service {
 			out.Backends[i].Ports = append(out.Backends[i].Ports, b.Addr.Port())
 		}
 	}
-	out.More = max(0, len(at)-MaxBackends)
-	if len(at) == 0 && !out.Own && len(s.Shares) == 0 && s.Type != model.TypeExternalName {
+	out.OmittedBackends = max(0, len(at)-MaxBackends)
+	if len(at) == 0 && !out.NodeLocal && len(s.Shares) == 0 && s.Type != model.TypeExternalName {
 		out.Problems = append(out.Problems, "no endpoints")
 	}
 	return out

@@ -20,12 +20,12 @@ import (
 	"minato/internal/model"
 )
 
-func finding(severity check.Severity, kind, name, reason string) check.Finding {
-	return check.Finding{Severity: severity, Kind: kind, Namespace: "default", Name: name, Reason: reason}
+func finding(severity check.Severity, kind, name, reason string) check.Entry {
+	return check.Entry{Severity: severity, Kind: kind, Namespace: "default", Name: name, Reason: reason}
 }
 
 func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for i := range dashboard.MaxServices {
 			e.SetService(&model.Service{Name: name(fmt.Sprintf("a-%03d", i))})
 			e.SetIngress(&model.Ingress{Name: name(fmt.Sprintf("a-%03d", i))})
@@ -58,7 +58,7 @@ func TestTheWorstComeFirstEvenIfTheirNamesAreBeyondTheLimit(t *testing.T) {
 }
 
 func TestAFailedCheckDoesNotLookLikeAHealthyCluster(t *testing.T) {
-	c := config(model.Empty(), nil)
+	c := config(model.EmptySnapshot(), nil)
 	c.Check = func(context.Context) (check.Report, error) { return check.Report{}, errors.New("no API") }
 	if got := ask[dashboard.State](t, dashboard.Handler(c), "/state"); got.Checked ||
 		!slices.Equal(got.NotChecked, []string{"all Services and Ingresses: no API"}) {
@@ -71,8 +71,8 @@ func TestEveryPathOfAnIngressHasAURLThatItMatches(t *testing.T) {
 	rule := func(host, path string) model.IngressRule {
 		return model.IngressRule{Host: host, Paths: []model.IngressPath{{Path: path, Backend: web}}}
 	}
-	s := model.Empty().With(func(e *model.Edit) {
-		e.SetIngress(&model.Ingress{Name: name("shop"), Regex: true, Default: &web,
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e.SetIngress(&model.Ingress{Name: name("shop"), UseRegex: true, DefaultBackend: &web,
 			TLS: []model.IngressTLS{{Hosts: []string{"safe.example"}}}, Rules: []model.IngressRule{
 				rule("plain.example", "/a b"), rule("safe.example", "/api(/|$)(.*)"), rule("*.example", "/"), rule("", "/x")}})
 	})
@@ -91,7 +91,7 @@ func TestEveryPathOfAnIngressHasAURLThatItMatches(t *testing.T) {
 }
 
 func TestClientsAreRunningPodsAndThoseWithoutAServiceComeFirst(t *testing.T) {
-	c := config(model.Empty().With(func(e *model.Edit) {
+	c := config(model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(&model.Service{Name: name("web"),
 			Slices: []*model.BackendSlice{{Backends: []model.Backend{backend("10.0.0.1:80", "default/a-web", true, false)}}}})
 	}), nil)
@@ -104,15 +104,16 @@ func TestClientsAreRunningPodsAndThoseWithoutAServiceComeFirst(t *testing.T) {
 	}
 	for _, test := range []struct{ namespace, text, want string }{{"", "", "cart a-web dns "}, {"", "app=web", "a-web "},
 		{"", "node2", "cart "}, {"", "10.0.0.3", "dns "}, {"default", "", "a-web "}} {
-		got, page := "", dashboard.Only(test.namespace, dashboard.Handler(c))
-		for _, p := range ask[dashboard.Clients](t, page, "/pods?text="+test.text).Pods {
+		got, page := "", dashboard.FilterNamespace(test.namespace, dashboard.Handler(c))
+		for _, p := range ask[dashboard.ClientPods](t, page, "/pods?text="+test.text).Pods {
 			got += p.Name + " "
 		}
 		if got != test.want {
 			t.Errorf("%+v: %q", test, got)
 		}
 	}
-	if got := ask[dashboard.State](t, dashboard.Only("shop", dashboard.Handler(c)), "/state"); got.Total != 0 {
+	if got := ask[dashboard.State](t, dashboard.FilterNamespace("shop", dashboard.Handler(c)),
+		"/state"); got.TotalServices != 0 {
 		t.Errorf("namespace shop has %+v", got.Services)
 	}
 }
@@ -125,7 +126,7 @@ type churning struct {
 }
 
 func (c *churning) Current() *model.Snapshot {
-	s := *model.Empty()
+	s := *model.EmptySnapshot()
 	if s.Revision = c.revision.Load(); c.busy.Load() {
 		c.revision.Add(1)
 	}

@@ -137,7 +137,7 @@ func (r *recorder) watch(ctx context.Context) {
 			r.begun[beginning{f.Client.Addr(), f.Frontend, f.Protocol}] = f
 		}
 	}
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.JSON, Watch: true}, &flowWriter{yield: note})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowWriter{yield: note})
 	if err != nil && ctx.Err() == nil {
 		note(flows.Flow{Event: printer.EventMissed})
 	}
@@ -162,7 +162,7 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 			}
 			return d
 		})}
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.JSON}, &flowWriter{yield: t.add})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: t.add})
 	if errors.Is(err, errNoFlows) {
 		r.links, r.observed = nil, false
 		return traffic{}, nil
@@ -251,7 +251,7 @@ func (t *tally) add(f flows.Flow) {
 	if t.missed = t.missed || f.Event == printer.EventMissed; f.Service == "" && !denied || f.State == flows.Ended {
 		return
 	}
-	key := linkKey{to: serviceRef(explain.ObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
+	key := linkKey{to: serviceRef(explain.ParseObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
 	addr, unanswered := f.Frontend, false
 	if denied {
 		key, addr = t.target(f), f.Backend

@@ -25,23 +25,23 @@ const (
 	Passes   Outcome = "passes"
 	Fails    Outcome = "fails"
 	Doubtful Outcome = "doubtful"
-	LeftOut  Outcome = "left out"
+	Excluded Outcome = "left out"
 )
 
 // Step is one row in the drawing of a connection. The connection passes one of its Places.
 type Step struct {
-	Role   string  `json:"role"` // source, name, entry node, address, Ingress proxy, Gateway, route, backend or end
-	Places []Place `json:"places"`
-	More   int     `json:"more,omitempty"` // number of nodes that are not listed
+	Role          string  `json:"role"` // source, name, entry node, address, Ingress proxy, Gateway, route, backend or end
+	Places        []Place `json:"places"`
+	OmittedPlaces int     `json:"more,omitempty"` // number of nodes that are not listed
 }
 
 // Place holds the Stops of a Step that are on the same node.
 type Place struct {
-	Caption string  `json:"caption,omitempty"`
-	Hop     bool    `json:"hop,omitempty"` // the connection comes from another node
-	Outcome Outcome `json:"outcome"`       // the best one of its Stops
-	Stops   []Stop  `json:"stops"`
-	More    int     `json:"more,omitempty"` // number of Stops that are not listed
+	Caption      string  `json:"caption,omitempty"`
+	Hop          bool    `json:"hop,omitempty"` // the connection comes from another node
+	Outcome      Outcome `json:"outcome"`       // the best one of its Stops
+	Stops        []Stop  `json:"stops"`
+	OmittedStops int     `json:"more,omitempty"` // number of Stops that are not listed
 }
 
 // Stop is one thing that a connection may pass, such as a pod.
@@ -73,7 +73,7 @@ type way struct {
 // wayOf draws an explanation.
 func wayOf(r explain.Result, s *model.Snapshot) []Step {
 	w := way{snapshot: s}
-	w.add("source", stop(Passes, r.From.Who(), r.From.Where()).on(r.From.Node))
+	w.add("source", stop(Passes, r.From.ClientName(), r.From.Location()).on(r.From.Node))
 	if l := r.Lookup; l != nil {
 		w.add("name", stop(Passes, l.Name, join(l.Addrs)))
 	}
@@ -82,7 +82,7 @@ func wayOf(r explain.Result, s *model.Snapshot) []Step {
 	}
 	switch last := len(w.steps) - 1; {
 	case r.Verdict != explain.Delivered:
-		unused := !slices.ContainsFunc(w.steps[last].Places, func(p Place) bool { return p.Outcome != LeftOut })
+		unused := !slices.ContainsFunc(w.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
 		if w.add("end", stop(Fails, string(r.Verdict), r.Reason)); unused { // the connection ends before these endpoints
 			w.steps[last], w.steps[last+1] = w.steps[last+1], w.steps[last]
 		}
@@ -98,17 +98,17 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 	if r.Node != "" {
 		w.add("entry node", entryStop(r))
 	} else if r.Addr.IsValid() && len(r.Backends) == 0 {
-		w.add("address", stop(Passes, explain.Written(r.Addr), model.Prefixed("Service ", r.Service)))
+		w.add("address", stop(Passes, explain.FormatAddrPort(r.Addr), model.PrefixIfNotEmpty("Service ", r.Service)))
 	}
 	if r.Gateway != nil {
 		w.gateway(r)
 		return
 	}
 	if !toProxy {
-		w.spread("backend", endpointStops(r.Backends, r.LeftOut, false, r.Pinned))
+		w.spread("backend", endpointStops(r.Backends, r.Excluded, false, r.Pinned))
 		return
 	}
-	w.spread("Ingress proxy", endpointStops(r.Backends, r.LeftOut, true, r.Pinned))
+	w.spread("Ingress proxy", endpointStops(r.Backends, r.Excluded, true, r.Pinned))
 	q := r.HTTP
 	if q == nil {
 		return
@@ -119,18 +119,19 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 	if q.Route != "" {
 		w.add("route", stop(Passes, q.Host+q.Path, q.Route))
 	}
-	w.spread("backend", endpointStops(q.Backends, q.LeftOut, false, nil))
+	w.spread("backend", endpointStops(q.Backends, q.Excluded, false, nil))
 }
 
 // gateway adds the Steps from the listener of a Gateway on.
 func (w *way) gateway(r explain.Result) {
-	g, backends, unused := r.Gateway, r.Backends, r.LeftOut
+	g, backends, unused := r.Gateway, r.Backends, r.Excluded
 	if r.HTTP != nil {
 		w.spread("proxy", endpointStops(backends, unused, false, r.Pinned))
-		backends, unused = r.HTTP.Backends, r.HTTP.LeftOut
+		backends, unused = r.HTTP.Backends, r.HTTP.Excluded
 	}
 	if g.Name != "" {
-		w.add("Gateway", stop(Passes, g.Name, model.Prefixed("listener ", g.ListenerText), model.Prefixed("class ", g.Class)))
+		w.add("Gateway", stop(Passes, g.Name, model.PrefixIfNotEmpty("listener ", g.ListenerText),
+			model.PrefixIfNotEmpty("class ", g.Class)))
 	}
 	if g.Route != "" {
 		w.add("route", stop(Passes, g.Route, append([]string{fmt.Sprintf("rules[%d]", *g.Rule)}, g.Filters...)...))
@@ -162,7 +163,7 @@ func (w *way) spread(role string, stops []Stop) {
 	if len(stops) == 0 {
 		return
 	}
-	order := []Outcome{Fails, Passes, LeftOut}
+	order := []Outcome{Fails, Passes, Excluded}
 	slices.SortStableFunc(stops, func(a, b Stop) int {
 		return slices.Index(order, a.Outcome) - slices.Index(order, b.Outcome)
 	})
@@ -177,22 +178,26 @@ func (w *way) spread(role string, stops []Stop) {
 			reached = append(reached, s.node)
 		}
 	}
-	step := Step{Role: role, More: max(0, len(nodes)-maxPlaces)}
-	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.More])) {
+	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
+	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.OmittedPlaces])) {
 		step.Places = append(step.Places, w.place(node, byNode[node]))
 	}
 	w.steps, w.nodes = append(w.steps, step), reached
 }
 
 func (w *way) place(node string, stops []Stop) Place {
-	p := Place{Outcome: stops[0].Outcome, Stops: stops[:min(len(stops), maxStops)], More: max(0, len(stops)-maxStops)}
+	p := Place{
+		Outcome:      stops[0].Outcome,
+		Stops:        stops[:min(len(stops), maxStops)],
+		OmittedStops: max(0, len(stops)-maxStops),
+	}
 	if slices.ContainsFunc(stops, func(s Stop) bool { return s.Outcome == Passes }) {
 		p.Outcome = Passes
 	}
-	p.Hop = node != "" && p.Outcome != LeftOut && w.leaves(node)
+	p.Hop = node != "" && p.Outcome != Excluded && w.leaves(node)
 	switch {
 	case node == "":
-	case p.Outcome == LeftOut || len(w.nodes) == 0:
+	case p.Outcome == Excluded || len(w.nodes) == 0:
 		p.Caption = "on " + node
 	case !p.Hop:
 		p.Caption = "stays on " + node
@@ -205,15 +210,15 @@ func (w *way) place(node string, stops []Stop) Place {
 }
 
 func entryStop(r explain.Result) Stop {
-	service := model.Prefixed("Service ", r.Service) + model.Prefixed(", its ", r.Kind) +
-		model.Prefixed(", policy ", r.Policy)
-	if r.Spreads() {
+	service := model.PrefixIfNotEmpty("Service ", r.Service) + model.PrefixIfNotEmpty(", its ", r.Kind) +
+		model.PrefixIfNotEmpty(", policy ", r.Policy)
+	if r.UsesDSR() {
 		service += ", direct server return"
 	}
-	if r.SeveralEntries() && !r.BGP.OnLAN {
+	if r.HasMultipleEntryNodes() && !r.BGP.OnLAN {
 		service += "; the router may choose another node that advertises the address"
 	}
-	return stop(Passes, r.Node, explain.Written(r.Addr)+"/"+r.Protocol, service).on(r.Node)
+	return stop(Passes, r.Node, explain.FormatAddrPort(r.Addr)+"/"+r.Protocol, service).on(r.Node)
 }
 
 // proxyStops returns the Ingress proxies if the explanation does not reach them through a Service.
@@ -226,29 +231,31 @@ func (w *way) proxyStops(r explain.Result) (all []Stop) {
 		class = i.Class
 	}
 	if len(r.HTTP.Proxies) == 0 {
-		return []Stop{stop(Passes, "the Ingress controller"+model.Prefixed(" of class ", class))}
+		return []Stop{stop(Passes, "the Ingress controller"+model.PrefixIfNotEmpty(" of class ", class))}
 	}
 	namespace, _, _ := strings.Cut(r.HTTP.Proxies[0], "/")
 	nodeOf := map[string]string{}
-	for s := range w.snapshot.ServicesIn(namespace) {
+	for s := range w.snapshot.ServicesInNamespace(namespace) {
 		for b := range s.AllBackends() {
-			nodeOf[b.Target] = b.NodeName
+			nodeOf[b.Pod] = b.NodeName
 		}
 	}
 	for _, pod := range r.HTTP.Proxies {
-		all = append(all, stop(Passes, pod, model.Prefixed("class ", class)).on(nodeOf[pod]))
+		all = append(all, stop(Passes, pod, model.PrefixIfNotEmpty("class ", class)).on(nodeOf[pod]))
 	}
 	return all
 }
 
-func endpointStops(used []explain.Choice, unused []explain.LeftOut, proxies bool, pin *explain.Pin) (all []Stop) {
+func endpointStops(
+	used []explain.Backend, unused []explain.ExcludedBackend, proxies bool, pin *explain.AffinityPin,
+) (all []Stop) {
 	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, why string) {
-		s := stop(outcome, pod, explain.Written(addr)+share, why)
+		s := stop(outcome, pod, explain.FormatAddrPort(addr)+share, why)
 		switch {
 		case pod == "" && proxies && node != "":
 			s.Title = "Ingress proxy of " + node
 		case pod == "":
-			s = stop(outcome, explain.Written(addr), strings.Trim(share, " ()"), why)
+			s = stop(outcome, explain.FormatAddrPort(addr), strings.Trim(share, " ()"), why)
 		}
 		all = append(all, s.on(node))
 	}
@@ -256,20 +263,20 @@ func endpointStops(used []explain.Choice, unused []explain.LeftOut, proxies bool
 		share := fmt.Sprintf(" (%.3g%%)", 100*c.Probability)
 		switch {
 		case pin != nil && pin.Backend != c.Addr:
-			add(LeftOut, c.Addr, c.Pod, c.Node, "", "session affinity keeps the client elsewhere")
+			add(Excluded, c.Addr, c.Pod, c.Node, "", "session affinity keeps the client elsewhere")
 		case c.Verdict == explain.Delivered:
-			add(Passes, c.Addr, c.Pod, c.Node, share, c.Beyond)
+			add(Passes, c.Addr, c.Pod, c.Node, share, c.OnwardPath)
 		default:
-			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+model.Prefixed(": ", c.Beyond))
+			add(Fails, c.Addr, c.Pod, c.Node, share, string(c.Verdict)+model.PrefixIfNotEmpty(": ", c.OnwardPath))
 		}
 	}
 	for _, l := range unused {
-		add(LeftOut, l.Addr, l.Pod, l.Node, "", l.Reason)
+		add(Excluded, l.Addr, l.Pod, l.Node, "", l.Reason)
 	}
 	return all
 }
 
 // join lists the first addresses of a name.
 func join(addrs []netip.Addr) string {
-	return strings.Join(plural.Few(model.Strings(addrs), maxStops), ", ")
+	return strings.Join(plural.Truncate(model.Strings(addrs), maxStops), ", ")
 }

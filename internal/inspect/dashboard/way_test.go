@@ -19,15 +19,15 @@ func sketch(steps []Step) (lines []string) {
 		for _, p := range step.Places {
 			var titles []string
 			for _, s := range p.Stops {
-				titles = append(titles, map[Outcome]string{Fails: "!", LeftOut: "-"}[s.Outcome]+s.Title)
+				titles = append(titles, map[Outcome]string{Fails: "!", Excluded: "-"}[s.Outcome]+s.Title)
 			}
-			if p.More > 0 {
-				titles = append(titles, fmt.Sprint("+", p.More))
+			if p.OmittedStops > 0 {
+				titles = append(titles, fmt.Sprint("+", p.OmittedStops))
 			}
 			line += fmt.Sprintf(" %s[%s]", p.Caption, strings.Join(titles, ", "))
 		}
-		if step.More > 0 {
-			line += fmt.Sprint(" +", step.More)
+		if step.OmittedPlaces > 0 {
+			line += fmt.Sprint(" +", step.OmittedPlaces)
 		}
 		lines = append(lines, line)
 	}
@@ -36,8 +36,8 @@ func sketch(steps []Step) (lines []string) {
 
 func TestTheWayOfAConnection(t *testing.T) {
 	at := netip.MustParseAddrPort("192.0.2.1:80")
-	to := func(pod, node string) explain.Choice {
-		return explain.Choice{Addr: at, Pod: pod, Node: node, Verdict: explain.Delivered}
+	to := func(pod, node string) explain.Backend {
+		return explain.Backend{Addr: at, Pod: pod, Node: node, Verdict: explain.Delivered}
 	}
 	blocked := to("z", "node9")
 	blocked.Verdict = explain.Dropped
@@ -46,12 +46,12 @@ func TestTheWayOfAConnection(t *testing.T) {
 	pod, lan := explain.Origin{Kind: "pod", Name: "shop/cart", Node: "node1"}, explain.Origin{Kind: "lan", Name: "lan"}
 	ingress := model.ObjectName{Namespace: "shop", Name: "store"}
 	request := explain.Request{Host: "shop", Path: "/", Route: "prefix /", Ingress: ingress,
-		Backends: []explain.Choice{to("a", "node1"), to("c", "node3")}}
+		Backends: []explain.Backend{to("a", "node1"), to("c", "node3")}}
 	foreign := request
 	foreign.Proxies = []string{"edge/traefik-1"}
-	snapshot := model.Empty().With(func(e *model.Edit) {
+	snapshot := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(&model.Service{Name: model.ServiceName{Namespace: "edge", Name: "traefik"},
-			Slices: []*model.BackendSlice{{Backends: []model.Backend{{Target: "edge/traefik-1", NodeName: "node3"}}}}})
+			Slices: []*model.BackendSlice{{Backends: []model.Backend{{Pod: "edge/traefik-1", NodeName: "node3"}}}}})
 	})
 	const delivered = explain.Delivered
 	for _, c := range []struct {
@@ -60,30 +60,30 @@ func TestTheWayOfAConnection(t *testing.T) {
 		want []string
 	}{
 		{"the NodePort of another node, and back",
-			explain.Result{From: pod, Node: "node2", Verdict: delivered, Backends: []explain.Choice{to("a", "node1")}},
+			explain.Result{From: pod, Node: "node2", Verdict: delivered, Backends: []explain.Backend{to("a", "node1")}},
 			[]string{"source: [pod shop/cart]", "entry node: hop to node2[node2]", "backend: hop to node1[a]"}},
 		{"a headless Service has no entry node",
 			explain.Result{From: pod, Lookup: &explain.Lookup{Name: "db"}, Verdict: delivered,
-				Backends: []explain.Choice{to("a", "node1"), to("", "")}},
+				Backends: []explain.Backend{to("a", "node1"), to("", "")}},
 			[]string{"source: [pod shop/cart]", "name: [db]", "backend: [192.0.2.1:80] stays on node1[a]"}},
 		{"without DNS, the way ends at the name",
 			explain.Result{From: pod, Lookup: &explain.Lookup{Name: "db"}, Node: "node1", Verdict: explain.NoSuchName,
-				Backends: []explain.Choice{to("a", "node1")}},
+				Backends: []explain.Backend{to("a", "node1")}},
 			[]string{"source: [pod shop/cart]", "name: [db]", "end: [!no such name]"}},
 		{"no node has the address", explain.Result{From: lan, Addr: at, Verdict: explain.Dropped},
 			[]string{"source: [the LAN]", "address: [192.0.2.1:80]", "end: [!dropped]"}},
 		{"the limits do not hide a backend that fails",
-			explain.Result{From: lan, Node: "node1", Verdict: delivered, Doubt: "some fail", Backends: []explain.Choice{
+			explain.Result{From: lan, Node: "node1", Verdict: delivered, Doubt: "some fail", Backends: []explain.Backend{
 				to("a", "node1"), to("b", "node1"), to("c", "node1"), to("d", "node1"), to("e", "node2"), to("f", "node3"), blocked}},
 			[]string{"source: [the LAN]", "entry node: [node1]",
 				"backend: stays on node1[a, b, c, +1] hop to node2[e] hop to node9[!z] +1", "end: [doubtful]"}},
 		{"session affinity",
-			explain.Result{From: lan, Node: "node1", Verdict: delivered, Pinned: &explain.Pin{Backend: pinned.Addr},
-				Backends: []explain.Choice{to("a", "node1"), pinned}},
+			explain.Result{From: lan, Node: "node1", Verdict: delivered, Pinned: &explain.AffinityPin{Backend: pinned.Addr},
+				Backends: []explain.Backend{to("a", "node1"), pinned}},
 			[]string{"source: [the LAN]", "entry node: [node1]", "backend: on node1[-a] hop to node2[b]"}},
 		{"minato's proxies behind their Service",
 			explain.Result{From: lan, Node: "node1", Verdict: delivered, HTTP: &request,
-				Backends: []explain.Choice{to("", "node1"), to("", "node2")}},
+				Backends: []explain.Backend{to("", "node1"), to("", "node2")}},
 			[]string{"source: [the LAN]", "entry node: [node1]",
 				"Ingress proxy: stays on node1[Ingress proxy of node1] hop to node2[Ingress proxy of node2]", "route: [shop/]",
 				"backend: stays on or hops to node1[a] hop to node3[c]"}},

@@ -13,14 +13,14 @@ import (
 
 // The methods in this file say who has an address.
 
-// NameOf returns the fully qualified name of a Service, without its final dot.
-func (w *World) NameOf(n model.ServiceName) string {
+// ServiceFQDN returns the fully qualified name of a Service, without its final dot.
+func (w *World) ServiceFQDN(n model.ServiceName) string {
 	return n.Name + "." + n.Namespace + ".svc." + w.Zone.Domain
 }
 
-// Named returns the Service that has a fully qualified name; nil if there is none.
-func (w *World) Named(name string) *model.Service {
-	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.DomainOf(name))
+// ServiceByFQDN returns the Service that has a fully qualified name; nil if there is none.
+func (w *World) ServiceByFQDN(name string) *model.Service {
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.MatchDomain(name))
 	labels := strings.Split(short, ".")
 	if !ok || len(labels) != 2 {
 		return nil
@@ -28,10 +28,10 @@ func (w *World) Named(name string) *model.Service {
 	return w.Snapshot.Service(model.ServiceName{Namespace: labels[1], Name: labels[0]})
 }
 
-// NodeOfPods returns the node whose pod range contains a; nil if there is none.
-func (w *World) NodeOfPods(a netip.Addr) *model.Node {
+// NodeByPodIP returns the node whose pod range contains a; nil if there is none.
+func (w *World) NodeByPodIP(a netip.Addr) *model.Node {
 	for n := range w.Snapshot.Nodes() {
-		if model.Within(n.PodCIDRs, a) {
+		if model.PrefixesContain(n.PodCIDRs, a) {
 			return n
 		}
 	}
@@ -40,20 +40,20 @@ func (w *World) NodeOfPods(a netip.Addr) *model.Node {
 
 // InServiceRange reports whether an address lies in a range of ClusterIPs.
 func (w *World) InServiceRange(a netip.Addr) bool {
-	return model.Within(w.ServiceCIDRs, a)
+	return model.PrefixesContain(w.ServiceCIDRs, a)
 }
 
-// NamespaceOf returns the namespace in a fully qualified name of a Service or pod; empty for other names.
-func (w *World) NamespaceOf(name string) string {
-	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.DomainOf(name))
+// NamespaceFromFQDN returns the namespace in a fully qualified name of a Service or pod; empty for other names.
+func (w *World) NamespaceFromFQDN(name string) string {
+	short, ok := strings.CutSuffix(name, ".svc."+w.Zone.MatchDomain(name))
 	if !ok {
 		return ""
 	}
 	return short[strings.LastIndexByte(short, '.')+1:]
 }
 
-// Backend returns the first backend of any Service for which is returns true.
-func (w *World) Backend(is func(*model.Backend) bool) *model.Backend {
+// FindBackend returns the first backend of any Service for which is returns true.
+func (w *World) FindBackend(is func(*model.Backend) bool) *model.Backend {
 	for s := range w.Snapshot.Services() {
 		for b := range s.AllBackends() {
 			if is(b) {
@@ -64,8 +64,8 @@ func (w *World) Backend(is func(*model.Backend) bool) *model.Backend {
 	return nil
 }
 
-// SomeNode returns the first node that is ready and lacks no agent, or else the first one; nil if there is none.
-func (w *World) SomeNode() (first *model.Node) {
+// DefaultNode returns the first node that is ready and lacks no agent, or else the first one; nil if there is none.
+func (w *World) DefaultNode() (first *model.Node) {
 	for n := range w.Snapshot.Nodes() {
 		if n.Ready && !w.Snapshot.LacksAgent(n.Name) {
 			return n
@@ -75,10 +75,10 @@ func (w *World) SomeNode() (first *model.Node) {
 	return first
 }
 
-// Pick returns the first address of the origin's family, or else the first address.
-func (w *World) Pick(from Origin, all []netip.Addr) netip.Addr {
+// PickAddr returns the first address of the origin's family, or else the first address.
+func (w *World) PickAddr(from Origin, all []netip.Addr) netip.Addr {
 	ipv6 := from.Addr.Is6()
-	if n := w.Snapshot.NodeNamed(from.Node); n != nil && !from.Addr.IsValid() {
+	if n := w.Snapshot.NodeByName(from.Node); n != nil && !from.Addr.IsValid() {
 		ipv6 = n.Addr(true).IsValid() && !n.Addr(false).IsValid()
 	}
 	for _, a := range all {
@@ -89,14 +89,14 @@ func (w *World) Pick(from Origin, all []netip.Addr) netip.Addr {
 	return all[0]
 }
 
-// Visible reports whether the Services of a namespace are known.
-func (w *World) Visible(namespace string) bool {
-	return w.Only == nil || namespace == "" || slices.Contains(w.Only, namespace)
+// IsNamespaceVisible reports whether the Services of a namespace are known.
+func (w *World) IsNamespaceVisible(namespace string) bool {
+	return w.VisibleNamespaces == nil || namespace == "" || slices.Contains(w.VisibleNamespaces, namespace)
 }
 
-// Hidden is the error for a connection into a namespace that is not Visible.
-func Hidden(namespace string) error {
-	return Questionf("this account may not list the services and endpointslices in namespace %s, where the connection "+
+// HiddenNamespaceError is the error for a connection into a namespace that is not Visible.
+func HiddenNamespaceError(namespace string) error {
+	return InvalidQueryf("this account may not list the services and endpointslices in namespace %s, where the connection "+
 		"goes; use an account that may", namespace)
 }
 
@@ -109,8 +109,8 @@ var localDomains = []string{"lan", "local", "localdomain", "localhost", "home", 
 	"intranet",
 	"corp", "private", "arpa", "test", "example", "invalid", "consul", "docker"}
 
-// IsTopLevel reports whether a label is a top-level domain, on the internet or in local networks.
-func IsTopLevel(label string) bool {
+// IsTopLevelDomain reports whether a label is a top-level domain, on the internet or in local networks.
+func IsTopLevelDomain(label string) bool {
 	_, known := publicsuffix.PublicSuffix(label)
 	return known || IsLocalName(label)
 }

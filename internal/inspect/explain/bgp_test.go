@@ -11,9 +11,9 @@ import (
 	"minato/internal/inspect/explain/trace"
 )
 
-// speakers is an explain.Nodes that sees only the BGP sessions.
+// speakers is an explain.NodeSource that sees only the BGP sessions.
 type speakers struct {
-	explain.Unseen
+	explain.NopSource
 	sessions []explain.Session
 }
 
@@ -35,15 +35,15 @@ func TestTheRouteOfThisMachineLeadsToAnEntryNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := world(t, append(append(common, "---\n"...), script.Files[0].Data...))
-	w.LAN = []netip.Addr{netip.MustParseAddr("172.30.0.1")}
+	w.LANAddrs = []netip.Addr{netip.MustParseAddr("172.30.0.1")}
 	for gateway, want := range map[string]struct{ node, doubt string }{
 		"172.30.0.13":  {"node3", ""},
 		"172.30.0.254": {"node1", ""},
 		"192.168.1.1":  {"node1", "this machine has no route to 192.0.2.1 through a node or a BGP peer"},
 	} {
-		w.Outside = machine{gateway: netip.MustParseAddr(gateway)}
+		w.LANClient = machine{gateway: netip.MustParseAddr(gateway)}
 		r, err := trace.Explain(w, explain.Query{To: "192.0.2.1:80", From: "lan"})
-		if err != nil || r.Node != want.node || r.Doubt != want.doubt || !r.SeveralEntries() {
+		if err != nil || r.Node != want.node || r.Doubt != want.doubt || !r.HasMultipleEntryNodes() {
 			t.Errorf("through %s: node %q, doubt %q, %+v, %v", gateway, r.Node, r.Doubt, r.BGP, err)
 		}
 	}

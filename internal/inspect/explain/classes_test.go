@@ -34,9 +34,9 @@ func TestARequestIsFollowedAtTheAddressOfItsClass(t *testing.T) {
 	}
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) {
-		b.Policy.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx,inner", TakeOverConfigMap: "none"}
+		b.Restrictions.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx,inner", TakeOverConfigMap: "none"}
 	})
-	objects.Fill(b)
+	objects.Populate(b)
 	for question, want := range map[string][]string{
 		"http://wiki.example.com/ --from 192.0.2.1": {"172.30.0.222:80", "(Ingress default/wiki)", "exit 0"},
 		"http://site.example.com/ --from 192.0.2.1": {"(Ingress default/site)",

@@ -10,36 +10,36 @@ import (
 
 // Diagnosis returns the root cause of the failure or the doubt, with its fix.
 func (r *Result) Diagnosis() model.Finding {
-	return model.Finding{Code: r.Code, Cause: r.Object, Text: r.Cause, Fix: r.Cure}
+	return model.Finding{Code: r.Code, Cause: r.Object, Text: r.Cause, Fix: r.Fix}
 }
 
 // SetDiagnosis replaces the diagnosis.
 func (r *Result) SetDiagnosis(d model.Finding) {
-	r.Code, r.Object, r.Cause, r.Cure = d.Code, d.Cause, d.Text, d.Fix
+	r.Code, r.Object, r.Cause, r.Fix = d.Code, d.Cause, d.Text, d.Fix
 }
 
-// Blame names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
+// SetRootCause names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
 // diagnosis stays. Without a code, d keeps that of the verdict; an empty text or fix is left to Settle.
-func (r *Result) Blame(d model.Finding) {
-	if r.Cause == "" && r.Cure == "" {
+func (r *Result) SetRootCause(d model.Finding) {
+	if r.Cause == "" && r.Fix == "" {
 		d.Code, d.Cause = cmp.Or(d.Code, r.Code), cmp.Or(d.Cause, r.Object)
 		r.SetDiagnosis(d)
 	}
 }
 
-// Suspect records a sign that a delivered connection fails all the same. Its fix becomes advice, followed by more. The
+// AddDoubt records a sign that a delivered connection fails all the same. Its fix becomes advice, followed by more. The
 // first doubt stays.
-func (r *Result) Suspect(d model.Finding, more ...string) {
+func (r *Result) AddDoubt(d model.Finding, more ...string) {
 	if d.Fix != "" {
 		r.Advice = append(r.Advice, d.Fix)
 	}
 	r.Advice = append(r.Advice, more...)
 	d.Fix = cmp.Or(d.Fix, cmp.Or(more...))
-	r.SuspectOnly(d)
+	r.AddDoubtWithoutAdvice(d)
 }
 
-// SuspectOnly is Suspect for a doubt whose fix is too plain to be listed as advice.
-func (r *Result) SuspectOnly(d model.Finding) {
+// AddDoubtWithoutAdvice is Suspect for a doubt whose fix is too plain to be listed as advice.
+func (r *Result) AddDoubtWithoutAdvice(d model.Finding) {
 	if r.Doubt != "" || d.Text == "" {
 		return
 	}
@@ -51,33 +51,34 @@ func (r *Result) SuspectOnly(d model.Finding) {
 // Fails reports whether the verdict is known, and is a failure.
 func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered }
 
-// Unsure records something unknown that could change the verdict. Its fix says how to find out. The first one stays.
-func (r *Result) Unsure(gap model.Finding) { r.Gap = cmp.Or(r.Gap, gap) }
+// RecordUnknown records something unknown that could change the verdict. Its fix says how to find out. The first one
+// stays.
+func (r *Result) RecordUnknown(gap model.Finding) { r.Unknown = cmp.Or(r.Unknown, gap) }
 
-// CloseGap is for a verdict that a real connection has shown. The gap of a delivered connection stays its doubt,
+// ClearUnknown is for a verdict that a real connection has shown. The gap of a delivered connection stays its doubt,
 // because it may be the cause of a failure that the probe has found.
-func (r *Result) CloseGap() {
-	if r.Cure == r.Gap.Fix {
-		r.Cure = ""
+func (r *Result) ClearUnknown() {
+	if r.Fix == r.Unknown.Fix {
+		r.Fix = ""
 	}
-	if r.Fails() && r.Doubt == r.Gap.Text {
+	if r.Fails() && r.Doubt == r.Unknown.Text {
 		r.Doubt = ""
 	}
-	r.Gap = model.Finding{}
+	r.Unknown = model.Finding{}
 }
 
-// Settle completes the diagnosis and Certain. A failure that has blamed nothing else has its cause in the reason, and
+// Finalize completes the diagnosis and Certain. A failure that has blamed nothing else has its cause in the reason, and
 // its cure in the first advice that was given with it. Every answer ends here, so Settle also hides credentials.
-func (r *Result) Settle() {
-	r.SuspectOnly(r.Gap)
-	r.Doubt = cmp.Or(r.Gap.Text, r.Doubt)
+func (r *Result) Finalize() {
+	r.AddDoubtWithoutAdvice(r.Unknown)
+	r.Doubt = cmp.Or(r.Unknown.Text, r.Doubt)
 	r.Certain = r.Doubt == ""
 	switch {
 	case r.Fails():
 		own := r.Advice[min(r.earlierAdvice, len(r.Advice)):]
-		r.Cause, r.Cure = cmp.Or(r.Cause, r.Reason), cmp.Or(r.Cure, cmp.Or(own...), cmp.Or(r.Advice...))
+		r.Cause, r.Fix = cmp.Or(r.Cause, r.Reason), cmp.Or(r.Fix, cmp.Or(own...), cmp.Or(r.Advice...))
 	case r.Doubt != "":
-		r.Cause, r.Cure = cmp.Or(r.Cause, r.Doubt), cmp.Or(r.Cure, cmp.Or(r.Advice...))
+		r.Cause, r.Fix = cmp.Or(r.Cause, r.Doubt), cmp.Or(r.Fix, cmp.Or(r.Advice...))
 	default:
 		r.SetDiagnosis(model.Finding{})
 	}
@@ -89,18 +90,18 @@ func (r *Result) hideCredentials() {
 	r.To = redact.URL(r.To)
 	r.Notes, r.Advice = redact.Texts(r.Notes), redact.Texts(r.Advice)
 
-	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Cure, &r.Gap.Text, &r.Gap.Fix}
+	texts := []*string{&r.Reason, &r.Doubt, &r.Cause, &r.Fix, &r.Unknown.Text, &r.Unknown.Fix}
 	r.NotChecked = slices.Clone(r.NotChecked)
 	for i := range r.NotChecked {
 		texts = append(texts, &r.NotChecked[i].Text, &r.NotChecked[i].Fix)
 	}
 	if r.HTTP != nil {
-		r.HTTP.Others = redact.Texts(r.HTTP.Others)
+		r.HTTP.UnusedRules = redact.Texts(r.HTTP.UnusedRules)
 		texts = append(texts, &r.HTTP.Route)
 	}
 	if r.Gateway != nil {
 		r.Gateway.Location = redact.URL(r.Gateway.Location)
-		r.Gateway.Reported = redact.Texts(r.Gateway.Reported)
+		r.Gateway.ReportedConditions = redact.Texts(r.Gateway.ReportedConditions)
 	}
 
 	for _, text := range texts {

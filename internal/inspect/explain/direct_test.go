@@ -16,13 +16,13 @@ import (
 
 // spreaders are nodes that answer with the file direct.yaml of a script.
 type spreaders struct {
-	explain.Nodes
+	explain.NodeSource
 	answer []byte
 }
 
-func (s spreaders) Direct(string, explain.Frontend) (d explain.Direct, err error) {
+func (s spreaders) DSR(string, explain.Frontend) (d explain.DSR, err error) {
 	if s.answer == nil {
-		return d, explain.ErrUnseen
+		return d, explain.ErrNotVisible
 	}
 	err = yaml.UnmarshalStrict(s.answer, &d)
 	return d, err
@@ -34,8 +34,8 @@ func TestTheKernelOfTheSecondHopIsCompared(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := world(t, slices.Concat(common, []byte("---\n"), script.Files[0].Data))
-	w.Nodes = spreaders{kernel{held: func(node string, _ explain.Frontend) explain.Held {
-		return explain.Held{Held: nftables.Held{Found: node == "node1",
+	w.Nodes = spreaders{kernel{held: func(node string, _ explain.Frontend) explain.KernelState {
+		return explain.KernelState{ObservedFrontend: nftables.ObservedFrontend{Found: node == "node1",
 			Endpoints: []netip.AddrPort{netip.MustParseAddrPort("10.244.1.6:80")}}}
 	}}, []byte("shares: [{node: node1}, {node: node2}]")}
 	r, err := trace.Explain(w, explain.Query{To: "172.30.0.200:80", From: "lan"})

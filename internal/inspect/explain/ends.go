@@ -17,8 +17,8 @@ const (
 	FromLAN  = "lan"
 )
 
-// FromAPI is the value of Query.From for the API server.
-const FromAPI = "apiserver"
+// FromAPIServer is the value of Query.From for the API server.
+const FromAPIServer = "apiserver"
 
 // Origin is the place where the connection starts.
 type Origin struct {
@@ -27,15 +27,15 @@ type Origin struct {
 	Addr    netip.Addr `json:"address,omitzero"`
 	Node    string     `json:"node,omitempty"` // the node whose dataplane handles the connection first; empty on the LAN
 	Assumed bool       `json:"assumed,omitempty"`
-	// API says that the API server connects from here. Without a Name, it runs outside of the cluster.
-	API bool `json:"apiServer,omitempty"`
+	// APIServer says that the API server connects from here. Without a Name, it runs outside of the cluster.
+	APIServer bool `json:"apiServer,omitempty"`
 
 	Namespace string     `json:"-"` // of a pod
 	Pod       *model.Pod `json:"-"` // if the API was asked for it
 }
 
-// OriginOfPod returns a pod as an Origin. With hostNetwork, it counts as its node.
-func OriginOfPod(p model.Pod) Origin {
+// PodOrigin returns a pod as an Origin. With hostNetwork, it counts as its node.
+func PodOrigin(p model.Pod) Origin {
 	o := Origin{Kind: FromPod, Name: p.Namespace + "/" + p.Name, Addr: p.Addr, Node: p.Node, Namespace: p.Namespace,
 		Pod: &p}
 	if p.HostNetwork {
@@ -44,26 +44,28 @@ func OriginOfPod(p model.Pod) Origin {
 	return o
 }
 
-// OriginOfNode returns a node as an Origin.
-func OriginOfNode(n *model.Node) Origin {
+// NodeOrigin returns a node as an Origin.
+func NodeOrigin(n *model.Node) Origin {
 	return Origin{Kind: FromNode, Name: n.Name, Node: n.Name, Addr: cmp.Or(n.Addr(false), n.Addr(true))}
 }
 
 func (o Origin) String() string {
 	if o.Assumed {
-		return o.Short() + " (change with --from)"
+		return o.ShortString() + " (change with --from)"
 	}
-	return o.Short()
+	return o.ShortString()
 }
 
-// Short is String without advice.
-func (o Origin) Short() string { return o.Who() + model.Prefixed(", ", o.Where()) }
+// ShortString is String without advice.
+func (o Origin) ShortString() string {
+	return o.ClientName() + model.PrefixIfNotEmpty(", ", o.Location())
+}
 
-// Who names the client.
-func (o Origin) Who() string {
+// ClientName names the client.
+func (o Origin) ClientName() string {
 	switch {
-	case o.API:
-		return "the API server" + model.Prefixed(" through ", o.Name)
+	case o.APIServer:
+		return "the API server" + model.PrefixIfNotEmpty(" through ", o.Name)
 	case o.Assumed:
 		return "any pod in namespace " + o.Namespace
 	case o.Kind == FromLAN && o.Name == "":
@@ -78,11 +80,11 @@ func (o Origin) Who() string {
 	return "a " + o.Kind
 }
 
-// Where returns the address and the node of the client, as far as Who lacks them.
-func (o Origin) Where() string {
+// Location returns the address and the node of the client, as far as Who lacks them.
+func (o Origin) Location() string {
 	var parts []string
 	switch {
-	case (o.Kind == FromLAN || o.API) && o.Name == "":
+	case (o.Kind == FromLAN || o.APIServer) && o.Name == "":
 		return "outside the cluster"
 	case o.Kind == FromNode && o.Name != o.Node:
 		parts = append(parts, "in the network of "+o.Node)
@@ -96,11 +98,11 @@ func (o Origin) Where() string {
 	return strings.Join(parts, ", ")
 }
 
-// Flag returns the value of --from that names the origin.
-func (o Origin) Flag() string {
+// FlagValue returns the value of --from that names the origin.
+func (o Origin) FlagValue() string {
 	switch {
-	case o.API:
-		return FromAPI
+	case o.APIServer:
+		return FromAPIServer
 	case o.Kind == FromLAN && o.Name != "":
 		return FromLAN
 	case o.Pod != nil:
@@ -113,21 +115,21 @@ func (o Origin) Flag() string {
 
 // Destination is a parsed Query.To.
 type Destination struct {
-	Namespace string            // of the question
-	Service   model.ServiceName // from svc/NAME; otherwise empty
-	Name      string            // name to resolve; otherwise empty
-	Addr      netip.Addr        // otherwise invalid
-	Port      string            // number or name; empty if not given
-	Protocol  model.Protocol
-	Guessed   bool           // the user gave no protocol
-	URL       *url.URL       // an HTTP or WebSocket URL; otherwise nil
-	Ingress   *model.Ingress // from which the URL is made; may be nil
-	Gateway   *model.Gateway // that gets the connection, whatever the name resolves to; may be nil
-	Route     *model.Route   // from which the URL is made; may be nil
+	Namespace       string            // of the question
+	Service         model.ServiceName // from svc/NAME; otherwise empty
+	Name            string            // name to resolve; otherwise empty
+	Addr            netip.Addr        // otherwise invalid
+	Port            string            // number or name; empty if not given
+	Protocol        model.Protocol
+	ProtocolGuessed bool           // the user gave no protocol
+	URL             *url.URL       // an HTTP or WebSocket URL; otherwise nil
+	Ingress         *model.Ingress // from which the URL is made; may be nil
+	Gateway         *model.Gateway // that gets the connection, whatever the name resolves to; may be nil
+	Route           *model.Route   // from which the URL is made; may be nil
 }
 
-// TLS reports whether the destination is a URL that uses TLS.
-func (d Destination) TLS() bool { return UsesTLS(d.URL) }
+// UsesTLS reports whether the destination is a URL that uses TLS.
+func (d Destination) UsesTLS() bool { return UsesTLS(d.URL) }
 
 // UsesTLS reports whether a URL, which may be nil, begins with a TLS handshake.
 func UsesTLS(u *url.URL) bool { return u != nil && (u.Scheme == "https" || u.Scheme == "wss") }
@@ -135,10 +137,10 @@ func UsesTLS(u *url.URL) bool { return u != nil && (u.Scheme == "https" || u.Sch
 // Host returns the name that the client sends as its server name or in the header Host.
 func (d Destination) Host() string {
 	if d.URL != nil {
-		return table.Hostname(d.URL.Host)
+		return table.NormalizeHost(d.URL.Host)
 	}
 	return strings.TrimSuffix(d.Name, ".")
 }
 
-// GRPC reports whether the question names a GRPCRoute, so that the request is one of gRPC.
-func (d Destination) GRPC() bool { return d.Route != nil && d.Route.Ref.Kind == model.KindGRPCRoute }
+// IsGRPC reports whether the question names a GRPCRoute, so that the request is one of gRPC.
+func (d Destination) IsGRPC() bool { return d.Route != nil && d.Route.Ref.Kind == model.KindGRPCRoute }

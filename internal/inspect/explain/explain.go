@@ -36,13 +36,13 @@ type Query struct {
 	Namespace string // used for svc/NAME, and for the pod if From is empty; empty: default
 }
 
-// ErrQuestion is wrapped by every error of trace.Explain. It means that the question cannot be parsed, or that its
+// ErrInvalidQuery is wrapped by every error of trace.Explain. It means that the question cannot be parsed, or that its
 // starting point does not exist.
-var ErrQuestion = errors.New("question not understood")
+var ErrInvalidQuery = errors.New("question not understood")
 
-// Questionf returns an ErrQuestion with a text of its own.
-func Questionf(format string, v ...any) error {
-	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), unspoken{ErrQuestion})
+// InvalidQueryf returns an ErrInvalidQuery with a text of its own.
+func InvalidQueryf(format string, v ...any) error {
+	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), unspoken{ErrInvalidQuery})
 }
 
 // unspoken wraps an error without adding its text.

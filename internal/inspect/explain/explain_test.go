@@ -46,22 +46,22 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	objects.Fill(b)
+	objects.Populate(b)
 	table, err := dns.NewTable(dns.Zone{Domain: "cluster.local"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	snapshot := b.Current().WithSilent(silent, model.Empty())
+	snapshot := b.Current().WithDeadNodes(silent, model.EmptySnapshot())
 	if err := table.Publish(t.Context(), snapshot, nil); err != nil {
 		t.Fatal(err)
 	}
 	return explain.World{
 		Snapshot: snapshot, Names: table.View(), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		Outside: machine{},
-		Front:   model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
-		DNS:     model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
+		LANClient:    machine{},
+		ProxyService: model.ServiceName{Namespace: "kube-system", Name: "minato-ingress"},
+		DNSService:   model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}, LocalDNS: true,
 		Pods: api{podsOf(t, data), policiesOf(t, data)},
-		Resolve: func(name string) ([]netip.Addr, error) {
+		ResolveUpstream: func(name string) ([]netip.Addr, error) {
 			switch name {
 			case "www.example.com", "db.example.com":
 				return []netip.Addr{netip.MustParseAddr("203.0.113.10")}, nil
@@ -77,7 +77,7 @@ func world(t testing.TB, data []byte, silent ...string) explain.World {
 
 // machine refuses connections to the ranges of Services and pods.
 type machine struct {
-	explain.Unseen
+	explain.NopSource
 	gateway netip.Addr
 	alone   netip.Addr // if valid, the only client that gets to the nodes
 }
@@ -86,21 +86,21 @@ func (machine) Refuses(a netip.Addr) (bool, error) {
 	return netip.MustParsePrefix("10.96.0.0/12").Contains(a) || netip.MustParsePrefix("10.244.0.0/16").Contains(a), nil
 }
 
-func (m machine) Gateway(netip.Addr) netip.Addr { return m.gateway }
+func (m machine) NextHop(netip.Addr) netip.Addr { return m.gateway }
 
-func (m machine) KeptOut(client, to netip.Addr) bool {
+func (m machine) BlocksClient(client, to netip.Addr) bool {
 	return m.alone.IsValid() && client != m.alone && to.Is4() && to.As4()[0] == 172
 }
 
 // emptyNodes are nodes on which no program listens.
 type emptyNodes struct {
-	explain.Unseen
+	explain.NopSource
 	asked *int
 }
 
-func (emptyNodes) SeesSockets() (ofNodes, ofPods bool) { return true, false }
+func (emptyNodes) CanReadSockets() (ofNodes, ofPods bool) { return true, false }
 
-func (n emptyNodes) Listens(string, netip.AddrPort, model.Protocol) (bool, error) {
+func (n emptyNodes) IsListening(string, netip.AddrPort, model.Protocol) (bool, error) {
 	*n.asked++
 	return false, nil
 }
@@ -121,7 +121,7 @@ func podsOf(t testing.TB, data []byte) (all pods) {
 				if p.Namespace == "" {
 					p.Namespace = "default"
 				}
-				all = append(all, kube.Pod(&p))
+				all = append(all, kube.ConvertPod(&p))
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func policiesOf(t testing.TB, data []byte) map[string][]model.NetworkPolicy {
 		if o.Kind != "NetworkPolicy" {
 			continue
 		}
-		policy, err := kube.NetworkPolicy(&o)
+		policy, err := kube.ConvertNetworkPolicy(&o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,11 +171,11 @@ func (p pods) Pod(namespace, name string) (model.Pod, bool) {
 	return p.find(func(o model.Pod) bool { return o.Namespace == namespace && o.Name == name })
 }
 
-func (p pods) At(a netip.Addr) (model.Pod, bool) {
+func (p pods) PodByIP(a netip.Addr) (model.Pod, bool) {
 	return p.find(func(o model.Pod) bool { return o.Addr == a && !o.HostNetwork })
 }
 
-func (p pods) In(namespace string) (in []model.Pod) {
+func (p pods) PodsInNamespace(namespace string) (in []model.Pod) {
 	for _, o := range p {
 		if o.Namespace == namespace {
 			in = append(in, o)
@@ -184,7 +184,7 @@ func (p pods) In(namespace string) (in []model.Pod) {
 	return in
 }
 
-func (p pods) Match(selector string) (fit []model.Pod) {
+func (p pods) PodsMatching(selector string) (fit []model.Pod) {
 	for _, o := range p {
 		if labels.SelectorFromSet(labelsOf(selector)).Matches(labels.Set(o.Labels)) {
 			fit = append(fit, o)
@@ -193,11 +193,11 @@ func (p pods) Match(selector string) (fit []model.Pod) {
 	return fit
 }
 
-func (p pods) Selected(namespace, selector string) ([]model.Pod, bool) {
-	return pods(p.Match(selector)).In(namespace), true
+func (p pods) SelectedPods(namespace, selector string) ([]model.Pod, bool) {
+	return pods(p.PodsMatching(selector)).PodsInNamespace(namespace), true
 }
 
-func (p pods) On(node string) (on []model.Pod) {
+func (p pods) PodsOnNode(node string) (on []model.Pod) {
 	for _, o := range p {
 		if o.Node == node {
 			on = append(on, o)
@@ -206,8 +206,8 @@ func (p pods) On(node string) (on []model.Pod) {
 	return on
 }
 
-// Slices returns two slices whose names resemble the Service "lost", but whose labels do not name it.
-func (p pods) Slices(string) map[string]string {
+// SliceOwners returns two slices whose names resemble the Service "lost", but whose labels do not name it.
+func (p pods) SliceOwners(string) map[string]string {
 	return map[string]string{"lost-1": "", "lost-2": "lots", "web-1": "web"}
 }
 
@@ -224,7 +224,7 @@ func labelsOf(selector string) labels.Set {
 // explain" holds the output of that command and its exit code. The objects come from testdata/world.yaml and from
 // world.yaml in the script. --cause at the end of a command leaves only the verdict, the cause and the cure.
 func TestScripts(t *testing.T) {
-	scripttest.Scripts{Folder: "testdata", Least: 20, Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
+	scripttest.Scripts{Dir: "testdata", MinScripts: 20, Update: *update}.Run(t, func(t *testing.T) scripttest.SectionFunc {
 		objects, silent, sessions := common, []string(nil), []explain.Session(nil)
 		var direct []byte
 		return func(name string, text []byte) (string, bool) {
@@ -253,7 +253,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 	if args[0] == "--all" {
 		var b strings.Builder
 		r := check.Run(w, strings.TrimPrefix(strings.Join(args[1:], " "), "-n "))
-		_ = printer.Report(&b, r, layout.Layout{}) // a Builder takes everything
+		_ = printer.WriteReport(&b, r, layout.Layout{}) // a Builder takes everything
 		return fmt.Sprintf("%sexit %d\n", &b, r.ExitCode(false))
 	}
 	q := explain.Query{To: args[0]}
@@ -271,21 +271,21 @@ func command(t *testing.T, w explain.World, args []string) string {
 	}
 	r, err := trace.Explain(w, q)
 	if err != nil {
-		if !errors.Is(err, explain.ErrQuestion) {
+		if !errors.Is(err, explain.ErrInvalidQuery) {
 			t.Errorf("%v is no ErrQuestion", err)
 		}
 		return "error: " + err.Error() + "\n"
 	}
 	var b bytes.Buffer
-	if err := printer.Result(&b, r, layout.Layout{}); err != nil {
+	if err := printer.WriteResult(&b, r, layout.Layout{}); err != nil {
 		t.Fatal(err)
 	}
 	checkLayouts(t, r)
-	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Cure != "") != wrong {
-		t.Errorf("%s: the cause is %q, and the cure %q", args, r.Cause, r.Cure)
+	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Fix != "") != wrong {
+		t.Errorf("%s: the cause is %q, and the cure %q", args, r.Cause, r.Fix)
 	}
 	if slices.Contains(args, "--cause") {
-		return fmt.Sprintf("%s\n%s%sexit %d\n", r.Headline(), line("cause: ", r.Cause), line("cure: ", r.Cure),
+		return fmt.Sprintf("%s\n%s%sexit %d\n", r.Headline(), line("cause: ", r.Cause), line("cure: ", r.Fix),
 			r.Verdict.ExitCode())
 	}
 	fmt.Fprintf(&b, "exit %d\n", r.Verdict.ExitCode())
@@ -326,8 +326,8 @@ func TestResultAsJSON(t *testing.T) {
 func TestAMachineBetweenClientAndNodesKeepsOthersOut(t *testing.T) {
 	w := world(t, common)
 	host, stranger := netip.MustParseAddr("172.30.0.1"), netip.MustParseAddr("192.0.2.7")
-	w.LAN = []netip.Addr{host}
-	w.Outside = machine{alone: host}
+	w.LANAddrs = []netip.Addr{host}
+	w.LANClient = machine{alone: host}
 	for _, tt := range []struct {
 		from, to string
 		want     explain.Verdict
@@ -375,12 +375,13 @@ func TestLargeServicesAreSummarised(t *testing.T) {
 			t.Fatal(err)
 		}
 		var text strings.Builder
-		if err := printer.Result(&text, r, layout.Layout{}); err != nil {
+		if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
 			t.Fatal(err)
 		}
-		if len(r.Backends) != 4500 || len(r.LeftOut) != 500 || strings.Count(text.String(), "\n") > 20 || text.Len() > 2000 ||
+		if len(r.Backends) != 4500 || len(r.Excluded) != 500 || strings.Count(text.String(), "\n") > 20 ||
+			text.Len() > 2000 ||
 			!strings.Contains(text.String(), "33.3%  1500 endpoints on node1") {
-			t.Errorf("%s: %d backends, %d left out\n%s", to, len(r.Backends), len(r.LeftOut),
+			t.Errorf("%s: %d backends, %d left out\n%s", to, len(r.Backends), len(r.Excluded),
 				text.String()[:min(text.Len(), 3000)])
 		}
 	}

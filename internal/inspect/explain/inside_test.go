@@ -59,18 +59,18 @@ func TestOnlyPodsAndProxiesAreInside(t *testing.T) {
 		"http://node/": false,
 	} {
 		r, err := trace.Explain(w, explain.Query{To: to, From: "pod/default/client"})
-		if err != nil || r.Asked.Inside() != want {
+		if err != nil || r.Target.IsInCluster() != want {
 			t.Errorf("%s is inside: %t (%s), %v", to, !want, r.Headline(), err)
 		}
 	}
-	w.Resolve = func(name string) ([]netip.Addr, error) {
+	w.ResolveUpstream = func(name string) ([]netip.Addr, error) {
 		t.Errorf("%s is looked up", name)
 		return nil, nil
 	}
 	r, err := trace.Explain(w, explain.Query{To: "http://app/", From: "pod/default/client"})
 	for host, want := range map[string]bool{"app.default": true, "site.test": true, "10.96.7.1": true, "away": false,
 		"www.example.com": false, "nothing": false} {
-		if err != nil || r.Asked.Knows(host) != want {
+		if err != nil || r.Target.IsKnownHost(host) != want {
 			t.Errorf("%s is known: %t, %v", host, !want, err)
 		}
 	}

@@ -16,13 +16,13 @@ import (
 	"minato/internal/text/layout"
 )
 
-// kernel is an explain.Nodes that sees only the rules.
+// kernel is an explain.NodeSource that sees only the rules.
 type kernel struct {
-	explain.Unseen
-	held func(node string, f explain.Frontend) explain.Held
+	explain.NopSource
+	held func(node string, f explain.Frontend) explain.KernelState
 }
 
-func (k kernel) Held(node string, f explain.Frontend, _ netip.Addr) (explain.Held, error) {
+func (k kernel) KernelState(node string, f explain.Frontend, _ netip.Addr) (explain.KernelState, error) {
 	return k.held(node, f), nil
 }
 
@@ -35,7 +35,7 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 	w := world(t, objects)
 	q := explain.Query{To: "svc/web", From: "pod/default/client"}
 	planned, err := trace.Explain(w, q)
-	if err != nil || planned.Verdict != explain.Delivered || planned.Counted != nil {
+	if err != nil || planned.Verdict != explain.Delivered || planned.Counters != nil {
 		t.Fatalf("%+v %v", planned, err)
 	}
 	var all []netip.AddrPort
@@ -44,33 +44,33 @@ func TestTheVerdictIsThatOfTheKernel(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name    string
-		held    nftables.Held
+		held    nftables.ObservedFrontend
 		verdict explain.Verdict
 		says    string
 	}{
-		{"as planned", nftables.Held{Found: true, Endpoints: all}, explain.Delivered, ""},
-		{"no frontend", nftables.Held{}, explain.Dropped, "that of node1 does not have this address"},
-		{"refused", nftables.Held{Found: true, Verdict: model.Reject}, explain.Refused,
+		{"as planned", nftables.ObservedFrontend{Found: true, Endpoints: all}, explain.Delivered, ""},
+		{"no frontend", nftables.ObservedFrontend{}, explain.Dropped, "that of node1 does not have this address"},
+		{"refused", nftables.ObservedFrontend{Found: true, Verdict: model.Reject}, explain.Refused,
 			"that of node1 has the verdict reject, planned is forward"},
-		{"one backend less", nftables.Held{Found: true, Endpoints: all[1:]}, explain.Delivered,
+		{"one backend less", nftables.ObservedFrontend{Found: true, Endpoints: all[1:]}, explain.Delivered,
 			"that of node1 does not have backend " + all[0].String()},
 	} {
-		w.Nodes = kernel{held: func(node string, f explain.Frontend) explain.Held {
+		w.Nodes = kernel{held: func(node string, f explain.Frontend) explain.KernelState {
 			if node != "node1" || f.Addr != planned.Addr {
 				t.Errorf("asked %s for %s", node, f.Addr)
 			}
-			return explain.Held{Held: c.held, Counted: explain.Counted{Forwarded: 12, Dropped: 3}}
+			return explain.KernelState{ObservedFrontend: c.held, Counted: explain.Counters{Forwarded: 12, Dropped: 3}}
 		}}
 		r, err := trace.Explain(w, q)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Verdict != c.verdict || (c.says != "") != (len(r.Kernel) > 0) || c.says != "" &&
-			!slices.Contains(r.Kernel, c.says) {
-			t.Errorf("%s: %s, %q, want %s, %q", c.name, r.Verdict, r.Kernel, c.verdict, c.says)
+		if r.Verdict != c.verdict || (c.says != "") != (len(r.KernelDifferences) > 0) || c.says != "" &&
+			!slices.Contains(r.KernelDifferences, c.says) {
+			t.Errorf("%s: %s, %q, want %s, %q", c.name, r.Verdict, r.KernelDifferences, c.verdict, c.says)
 		}
 		var text strings.Builder
-		if err := printer.Result(&text, r, layout.Layout{}); err != nil {
+		if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
 			t.Fatal(err)
 		}
 		const counted = "by the kernel of node1, to this port so far: 12 forwarded, 0 refused, 3 dropped"

@@ -42,11 +42,11 @@ func enforcing(t *testing.T, more string) explain.World {
 		}
 		objects = append(objects, o)
 	}
-	c, err := remote.Planned(t.Context(), objects, nil)
+	c, err := remote.FromManifests(t.Context(), objects, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.World.Planned = false
+	c.World.FromManifests = false
 	return c.World
 }
 
@@ -63,7 +63,7 @@ func explained(t *testing.T, w explain.World, q explain.Query) (explain.Result, 
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	if err := printer.Result(&text, r, layout.Layout{}); err != nil {
+	if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
 		t.Fatal(err)
 	}
 	return r, text.String()
@@ -85,7 +85,7 @@ const (
 	fromCart = "ingress: [{from: [{namespaceSelector: {}, podSelector: {matchLabels: {app: cart}}}]}]"
 )
 
-func planned(w *explain.World) { w.Planned = true }
+func planned(w *explain.World) { w.FromManifests = true }
 
 func egress(rules string) string { return policy("shop", "policyTypes: [Egress], egress: ["+rules+"]") }
 
@@ -239,19 +239,19 @@ var policyCases = []policyCase{
 	{name: "a sidecar", to: "svc/default/web", from: "pod/shop/meshed", want: explain.Delivered,
 		says: []string{"service mesh Linkerd"}},
 	{name: "other policy APIs", to: "svc/web", want: explain.Delivered, says: []string{"CiliumNetworkPolicy.cilium.io"},
-		change: func(w *explain.World) { w.Vendors.UnreadPolicies = []string{"CiliumNetworkPolicy.cilium.io"} }},
+		change: func(w *explain.World) { w.ThirdParty.UnreadPolicies = []string{"CiliumNetworkPolicy.cilium.io"} }},
 	{name: "manifests have no addresses", policies: fromBlock("10.0.0.0/16"), to: "svc/default/web", from: cart,
 		change: planned, want: explain.Delivered, says: []string{"may be denied"}},
 	{name: "manifests assume the usual DNS", policies: egress(anyPort), to: "web.default:80", from: cart, change: planned,
 		want: explain.NoSuchName, says: []string{"{k8s-app: kube-dns}"}},
 	{name: "minato up keeps its verdict", policies: policy("default", ""), to: "web.default:80", from: cart,
-		change: func(w *explain.World) { w.Enforced = false }, want: explain.Delivered,
+		change: func(w *explain.World) { w.PoliciesEnforced = false }, want: explain.Delivered,
 		says: []string{"in a cluster that does, the verdict is dropped", "!assumed", "!will not answer"}},
 }
 
-type unlisted struct{ explain.Pods }
+type unlisted struct{ explain.PodSource }
 
-func (unlisted) In(string) []model.Pod { return nil }
+func (unlisted) PodsInNamespace(string) []model.Pod { return nil }
 
 func TestNetworkPolicies(t *testing.T) {
 	for _, tt := range policyCases {
@@ -259,10 +259,10 @@ func TestNetworkPolicies(t *testing.T) {
 			local := ""
 			ask := func(policies string) (explain.Result, string) {
 				w := enforcing(t, policies)
-				if s := w.Snapshot.Service(explain.ObjectName(local)); s != nil {
+				if s := w.Snapshot.Service(explain.ParseObjectName(local)); s != nil {
 					changed := *s
 					changed.ExternalTrafficPolicy = model.Local
-					w.Snapshot = w.Snapshot.With(func(e *model.Edit) { e.SetService(&changed) })
+					w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&changed) })
 				}
 				if tt.change != nil {
 					tt.change(&w)
@@ -282,15 +282,16 @@ func TestNetworkPolicies(t *testing.T) {
 				return
 			}
 			fix := r.NetworkPolicies
-			if local = fix.Local; tt.noFix+fix.NoFix != "" {
-				if tt.noFix == "" || !strings.Contains(r.Cure, tt.noFix) || fix.Allow != "" || strings.Contains(text, "YAML") {
+			if local = fix.NeedsLocalPolicy; tt.noFix+fix.NoFixReason != "" {
+				if tt.noFix == "" || !strings.Contains(r.Fix, tt.noFix) || fix.SuggestedYAML != "" ||
+					strings.Contains(text, "YAML") {
 					t.Errorf("want no policy, because of %q", tt.noFix)
 				}
 				return
 			}
 			_, printed, _ := strings.Cut(text, "\n\n")
 			r, text = ask(tt.policies + "---\n" + printed)
-			blocked := func(c explain.Choice) bool { return c.Verdict != explain.Delivered }
+			blocked := func(c explain.Backend) bool { return c.Verdict != explain.Delivered }
 			if r.Verdict != explain.Delivered || slices.ContainsFunc(r.Backends, blocked) || strings.Contains(text, ": denied") {
 				t.Errorf("with the printed policies:\n%s", text)
 			}
@@ -334,7 +335,7 @@ func TestCheckFindsAPortThatAdmitsNoClient(t *testing.T) {
 		fromCart:                                            "allow the clients with an ipBlock", // of its NodePort
 	} {
 		found := check.Run(enforcing(t, policy("default", spec)), "default").Findings
-		found = slices.DeleteFunc(found, func(f check.Finding) bool { return !strings.Contains(f.Reason, "default/p") })
+		found = slices.DeleteFunc(found, func(f check.Entry) bool { return !strings.Contains(f.Reason, "default/p") })
 		if advice == "" && len(found) == 0 {
 			continue
 		}

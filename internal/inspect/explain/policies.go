@@ -16,17 +16,17 @@ const (
 
 // PolicyReport holds the decisions of the NetworkPolicies that select an end of the connection.
 type PolicyReport struct {
-	Enforced  bool             `json:"enforced"` // false: the decisions do not change the verdict
-	Decisions []PolicyDecision `json:"decisions"`
-	Allow     string           `json:"allow,omitempty"` // NetworkPolicies that would allow the connection, as YAML
-	// Local is a Service that also needs externalTrafficPolicy: Local.
-	Local string `json:"localTrafficPolicy,omitempty"`
-	// Next is the obstacle that remains after these changes.
-	Next string `json:"next,omitempty"`
-	// NoFix says why no policy is suggested for a denied connection.
-	NoFix string `json:"noFix,omitempty"`
+	Enforced      bool             `json:"enforced"` // false: the decisions do not change the verdict
+	Decisions     []PolicyDecision `json:"decisions"`
+	SuggestedYAML string           `json:"allow,omitempty"` // NetworkPolicies that would allow the connection, as YAML
+	// NeedsLocalPolicy is a Service that also needs externalTrafficPolicy: Local.
+	NeedsLocalPolicy string `json:"localTrafficPolicy,omitempty"`
+	// NextObstacle is the obstacle that remains after these changes.
+	NextObstacle string `json:"next,omitempty"`
+	// NoFixReason says why no policy is suggested for a denied connection.
+	NoFixReason string `json:"noFix,omitempty"`
 
-	Allowing []model.NetworkPolicy `json:"-"` // has the effect of Allow
+	SuggestedPolicies []model.NetworkPolicy `json:"-"` // has the effect of Allow
 }
 
 // The verdicts of a PolicyDecision.
@@ -44,23 +44,24 @@ type PolicyDecision struct {
 	To        []string `json:"to"`
 	Port      uint16   `json:"port"`
 	Protocol  string   `json:"protocol"`
-	Verdict   string   `json:"verdict"`          // allowed, denied or unknown
-	Policies  []string `json:"policies"`         // the one that allows the connection, or else those that isolate the pod
-	Named     string   `json:"-"`                // these, with their kind
-	Rules     []string `json:"rules,omitempty"`  // of these policies, in words
-	Doubts    []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
-	// Packets is how many such packets the kernel has denied lately; only in `minato up`.
-	Packets uint64 `json:"deniedPackets,omitempty"`
+	Verdict   string   `json:"verdict"` // allowed, denied or unknown
+	// the one that allows the connection, or else those that isolate the pod
+	Policies     []string `json:"policies"`
+	PoliciesText string   `json:"-"`                // these, with their kind
+	Rules        []string `json:"rules,omitempty"`  // of these policies, in words
+	Doubts       []string `json:"doubts,omitempty"` // cases in which an engine decides otherwise
+	// DeniedPackets is how many such packets the kernel has denied lately; only in `minato up`.
+	DeniedPackets uint64 `json:"deniedPackets,omitempty"`
 }
 
-// Unknown reports whether the decision depends on facts that are missing.
-func (d PolicyDecision) Unknown() bool { return d.Verdict == PolicyUnknown }
+// IsUnknown reports whether the decision depends on facts that are missing.
+func (d PolicyDecision) IsUnknown() bool { return d.Verdict == PolicyUnknown }
 
 func (d PolicyDecision) String() string {
-	if d.Packets == 0 {
+	if d.DeniedPackets == 0 {
 		return d.words()
 	}
-	return d.words() + "; the kernel has counted " + plural.Of(int(d.Packets), "such packet")
+	return d.words() + "; the kernel has counted " + plural.Count(int(d.DeniedPackets), "such packet")
 }
 
 func (d PolicyDecision) words() string {
@@ -69,7 +70,7 @@ func (d PolicyDecision) words() string {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)
 	}
 	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
-	policies, allow := FirstOf(d.Policies, ", "), "allows"
+	policies, allow := JoinFirst(d.Policies, ", "), "allows"
 	if len(d.Policies) > 1 {
 		allow = "allow"
 	}
@@ -84,5 +85,5 @@ func (d PolicyDecision) words() string {
 	if len(d.Rules) == 0 {
 		return fmt.Sprintf("%s%s, which %s no %s", text, policies, allow, d.Direction)
 	}
-	return fmt.Sprintf("%s%s, which %s it only %s", text, policies, allow, FirstOf(d.Rules, ", or "))
+	return fmt.Sprintf("%s%s, which %s it only %s", text, policies, allow, JoinFirst(d.Rules, ", or "))
 }

@@ -10,17 +10,17 @@ import (
 
 // Probe is the record of real connections from the client. Package attempt makes them, and corrects the Result.
 type Probe struct {
-	From    string      `json:"from,omitempty"` // where the connections started
-	Steps   []ProbeStep `json:"steps,omitempty"`
-	Untried int         `json:"untried,omitempty"` // number of backends that got no connection of their own
-	// Calculated and CalculatedReason are set if the probe has changed the verdict.
-	Calculated       Verdict `json:"calculated,omitempty"`
-	CalculatedReason string  `json:"calculatedReason,omitempty"`
-	Error            string  `json:"error,omitempty"` // why the probe could not run
+	From            string      `json:"from,omitempty"` // where the connections started
+	Steps           []ProbeStep `json:"steps,omitempty"`
+	UntriedBackends int         `json:"untried,omitempty"` // number of backends that got no connection of their own
+	// CalculatedVerdict and CalculatedReason are set if the probe has changed the verdict.
+	CalculatedVerdict Verdict `json:"calculated,omitempty"`
+	CalculatedReason  string  `json:"calculatedReason,omitempty"`
+	Error             string  `json:"error,omitempty"` // why the probe could not run
 }
 
-// Answered reports whether a request has got a status. p may be nil.
-func (p *Probe) Answered() bool {
+// HasHTTPStatus reports whether a request has got a status. p may be nil.
+func (p *Probe) HasHTTPStatus() bool {
 	return p != nil && slices.ContainsFunc(p.Steps, func(s ProbeStep) bool { return s.Status != 0 })
 }
 
@@ -38,40 +38,42 @@ type ProbeStep struct {
 	Listening []netip.AddrPort `json:"listening,omitzero"`
 }
 
-// Asked is the destination as a client program gets it. Each field may be empty.
-type Asked struct {
+// ClientTarget is the destination as a client program gets it. Each field may be empty.
+type ClientTarget struct {
 	Name string   // to resolve
 	Port string   // a number or a name
 	URL  *url.URL // if it is one of HTTP
-	// Shortcut is the same NodePort on a node with a backend, if the node that was asked for has none.
-	Shortcut netip.AddrPort
-	Servers  []netip.Addr // of the cluster's DNS, if the client should ask it
-	// Gateway is the address of the Gateway that the question names. It takes the place of the name's address.
-	Gateway netip.Addr
-	// AtGateway makes a question of a URL for that Gateway; empty without one.
-	AtGateway string
-	Hop       Hop      // the last one of a request; its Sends is empty if that is not known
-	Location  *url.URL // to which the proxy redirects the request; nil if it does not
-	HTTPProxy *url.URL // to which the client pod's environment sends a request for the cluster; without a password
-	Own       bool     // the cluster is one of `minato up`, which has no kube-proxy and no cloud around it
-	H2C       bool     // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
+	// AlternateNodePort is the same NodePort on a node with a backend, if the node that was asked for has none.
+	AlternateNodePort netip.AddrPort
+	DNSServers        []netip.Addr // of the cluster's DNS, if the client should ask it
+	// GatewayAddr is the address of the Gateway that the question names. It takes the place of the name's address.
+	GatewayAddr netip.Addr
+	// GatewayQueryPrefix makes a question of a URL for that Gateway; empty without one.
+	GatewayQueryPrefix string
+	LastHop            Hop      // the last one of a request; its Sends is empty if that is not known
+	RedirectURL        *url.URL // to which the proxy redirects the request; nil if it does not
+	// to which the client pod's environment sends a request for the cluster; without a password
+	HTTPProxy  *url.URL
+	IsInstance bool // the cluster is one of `minato up`, which has no kube-proxy and no cloud around it
+	H2C        bool // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
 	// SignInLoop is set if the proxy sends clients to a page for signing in that it protects in the same way.
 	SignInLoop model.Finding
 	// Forbidden is set if the source ranges of the rule may be the cause of error 403.
 	Forbidden model.Finding
-	// ForcesTLS returns the Ingress that redirects the URL to HTTPS if it arrives as plain HTTP, or "". It may be nil.
-	ForcesTLS func() string
-	// Inside reports whether the address, if there is one, and all backends are known to belong to the cluster.
-	Inside func() bool
-	// Knows reports whether a host is an address, or a name for which the cluster has a record or a rule. It sends no
-	// query. It is nil without a URL.
-	Knows func(host string) bool
+	// TLSRedirectIngress returns the Ingress that redirects the URL to HTTPS if it arrives as plain HTTP, or "". It may be
+	// nil.
+	TLSRedirectIngress func() string
+	// IsInCluster reports whether the address, if there is one, and all backends are known to belong to the cluster.
+	IsInCluster func() bool
+	// IsKnownHost reports whether a host is an address, or a name for which the cluster has a record or a rule. It sends
+	// no query. It is nil without a URL.
+	IsKnownHost func(host string) bool
 }
 
-// Next returns the destination for a URL to which the request is redirected.
-func (a Asked) Next(location *url.URL) string {
+// RedirectDestination returns the destination for a URL to which the request is redirected.
+func (a ClientTarget) RedirectDestination(location *url.URL) string {
 	if location.Hostname() == a.URL.Hostname() {
-		return a.AtGateway + location.String()
+		return a.GatewayQueryPrefix + location.String()
 	}
 	return location.String()
 }

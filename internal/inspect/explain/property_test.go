@@ -38,14 +38,14 @@ func drawWorld(t *rapid.T) *model.Snapshot {
 		node := rapid.IntRange(1, 3).Draw(t, "node")
 		sl.Backends = append(sl.Backends, model.Backend{
 			Addr:     netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 244, byte(node), byte(i + 1)}), 8080),
-			Protocol: model.TCP, NodeName: fmt.Sprint("node", node), Target: fmt.Sprint("default/pod-", i),
+			Protocol: model.TCP, NodeName: fmt.Sprint("node", node), Pod: fmt.Sprint("default/pod-", i),
 			Ready: rapid.Bool().Draw(t, "ready"), Serving: rapid.Bool().Draw(t, "serving"),
 			Terminating: rapid.Bool().Draw(t, "terminating"),
 		})
 	}
 	s.Slices = []*model.BackendSlice{sl}
 	silent := rapid.SliceOfDistinct(rapid.SampledFrom([]string{"node1", "node2", "node3"}), rapid.ID).Draw(t, "silent")
-	all := model.Empty().With(func(e *model.Edit) {
+	all := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(s)
 		for i := range 3 {
 			e.SetNode(&model.Node{
@@ -54,14 +54,14 @@ func drawWorld(t *rapid.T) *model.Snapshot {
 			})
 		}
 	})
-	return all.WithSilent(silent, model.Empty())
+	return all.WithDeadNodes(silent, model.EmptySnapshot())
 }
 
 // entered returns the node that translates the packet. If the destination is a node's address, that node does.
 // Otherwise the node where the packet starts does, since it knows all other addresses. Packets from outside enter at
 // node1, unless the policy is Local and the health checks of a load balancer find a ready endpoint.
 func entered(s *model.Snapshot, from, to netip.Addr) *model.Node {
-	if owner := s.LocalNode(to); owner != nil {
+	if owner := s.NodeByAddr(to); owner != nil {
 		return owner
 	}
 	for n := range s.Nodes() {
@@ -71,11 +71,11 @@ func entered(s *model.Snapshot, from, to netip.Addr) *model.Node {
 	}
 	web := s.Service(model.ServiceName{Namespace: "default", Name: "web"})
 	for b := range web.AllBackends() {
-		if n := s.NodeNamed(b.NodeName); n != nil && b.Ready && web.ExternalTrafficPolicy == model.Local {
+		if n := s.NodeByName(b.NodeName); n != nil && b.Ready && web.ExternalTrafficPolicy == model.Local {
 			return n
 		}
 	}
-	return s.NodeNamed("node1")
+	return s.NodeByName("node1")
 }
 
 // The explanation of a connection must match the dataplane's plan for its packets.
@@ -94,7 +94,7 @@ func TestExplainSaysWhatThePlanDoes(t *testing.T) {
 		}
 		n := entered(s, from, to.Addr())
 		scope := model.Outside
-		if slices.ContainsFunc(nftables.PlanNode(n).Inside, func(p netip.Prefix) bool { return p.Contains(from) }) {
+		if slices.ContainsFunc(nftables.PlanNode(n).InsideCIDRs, func(p netip.Prefix) bool { return p.Contains(from) }) {
 			scope = model.Inside
 		}
 		plan := nftables.PlanService(s.Service(model.ServiceName{Namespace: "default", Name: "web"}), n, false)
@@ -123,12 +123,12 @@ func compare(t *rapid.T, r explain.Result, plan *nftables.ServicePlan, f nftable
 	for _, b := range r.Backends {
 		got = append(got, b.Addr)
 		source := from
-		hairpin := b.Addr.Addr() == from && slices.Contains(plan.Hairpin, from)
+		hairpin := b.Addr.Addr() == from && slices.Contains(plan.HairpinIPs, from)
 		if f.Masquerade || hairpin {
 			source = n.Addr(false)
 		}
 		if b.Source != source.String() {
-			t.Fatalf("backend %s sees %s (%s), by the plan %s", b.Addr, b.Source, b.SourceWhy, source)
+			t.Fatalf("backend %s sees %s (%s), by the plan %s", b.Addr, b.Source, b.SourceReason, source)
 		}
 	}
 	if !slices.Equal(got, pool.Endpoints) {
@@ -156,7 +156,7 @@ func FuzzQuestion(f *testing.F) {
 		r, err := trace.Explain(w, explain.Query{To: to, From: from})
 		var text strings.Builder
 		if err == nil {
-			printer.Result(&text, r, layout.Layout{})
+			printer.WriteResult(&text, r, layout.Layout{})
 		}
 		if err == nil && r.Verdict == "" || err != nil && err.Error() == "" || err == nil &&
 			!strings.Contains(text.String(), "verdict") {

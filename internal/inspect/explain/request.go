@@ -27,31 +27,31 @@ func (f Fault) Code() model.Code {
 		FaultRedirect: model.RedirectLoop, FaultHTTPProxy: model.HTTPProxyUsed, "": model.ProbeFailed}[f]
 }
 
-// Fail refuses a request whose connection arrives. Its cure becomes the first advice.
-func (r *Result) Fail(f Fault, reason string, d model.Finding) {
+// FailRequest refuses a request whose connection arrives. Its cure becomes the first advice.
+func (r *Result) FailRequest(f Fault, reason string, d model.Finding) {
 	r.Refuse(f.Code(), "%s", reason)
 	r.Fault, r.Doubt = f, ""
-	if r.Blame(d); d.Fix != "" {
+	if r.SetRootCause(d); d.Fix != "" {
 		r.Advice = append([]string{d.Fix}, r.Advice...)
 	}
 }
 
-// Wire is what one end of a hop sends or expects first.
-type Wire string
+// AppProtocol is what one end of a hop sends or expects first.
+type AppProtocol string
 
 // The wires.
 const (
-	Plain Wire = "plain HTTP"
-	TLS   Wire = "TLS"
-	H2C   Wire = "HTTP/2 without TLS"
+	PlainHTTP AppProtocol = "plain HTTP"
+	TLS       AppProtocol = "TLS"
+	H2C       AppProtocol = "HTTP/2 without TLS"
 )
 
-// WireOf returns what a client sends for a URL.
-func WireOf(u *url.URL) Wire {
+// URLProtocol returns what a client sends for a URL.
+func URLProtocol(u *url.URL) AppProtocol {
 	if UsesTLS(u) {
 		return TLS
 	}
-	return Plain
+	return PlainHTTP
 }
 
 // Sender is the program that chooses the protocol of a hop.
@@ -59,58 +59,59 @@ type Sender uint8
 
 // The senders.
 const (
-	ByClient      Sender = iota
-	ByPassthrough        // the client, through a proxy that leaves TLS alone
-	ByIngress            // a proxy that reads the annotations of ingress-nginx
-	ByGateway
+	SenderClient      Sender = iota
+	SenderPassthrough        // the client, through a proxy that leaves TLS alone
+	SenderIngress            // a proxy that reads the annotations of ingress-nginx
+	SenderGateway
 )
 
 // Hop is one connection on the way of a request.
 type Hop struct {
-	By     Sender
-	Sends  Wire
-	Object string // the Ingress or the route that configures the sender
-	Unsure bool   // the sender may have settings that explain does not read
-	ForTLS string // how to get TLS to the backend, if the object asks for it in another way than the usual one
+	Sender    Sender
+	Protocol  AppProtocol
+	Object    string // the Ingress or the route that configures the sender
+	Uncertain bool   // the sender may have settings that explain does not read
+	TLSAdvice string // how to get TLS to the backend, if the object asks for it in another way than the usual one
 }
 
-// Mismatch words that a place expects something else than the hop sends. sign says how that is known; it may be empty.
-func (h Hop) Mismatch(place string, expects Wire, certain bool, sign string) model.Finding {
-	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.By]
+// MismatchFinding words that a place expects something else than the hop sends. sign says how that is known; it may be
+// empty.
+func (h Hop) MismatchFinding(place string, expects AppProtocol, certain bool, sign string) model.Finding {
+	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.Sender]
 	verb := "expects"
 	if !certain {
 		verb = "seems to expect"
 	}
-	cause := fmt.Sprintf("%s sends %s, and %s %s %s", sender, h.Sends, place, verb, expects)
+	cause := fmt.Sprintf("%s sends %s, and %s %s %s", sender, h.Protocol, place, verb, expects)
 	if sign != "" {
 		cause += " (" + sign + ")"
 	}
-	return model.BackendProtocol.With(cause, h.SwitchTo(expects))
+	return model.BackendProtocol.Finding(cause, h.ProtocolAdvice(expects))
 }
 
-// SwitchTo says how to make the sender use another protocol.
-func (h Hop) SwitchTo(w Wire) string {
+// ProtocolAdvice says how to make the sender use another protocol.
+func (h Hop) ProtocolAdvice(w AppProtocol) string {
 	const annotation = "the annotation nginx.ingress.kubernetes.io/backend-protocol"
 	switch {
-	case w == TLS && h.ForTLS != "":
-		return h.ForTLS
-	case h.By == ByClient && w == TLS:
+	case w == TLS && h.TLSAdvice != "":
+		return h.TLSAdvice
+	case h.Sender == SenderClient && w == TLS:
 		return "ask with https://, or use a port for plain HTTP"
-	case h.By == ByClient && w == H2C:
+	case h.Sender == SenderClient && w == H2C:
 		return "use a client for gRPC or HTTP/2"
-	case h.By == ByClient:
+	case h.Sender == SenderClient:
 		return "ask with http://, or use a port at which the program has TLS"
-	case h.By == ByPassthrough:
+	case h.Sender == SenderPassthrough:
 		return "let the proxy terminate TLS instead of passing it through for " + h.Object + ", or give the backend TLS"
-	case h.By == ByIngress && w == TLS:
+	case h.Sender == SenderIngress && w == TLS:
 		return "add " + annotation + ": HTTPS to " + h.Object
-	case h.By == ByIngress && w == H2C:
+	case h.Sender == SenderIngress && w == H2C:
 		return "set " + annotation + ": GRPC in " + h.Object
-	case h.By == ByIngress:
+	case h.Sender == SenderIngress:
 		return "remove " + annotation + " from " + h.Object
 	case w == TLS:
 		return "create a BackendTLSPolicy for the Service"
-	case h.Sends == TLS:
+	case h.Protocol == TLS:
 		return "remove the BackendTLSPolicy of this port of the Service"
 	case w == H2C:
 		return "set `appProtocol: kubernetes.io/h2c` in the port of the Service"
@@ -131,8 +132,8 @@ func CertificateReason(host string, d model.Finding) string {
 	return fmt.Sprintf("clients reject the certificate for %s: %s", host, d.Text)
 }
 
-// Expired words that a certificate is too old.
-func Expired(which string, at time.Time) model.Finding {
+// ExpiredCertificateFinding words that a certificate is too old.
+func ExpiredCertificateFinding(which string, at time.Time) model.Finding {
 	return model.CertificateExpired.Findingf("%s expired on %s", which, at.UTC().Format(time.DateOnly)).
 		Fixf("renew the certificate")
 }
@@ -140,11 +141,12 @@ func Expired(which string, at time.Time) model.Finding {
 // maxRedirects is the number of redirects that browsers follow.
 const maxRedirects = 20
 
-// TooLong reports whether browsers give up on a chain of URLs, which begins with the one that was asked for.
-func TooLong(chain []string) bool { return len(chain)-1 > maxRedirects }
+// TooManyRedirects reports whether browsers give up on a chain of URLs, which begins with the one that was asked for.
+func TooManyRedirects(chain []string) bool { return len(chain)-1 > maxRedirects }
 
-// Short cuts a URL for a sentence, and hides its credentials. The query goes first, since it often holds another URL.
-func Short(u string) string {
+// ShortenURL cuts a URL for a sentence, and hides its credentials. The query goes first, since it often holds another
+// URL.
+func ShortenURL(u string) string {
 	const most = 64
 	u = redact.URL(u)
 	if len(u) <= most {
@@ -156,8 +158,8 @@ func Short(u string) string {
 	return strings.ToValidUTF8(u[:most], "") + "..."
 }
 
-// Redirected returns the URL to which a header Location leads from another one; nil if that is none of HTTP.
-func Redirected(from *url.URL, location string) *url.URL {
+// ResolveRedirect returns the URL to which a header Location leads from another one; nil if that is none of HTTP.
+func ResolveRedirect(from *url.URL, location string) *url.URL {
 	to, err := from.Parse(location)
 	if err != nil || location == "" || to.Hostname() == "" || to.Scheme != "http" && to.Scheme != "https" {
 		return nil
@@ -169,31 +171,31 @@ func Redirected(from *url.URL, location string) *url.URL {
 	return to
 }
 
-// LoopReason is the reason for redirects that do not end. chain begins with the URL that was asked for.
-func LoopReason(chain []string) string {
-	if TooLong(chain) {
+// RedirectLoopReason is the reason for redirects that do not end. chain begins with the URL that was asked for.
+func RedirectLoopReason(chain []string) string {
+	if TooManyRedirects(chain) {
 		return fmt.Sprintf("too many redirects: browsers give up after %d, from %s to %s and on", maxRedirects,
-			Short(chain[0]), Short(chain[1]))
+			ShortenURL(chain[0]), ShortenURL(chain[1]))
 	}
-	text := "a redirect loop: " + Short(chain[0])
+	text := "a redirect loop: " + ShortenURL(chain[0])
 	for _, u := range chain[1:] {
-		text += " -> " + Short(u)
+		text += " -> " + ShortenURL(u)
 	}
 	return text
 }
 
 // FailAfterRedirect gives a request the failure of the one to which it is redirected.
 func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
-	r.End(next.Verdict, next.Code, "after the redirect to %s: %s", Short(to.String()), next.Reason)
-	r.Fault, r.Doubt, r.Gap, r.Advice = FaultRedirect, next.Doubt, next.Gap, next.Advice
+	r.SetVerdict(next.Verdict, next.Code, "after the redirect to %s: %s", ShortenURL(to.String()), next.Reason)
+	r.Fault, r.Doubt, r.Unknown, r.Advice = FaultRedirect, next.Doubt, next.Unknown, next.Advice
 	r.SetDiagnosis(next.Diagnosis())
 	if next.NetworkPolicies != nil {
 		r.NetworkPolicies = next.NetworkPolicies
 	}
 }
 
-// DetourDiagnosis words that the environment of a client sends a request for the cluster to a proxy.
-func (a Asked) DetourDiagnosis() model.Finding {
+// HTTPProxyFinding words that the environment of a client sends a request for the cluster to a proxy.
+func (a ClientTarget) HTTPProxyFinding() model.Finding {
 	variable, host := map[bool]string{false: "http_proxy", true: "https_proxy"}[UsesTLS(a.URL)], a.URL.Hostname()
 	return model.HTTPProxyUsed.Findingf("%s of the client sends the request to %s, because no_proxy does not cover %s",
 		variable, a.HTTPProxy.Host, host).Fixf("add %s to no_proxy of the client, or use a name that no_proxy covers", host)

@@ -55,28 +55,30 @@ type Result struct {
 	Service  string         `json:"service,omitempty"`
 	Kind     string         `json:"kind,omitempty"` // of the frontend
 	Port     string         `json:"port,omitempty"` // name of the Service's port
-	Node     string         `json:"node,omitempty"` // the node that chooses the backend and translates the addresses
-	Scope    string         `json:"scope,omitempty"`
-	Policy   string         `json:"policy,omitempty"`
-	BGP      *Routing       `json:"bgp,omitempty"` // for a connection from outside to an address with routes
-	Backends []Choice       `json:"backends,omitempty"`
-	Pinned   *Pin           `json:"pinned,omitempty"` // by session affinity
-	LeftOut  []LeftOut      `json:"leftOut,omitempty"`
-	HTTP     *Request       `json:"http,omitempty"`    // for what the proxy of an Ingress or a Gateway serves
-	Gateway  *GatewayPath   `json:"gateway,omitempty"` // for what reaches a Gateway, or is meant for a route
-	Counted  *Counted       `json:"counted,omitempty"` // by the node's kernel
-	Kernel   []string       `json:"kernel,omitempty"`  // differences between the node's kernel and the intended state
-	Notes    []string       `json:"notes,omitempty"`
-	Asked    Asked          `json:"-"`
-	Probe    *Probe         `json:"probe,omitempty"` // with --probe
-	// Direct is set for a connection from outside to a Service that asks for direct server return.
-	Direct *Direct `json:"directServerReturn,omitempty"`
+	// the node that chooses the backend and translates the addresses
+	Node     string            `json:"node,omitempty"`
+	Scope    string            `json:"scope,omitempty"`
+	Policy   string            `json:"policy,omitempty"`
+	BGP      *BGPRouting       `json:"bgp,omitempty"` // for a connection from outside to an address with routes
+	Backends []Backend         `json:"backends,omitempty"`
+	Pinned   *AffinityPin      `json:"pinned,omitempty"` // by session affinity
+	Excluded []ExcludedBackend `json:"leftOut,omitempty"`
+	HTTP     *Request          `json:"http,omitempty"`    // for what the proxy of an Ingress or a Gateway serves
+	Gateway  *GatewayPath      `json:"gateway,omitempty"` // for what reaches a Gateway, or is meant for a route
+	Counters *Counters         `json:"counted,omitempty"` // by the node's kernel
+	// differences between the node's kernel and the intended state
+	KernelDifferences []string     `json:"kernel,omitempty"`
+	Notes             []string     `json:"notes,omitempty"`
+	Target            ClientTarget `json:"-"`
+	Probe             *Probe       `json:"probe,omitempty"` // with --probe
+	// DSR is set for a connection from outside to a Service that asks for direct server return.
+	DSR *DSR `json:"directServerReturn,omitempty"`
 	// NetworkPolicies is nil if none selects an end of the connection.
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
 	// Doubt says why the real connection may differ from the verdict, or does so for some backends.
 	Doubt string `json:"doubt,omitempty"`
-	// Gap is the Doubt if that is about something unknown, such as an object that was not read. It may be zero.
-	Gap     model.Finding `json:"-"`
+	// Unknown is the Doubt if that is about something unknown, such as an object that was not read. It may be zero.
+	Unknown model.Finding `json:"-"`
 	Certain bool          `json:"certain"` // there is no Doubt
 	// NotChecked lists what could still make the real connection differ from the verdict.
 	NotChecked model.Findings `json:"notChecked,omitempty"`
@@ -92,31 +94,32 @@ type Result struct {
 	// Cause is the root cause of a failure or of the Doubt, in one short sentence. It equals Reason or Doubt if that
 	// already names the root cause.
 	Cause string `json:"cause,omitempty"`
-	// Cure is the change that most likely removes the Cause.
-	Cure   string   `json:"cure,omitempty"`
+	// Fix is the change that most likely removes the Cause.
+	Fix    string   `json:"cure,omitempty"`
 	Advice []string `json:"advice,omitempty"` // changes that would help
-	// OtherPods is the part of Advice that comes from other pods and Services, which a probe's sockets do not show.
-	OtherPods []string `json:"-"`
+	// AdviceFromOtherPods is the part of Advice that comes from other pods and Services, which a probe's sockets do not
+	// show.
+	AdviceFromOtherPods []string `json:"-"`
 
 	earlierAdvice int // the length of Advice when the verdict was set
 }
 
 // Lookup describes how a name was resolved.
 type Lookup struct {
-	Name     string       `json:"name"`
-	Resolver string       `json:"resolver,omitempty"` // the resolver and its search path, in words
-	Steps    []Step       `json:"steps"`              // in the order of the search path; the last one gave the answer
-	CNAME    string       `json:"cname,omitempty"`
-	By       string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
-	Addrs    []netip.Addr `json:"addresses,omitempty"`
-	// Outside is the name that is left to servers which were not asked. It is empty if the answer is known.
-	Outside string     `json:"-"`
-	Outage  bool       `json:"-"` // the cluster's DNS has no ready backend
-	Chosen  netip.Addr `json:"chosen,omitzero"`
+	Name       string       `json:"name"`
+	Resolver   string       `json:"resolver,omitempty"` // the resolver and its search path, in words
+	Steps      []LookupStep `json:"steps"`              // in the order of the search path; the last one gave the answer
+	CNAME      string       `json:"cname,omitempty"`
+	AnsweredBy string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
+	Addrs      []netip.Addr `json:"addresses,omitempty"`
+	// ExternalName is the name that is left to servers which were not asked. It is empty if the answer is known.
+	ExternalName string     `json:"-"`
+	DNSDown      bool       `json:"-"` // the cluster's DNS has no ready backend
+	Chosen       netip.Addr `json:"chosen,omitzero"`
 }
 
-// Step is one queried name with its answer.
-type Step struct {
+// LookupStep is one queried name with its answer.
+type LookupStep struct {
 	Name   string `json:"name"`
 	Answer string `json:"answer"` // addresses, an alias, or NXDOMAIN or NODATA with the reason
 }
@@ -130,31 +133,31 @@ func (l *Lookup) String() string {
 	if l.CNAME != "" {
 		fmt.Fprintf(&b, ", an alias of %s", l.CNAME)
 	}
-	b.WriteString(": " + Few(l.Addrs))
-	if l.By != "" {
-		b.WriteString(", by " + l.By)
+	b.WriteString(": " + SummarizeAddrs(l.Addrs))
+	if l.AnsweredBy != "" {
+		b.WriteString(", by " + l.AnsweredBy)
 	}
 	return b.String()
 }
 
-// Choice is a backend that may receive the connection.
-type Choice struct {
-	Addr        netip.AddrPort `json:"address"`
-	Pod         string         `json:"pod,omitempty"`
-	Node        string         `json:"node,omitempty"`
-	Probability float64        `json:"probability"`
-	Source      string         `json:"source"`           // the client address that the backend sees
-	SourceWhy   string         `json:"sourceWhy"`        // "unchanged", or why the address was replaced
-	Condition   string         `json:"condition"`        // of the endpoint
-	Slice       string         `json:"slice,omitempty"`  // name of its EndpointSlice
-	Verdict     Verdict        `json:"verdict"`          // outcome of connections to this backend
-	Beyond      string         `json:"beyond,omitempty"` // where the backend passes them on, or why they get no answer
+// Backend is a backend that may receive the connection.
+type Backend struct {
+	Addr         netip.AddrPort `json:"address"`
+	Pod          string         `json:"pod,omitempty"`
+	Node         string         `json:"node,omitempty"`
+	Probability  float64        `json:"probability"`
+	Source       string         `json:"source"`           // the client address that the backend sees
+	SourceReason string         `json:"sourceWhy"`        // "unchanged", or why the address was replaced
+	Condition    string         `json:"condition"`        // of the endpoint
+	Slice        string         `json:"slice,omitempty"`  // name of its EndpointSlice
+	Verdict      Verdict        `json:"verdict"`          // outcome of connections to this backend
+	OnwardPath   string         `json:"beyond,omitempty"` // where the backend passes them on, or why they get no answer
 
-	PassesOn bool `json:"-"` // to another Service
+	ForwardsToService bool `json:"-"` // to another Service
 }
 
-// LeftOut is a backend that is not used, with the reason.
-type LeftOut struct {
+// ExcludedBackend is a backend that is not used, with the reason.
+type ExcludedBackend struct {
 	Addr   netip.AddrPort `json:"address"`
 	Pod    string         `json:"pod,omitempty"`
 	Node   string         `json:"node,omitempty"`
@@ -170,21 +173,22 @@ type Request struct {
 	Route       string `json:"route,omitempty"`
 	Service     string `json:"-"` // of the route, as "namespace/name"
 	// Proxies are the pods of another Ingress controller, as "namespace/name", if they are known.
-	Proxies  []string  `json:"proxies,omitempty"`
-	Backends []Choice  `json:"backends,omitempty"`
-	LeftOut  []LeftOut `json:"leftOut,omitempty"`
-	Others   []string  `json:"notUsed,omitempty"` // rules that the user may have meant, and why they do not apply
+	Proxies  []string          `json:"proxies,omitempty"`
+	Backends []Backend         `json:"backends,omitempty"`
+	Excluded []ExcludedBackend `json:"leftOut,omitempty"`
+	// rules that the user may have meant, and why they do not apply
+	UnusedRules []string `json:"notUsed,omitempty"`
 
-	Rewritten string            `json:"-"` // the path that the backends get, if the rule changes it
-	Ingress   model.IngressName `json:"-"` // of Route, for the dashboard
-	Traefik   bool              `json:"-"`
+	RewrittenPath string            `json:"-"` // the path that the backends get, if the rule changes it
+	Ingress       model.IngressName `json:"-"` // of Route, for the dashboard
+	Traefik       bool              `json:"-"`
 	// Source and Field are the place of Route, if it is one of Traefik.
 	Source model.ObjectRef `json:"-"`
 	Field  string          `json:"-"`
 }
 
-// Proxy names the program that passes a request on, for a sentence.
-func (r Result) Proxy() string {
+// ProxyName names the program that passes a request on, for a sentence.
+func (r Result) ProxyName() string {
 	if r.Gateway != nil {
 		return "the Gateway"
 	}
@@ -197,19 +201,19 @@ func (r Result) Proxy() string {
 // Headline returns the verdict with its reason, as one sentence. Its first word tells whether the verdict is certain.
 func (r Result) Headline() string {
 	switch {
-	case r.Gap.Text != "":
-		return "unknown: " + r.Gap.Text
+	case r.Unknown.Text != "":
+		return "unknown: " + r.Unknown.Text
 	case r.Doubt != "":
-		return "probably " + r.Calculation() + "; but " + r.Doubt
+		return "probably " + r.CalculatedHeadline() + "; but " + r.Doubt
 	}
-	return r.Calculation()
+	return r.CalculatedHeadline()
 }
 
-// Calculation is Headline without doubts.
-func (r Result) Calculation() string {
-	if r.DependsOnEntry() && !r.BGP.OnLAN && r.Probe == nil {
+// CalculatedHeadline is Headline without doubts.
+func (r Result) CalculatedHeadline() string {
+	if r.DependsOnEntryNode() && !r.BGP.OnLAN && r.Probe == nil {
 		r.BGP = nil
-		return r.Calculation() + ", if the router chooses " + r.Node
+		return r.CalculatedHeadline() + ", if the router chooses " + r.Node
 	}
 	switch {
 	case r.Reason != "":
@@ -217,11 +221,11 @@ func (r Result) Calculation() string {
 	case r.Pinned != nil:
 		return fmt.Sprintf("%s: to %s, which the client keeps by session affinity", r.Verdict, r.Pinned.Backend)
 	}
-	return fmt.Sprintf("%s: %s", r.Verdict, r.Arrival())
+	return fmt.Sprintf("%s: %s", r.Verdict, r.ArrivalText())
 }
 
-// Arrival says where a delivered connection arrives.
-func (r Result) Arrival() string {
+// ArrivalText says where a delivered connection arrives.
+func (r Result) ArrivalText() string {
 	if len(r.Backends) == 1 {
 		return "to " + r.Backends[0].Addr.String()
 	}
@@ -237,8 +241,8 @@ func (r Result) Arrival() string {
 	return fmt.Sprintf("to one of %d backends", len(r.Backends))
 }
 
-// End sets the verdict and its reason. A failure takes the place of an earlier diagnosis.
-func (r *Result) End(v Verdict, code model.Code, reason string, args ...any) {
+// SetVerdict sets the verdict and its reason. A failure takes the place of an earlier diagnosis.
+func (r *Result) SetVerdict(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
 		r.Fault, r.earlierAdvice = "", len(r.Advice)
 		r.SetDiagnosis(model.Finding{Code: code})
@@ -263,39 +267,44 @@ func (r *Result) Advise(format string, v ...any) {
 	}
 }
 
-// Even gives all backends the same probability.
-func (r *Result) Even() {
+// EqualizeProbabilities gives all backends the same probability.
+func (r *Result) EqualizeProbabilities() {
 	for i := range r.Backends {
 		r.Backends[i].Probability = 1 / float64(len(r.Backends))
 	}
 }
 
-// Unanswered changes the verdict to that of the first backend if no backend answers.
-func (r *Result) Unanswered() {
-	answers := func(c Choice) bool { return c.Verdict == Delivered }
+// FailIfNoBackendAnswers changes the verdict to that of the first backend if no backend answers.
+func (r *Result) FailIfNoBackendAnswers() {
+	answers := func(c Backend) bool { return c.Verdict == Delivered }
 	if len(r.Backends) == 0 || slices.ContainsFunc(r.Backends, answers) {
 		return
 	}
 	first := r.Backends[0]
-	r.End(first.Verdict, model.EndpointUnreachable, "%s, the endpoint of Service %s, does not answer: %s", first.Addr,
-		r.Service, first.Beyond)
+	r.SetVerdict(first.Verdict, model.EndpointUnreachable, "%s, the endpoint of Service %s, does not answer: %s",
+		first.Addr,
+		r.Service, first.OnwardPath)
 	if len(r.Backends) > 1 {
-		r.End(first.Verdict, model.EndpointUnreachable, "none of the %d endpoints of Service %s answers; %s: %s",
-			len(r.Backends), r.Service, first.Addr, first.Beyond)
+		r.SetVerdict(first.Verdict, model.EndpointUnreachable, "none of the %d endpoints of Service %s answers; %s: %s",
+			len(r.Backends), r.Service, first.Addr, first.OnwardPath)
 	}
 	if first.Addr.Addr() != r.From.Addr || r.From.Kind != FromPod { // a pod that gets itself has its own advice
 		r.Advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
 	}
 }
 
-// Deliver, Refuse, Drop and NoName are End for each verdict.
-func (r *Result) Deliver(reason string, v ...any)              { r.End(Delivered, "", reason, v...) }
-func (r *Result) Refuse(c model.Code, reason string, v ...any) { r.End(Refused, c, reason, v...) }
-func (r *Result) Drop(c model.Code, reason string, v ...any)   { r.End(Dropped, c, reason, v...) }
-func (r *Result) NoName(c model.Code, reason string, v ...any) { r.End(NoSuchName, c, reason, v...) }
+// Deliver, Refuse, Drop and FailLookup are End for each verdict.
+func (r *Result) Deliver(reason string, v ...any) { r.SetVerdict(Delivered, "", reason, v...) }
+func (r *Result) Refuse(c model.Code, reason string, v ...any) {
+	r.SetVerdict(Refused, c, reason, v...)
+}
+func (r *Result) Drop(c model.Code, reason string, v ...any) { r.SetVerdict(Dropped, c, reason, v...) }
+func (r *Result) FailLookup(c model.Code, reason string, v ...any) {
+	r.SetVerdict(NoSuchName, c, reason, v...)
+}
 
-// Two values of Choice.SourceWhy.
+// Two values of Choice.SourceReason.
 const (
-	Unchanged     = "unchanged"
-	LeavesCluster = "masqueraded because the backend is outside the cluster"
+	SourceUnchanged     = "unchanged"
+	SourceLeavesCluster = "masqueraded because the backend is outside the cluster"
 )

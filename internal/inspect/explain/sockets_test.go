@@ -17,7 +17,7 @@ type oneSocket struct {
 	addr string
 }
 
-func (oneSocket) SeesSockets() (ofNodes, ofPods bool) { return true, true }
+func (oneSocket) CanReadSockets() (ofNodes, ofPods bool) { return true, true }
 
 func (n oneSocket) Sockets(*model.Pod) ([]model.Socket, error) {
 	return []model.Socket{{Addr: netip.MustParseAddrPort(n.addr), Protocol: model.TCP}}, nil
@@ -54,7 +54,7 @@ func TestTheCauseAndTheCureFitThePodsAndServicesNearby(t *testing.T) {
 	} {
 		w.Nodes = oneSocket{emptyNodes{asked: new(int)}, c.socket}
 		r, err := trace.Explain(w, explain.Query{To: c.to})
-		if got := r.Cause + " | " + r.Cure; err != nil || !strings.Contains(got, c.want) {
+		if got := r.Cause + " | " + r.Fix; err != nil || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q and %v, want %q", c.to, got, err, c.want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestTheSelectorIsBlamedOnlyForPodsOfAnotherWorkload(t *testing.T) {
 	listens := oneSocket{emptyNodes{asked: new(int)}, "0.0.0.0:80"}
 	for _, c := range []struct {
 		second string
-		nodes  explain.Nodes
+		nodes  explain.NodeSource
 		want   string
 	}{
 		{"one", onePodListens{listens}, "read the log of pod b, and add a readinessProbe"},
@@ -98,8 +98,8 @@ func TestTheSelectorIsBlamedOnlyForPodsOfAnotherWorkload(t *testing.T) {
 		w := world(t, fmt.Appendf(nil, "%s%s%s%s", common, objects, fmt.Sprintf(pod, "10.244.1.82", "a", "one"),
 			fmt.Sprintf(pod, "10.244.1.83", "b", c.second)))
 		w.Nodes = c.nodes
-		if r, err := trace.Explain(w, explain.Query{To: "pair:80"}); err != nil || !strings.Contains(r.Cure, c.want) {
-			t.Errorf("got %q and %v, want %q", r.Cure, err, c.want)
+		if r, err := trace.Explain(w, explain.Query{To: "pair:80"}); err != nil || !strings.Contains(r.Fix, c.want) {
+			t.Errorf("got %q and %v, want %q", r.Fix, err, c.want)
 		}
 	}
 }

@@ -38,7 +38,7 @@ endpoints: [{addresses: [10.244.1.9], nodeName: node1}]
 `
 
 func TestStreamsAreFollowedToTheirBackends(t *testing.T) {
-	class := &model.Controller{Class: "nginx"}
+	class := &model.ProxyConfig{Class: "nginx"}
 	for n, name := range []string{"missing", "git", "idle"} {
 		class.Streams = append(class.Streams, model.Stream{Protocol: model.TCP, Port: uint16(21 + n), ServicePort: 22,
 			Service: model.ServiceName{Namespace: "default", Name: name}})
@@ -49,7 +49,7 @@ func TestStreamsAreFollowedToTheirBackends(t *testing.T) {
 		"23": {"refused: the Ingress proxy has no backend", "minato explain svc/default/idle"},
 	} {
 		w := world(t, []byte(streamObjects))
-		w.Snapshot = w.Snapshot.With(func(e *model.Edit) { e.SetControllers([]*model.Controller{class}) })
+		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetTakenOverConfigs([]*model.ProxyConfig{class}) })
 		got := command(t, w, []string{"10.96.0.30:" + port, "--from", "node/node1"})
 		for _, part := range want {
 			if !strings.Contains(got, part) {

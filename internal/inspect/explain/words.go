@@ -21,8 +21,8 @@ const (
 	MaxAddrs     = 10
 )
 
-// PortList lists the ports of a Service with their names.
-func PortList(s *model.Service) string {
+// FormatPorts lists the ports of a Service with their names.
+func FormatPorts(s *model.Service) string {
 	var parts []string
 	for _, p := range s.Ports {
 		text := fmt.Sprintf("%d/%s", p.Port, p.Protocol)
@@ -34,25 +34,25 @@ func PortList(s *model.Service) string {
 	return strings.Join(parts, ", ")
 }
 
-// ContainerPortList lists the ports that containers declare.
-func ContainerPortList(ports []model.Port) string {
+// FormatContainerPorts lists the ports that containers declare.
+func FormatContainerPorts(ports []model.Port) string {
 	if len(ports) == 0 {
 		return "no ports"
 	}
-	return PortList(&model.Service{Ports: ports})
+	return FormatPorts(&model.Service{Ports: ports})
 }
 
 // Join lists values with commas.
 func Join[T fmt.Stringer](all []T) string { return strings.Join(model.Strings(all), ", ") }
 
-// Few lists addresses, but only the first ones if there are many.
-func Few(all []netip.Addr) string { return plural.List(model.Strings(all), MaxAddrs) }
+// SummarizeAddrs lists addresses, but only the first ones if there are many.
+func SummarizeAddrs(all []netip.Addr) string { return plural.List(model.Strings(all), MaxAddrs) }
 
-// SomeOf lists texts, but only the first ones if there are many.
-func SomeOf(all []string) string { return cmp.Or(plural.List(all, MaxAddrs), "none") }
+// SummarizeList lists texts, but only the first ones if there are many.
+func SummarizeList(all []string) string { return cmp.Or(plural.List(all, MaxAddrs), "none") }
 
-// FirstOf joins the first items of a list.
-func FirstOf(all []string, separator string) string {
+// JoinFirst joins the first items of a list.
+func JoinFirst(all []string, separator string) string {
 	const most = 3
 	if len(all) <= most {
 		return strings.Join(all, separator)
@@ -60,28 +60,28 @@ func FirstOf(all []string, separator string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(all[:most], separator), len(all)-most)
 }
 
-// FamilyOf names the IP family of an address.
-func FamilyOf(a netip.Addr) string {
+// FamilyName names the IP family of an address.
+func FamilyName(a netip.Addr) string {
 	if a.Is6() {
 		return "IPv6"
 	}
 	return "IPv4"
 }
 
-// ObjectName reads NAMESPACE/NAME.
-func ObjectName(text string) model.ObjectName {
+// ParseObjectName reads NAMESPACE/NAME.
+func ParseObjectName(text string) model.ObjectName {
 	namespace, name, _ := strings.Cut(text, "/")
 	return model.ObjectName{Namespace: namespace, Name: name}
 }
 
-// Number parses a port number. It returns 0 for a port name.
-func Number(port string) uint16 {
+// ParsePort parses a port number. It returns 0 for a port name.
+func ParsePort(port string) uint16 {
 	n, _ := strconv.ParseUint(port, 10, 16)
 	return uint16(n)
 }
 
-// Written formats an address without its port if the port is 0, as for a headless Service without ports.
-func Written(a netip.AddrPort) string {
+// FormatAddrPort formats an address without its port if the port is 0, as for a headless Service without ports.
+func FormatAddrPort(a netip.AddrPort) string {
 	if a.Port() == 0 {
 		return a.Addr().String()
 	}

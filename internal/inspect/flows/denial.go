@@ -17,10 +17,10 @@ const (
 	Audited = "audited" // it has passed all the same
 )
 
-// OfDenial returns a denial as a Flow. The kernel keeps neither the client's port nor the address before translation.
-func OfDenial(d netpol.Denial, mode netpol.Mode) Flow {
+// FromDenial returns a denial as a Flow. The kernel keeps neither the client's port nor the address before translation.
+func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	f := Flow{Node: d.Node, Protocol: d.Protocol.String(), Client: netip.AddrPortFrom(d.From, 0), ClientPod: d.FromPod,
-		Backend: d.To, BackendPod: d.ToPod, SeenAs: d.From, State: Denied, LeftSeconds: d.LeftSeconds,
+		Backend: d.To, BackendPod: d.ToPod, SeenAs: d.From, State: Denied, TTLSeconds: d.TTLSeconds,
 		Direction: string(d.Direction), Policies: d.Policies, Packets: d.Packets}
 	if !slices.Contains([]model.Protocol{model.TCP, model.UDP, model.SCTP}, d.Protocol) {
 		f.Protocol = "icmp"
@@ -29,16 +29,16 @@ func OfDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	if mode == netpol.Audit {
 		f.State, verb = Audited, "would be denied"
 	}
-	by := "NetworkPolicy " + strings.Join(plural.Few(d.Policies, 3), ", ")
+	by := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
 	if len(d.Policies) == 0 {
 		by = "earlier policies, or for a pod that is gone"
 	}
-	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, by, plural.Of(int(d.Packets), "packet"))
+	f.Reason = fmt.Sprintf("%s %s by %s; %s", d.Direction, verb, by, plural.Count(int(d.Packets), "packet"))
 	return f
 }
 
-// Concerns reports whether a denial is about a backend or a ClusterIP of a Service.
-func Concerns(d netpol.Denial, s *model.Service) bool {
+// DenialAffectsService reports whether a denial is about a backend or a ClusterIP of a Service.
+func DenialAffectsService(d netpol.Denial, s *model.Service) bool {
 	for b := range s.AllBackends() {
 		if b.Addr == d.To && b.Protocol == d.Protocol {
 			return true

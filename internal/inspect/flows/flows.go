@@ -18,20 +18,20 @@ import (
 	"minato/internal/model"
 )
 
-// Tracked is a connection in the kernel's connection tracking.
-type Tracked struct {
-	Protocol    model.Protocol
-	Client, To  netip.AddrPort // of the first packet
-	Backend     netip.AddrPort // source of the replies
-	SeenAs      netip.AddrPort // the client, as the backend sees it
-	State       string
-	LeftSeconds int
-	Closed      bool // by its own ends
-	Direct      bool // the node has direct server return for To
+// ConntrackEntry is a connection in the kernel's connection tracking.
+type ConntrackEntry struct {
+	Protocol   model.Protocol
+	Client, To netip.AddrPort // of the first packet
+	Backend    netip.AddrPort // source of the replies
+	SeenAs     netip.AddrPort // the client, as the backend sees it
+	State      string
+	TTLSeconds int
+	Closed     bool // by its own ends
+	DSR        bool // the node has direct server return for To
 
 	// These are set in the state Ended. Another Service may have the address by now.
 	Service model.ServiceName
-	Ending  model.Ending
+	Ending  model.ScheduledClose
 }
 
 // Ended is the state of a connection that minato has ended. The kernel no longer tracks it.
@@ -52,14 +52,14 @@ type Flow struct {
 	BackendNode string         `json:"backendNode,omitempty"`
 	SeenAs      netip.Addr     `json:"seenAs"` // the client's address as the backend sees it
 	State       string         `json:"state"`
-	LeftSeconds int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
+	TTLSeconds  int            `json:"leftSeconds"` // until the kernel forgets the connection, if no more packets come
 	Reason      string         `json:"reason"`
 
-	EndReason model.EndReason `json:"endReason,omitempty"` // why minato has ended it, or is about to
+	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has ended it, or is about to
 
-	Connection model.Connection `json:"-"` // as far as model.Drains needs it
+	Connection model.Connection `json:"-"` // as far as model.Timers needs it
 
-	// These are set if NetworkPolicies deny the connection; see OfDenial.
+	// These are set if NetworkPolicies deny the connection; see FromDenial.
 	Direction string   `json:"direction,omitempty"`
 	Policies  []string `json:"policies,omitempty"`
 	Packets   uint64   `json:"packets,omitempty"`
@@ -95,19 +95,19 @@ type selection struct {
 type choice struct {
 	reason   string
 	backends map[netip.AddrPort]bool
-	left     map[netip.AddrPort]model.Reason
+	left     map[netip.AddrPort]model.ExclusionReason
 	clients  []netip.Prefix // ranges of admitted clients; empty: everyone
 }
 
-// New indexes the Services of a snapshot. If only is not the zero name, it indexes only that Service. The Services in
-// except are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
-func New(s *model.Snapshot, only model.ServiceName, except map[model.ServiceName]bool,
+// NewIndex indexes the Services of a snapshot. If only is not the zero name, it indexes only that Service. The Services
+// in except are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
+func NewIndex(s *model.Snapshot, only model.ServiceName, except map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{except: except, frontends: map[address]frontend{}, pods: pods, backends: map[netip.Addr]*model.Backend{},
 		chosen: map[selection]*choice{}}
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
-			if b.Target != "" && x.backends[b.Addr.Addr()] == nil {
+			if b.Pod != "" && x.backends[b.Addr.Addr()] == nil {
 				x.backends[b.Addr.Addr()] = b
 			}
 		}
@@ -121,8 +121,8 @@ func New(s *model.Snapshot, only model.ServiceName, except map[model.ServiceName
 	return x
 }
 
-// Of explains a connection that node n tracks. ok is false if the connection belongs to no indexed Service.
-func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
+// Lookup explains a connection that node n tracks. ok is false if the connection belongs to no indexed Service.
+func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 	f, ok := x.frontends[address{t.To, t.Protocol}]
 	if !ok && slices.Contains(n.Addrs, t.To.Addr()) {
 		any := netip.IPv4Unspecified()
@@ -130,7 +130,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 			any = netip.IPv6Unspecified()
 		}
 		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
-		ok = ok && !f.service.IsShadowed(t.To, t.Protocol) // the index may lack the other Service
+		ok = ok && !f.service.IsNodePortShadowed(t.To, t.Protocol) // the index may lack the other Service
 	}
 	if !ok || t.State == Ended && t.Service != f.service.Name {
 		return Flow{}, false
@@ -138,7 +138,7 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 	flow = Flow{
 		Node: n.Name, Protocol: t.Protocol.String(), Client: t.Client, Service: f.service.Name.String(),
 		Kind:     f.Kind.String(),
-		Frontend: t.To, SeenAs: t.SeenAs.Addr(), State: t.State, LeftSeconds: t.LeftSeconds,
+		Frontend: t.To, SeenAs: t.SeenAs.Addr(), State: t.State, TTLSeconds: t.TTLSeconds,
 	}
 	flow.ClientPod = x.pods[t.Client.Addr()]
 	switch {
@@ -155,26 +155,26 @@ func (x *Index) Of(n *model.Node, t Tracked) (flow Flow, ok bool) {
 		scope = model.Inside
 	}
 	if b := x.backends[t.Backend.Addr()]; b != nil {
-		flow.BackendPod, flow.BackendNode = b.Target, b.NodeName
+		flow.BackendPod, flow.BackendNode = b.Pod, b.NodeName
 	}
 	flow.Reason = x.reason(f, n, scope, t)
-	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend, SeenAs: t.SeenAs,
+	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend, TranslatedClient: t.SeenAs,
 		BackendKey: model.BackendKey{Backend: t.Backend, Protocol: t.Protocol}}
 	return flow, true
 }
 
 // SetEnding adds that minato has ended the connection, or when it will.
-func (f *Flow) SetEnding(e model.Ending, now time.Time) {
+func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
 	f.EndReason, f.BackendPod = e.Reason, cmp.Or(e.Pod, f.BackendPod)
 	if f.State == Ended {
-		f.Reason = fmt.Sprintf("minato ended it %s ago %s", now.Sub(e.At).Round(time.Second), e.Reason.Because())
+		f.Reason = fmt.Sprintf("minato ended it %s ago %s", now.Sub(e.At).Round(time.Second), e.Reason.Description())
 	} else {
-		f.Reason += fmt.Sprintf("; minato ends it in %s %s", max(0, e.At.Sub(now)).Round(time.Second), e.Reason.Because())
+		f.Reason += fmt.Sprintf("; minato ends it in %s %s", max(0, e.At.Sub(now)).Round(time.Second), e.Reason.Description())
 	}
 }
 
 // reason says why the connection goes to its backend.
-func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Tracked) string {
+func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t ConntrackEntry) string {
 	key := selection{f.service, f.Frontend, n.Name, scope}
 	c := x.chosen[key]
 	if c == nil {
@@ -186,9 +186,9 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Tracked) 
 		state = "closed, and"
 	}
 	switch why, left := c.left[t.Backend]; {
-	case len(c.clients) > 0 && !model.Within(c.clients, t.Client.Addr()):
+	case len(c.clients) > 0 && !model.PrefixesContain(c.clients, t.Client.Addr()):
 		return state + " spec.loadBalancerSourceRanges now excludes the client"
-	case c.backends[t.Backend] && t.Direct && scope == model.Outside:
+	case c.backends[t.Backend] && t.DSR && scope == model.Outside:
 		return c.reason + "; direct server return"
 	case c.backends[t.Backend]:
 		return c.reason
@@ -200,12 +200,12 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Tracked) 
 
 func choose(f frontend, n *model.Node, scope model.Scope) *choice {
 	sel := model.Select(f.service, f.Frontend, n, scope)
-	c := &choice{backends: map[netip.AddrPort]bool{}, left: map[netip.AddrPort]model.Reason{},
-		clients: f.service.Clients(f.Frontend, n)}
+	c := &choice{backends: map[netip.AddrPort]bool{}, left: map[netip.AddrPort]model.ExclusionReason{},
+		clients: f.service.AllowedSourceRanges(f.Frontend, n)}
 	for _, b := range sel.Backends {
 		c.backends[b.Addr] = true
 	}
-	for _, l := range sel.LeftOut {
+	for _, l := range sel.Excluded {
 		if l.Reason != model.Duplicate {
 			c.left[l.Backend.Addr] = l.Reason
 		}

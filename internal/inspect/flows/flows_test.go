@@ -26,7 +26,7 @@ func snapshot(t testing.TB) *model.Snapshot {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	objects.Fill(b)
+	objects.Populate(b)
 	return b.Current()
 }
 
@@ -37,12 +37,12 @@ var (
 )
 
 // tracked parses "tcp CLIENT TO BACKEND SEENAS"; a BACKEND of "-" means none.
-func tracked(t testing.TB, s string) flows.Tracked {
+func tracked(t testing.TB, s string) flows.ConntrackEntry {
 	t.Helper()
 	f := strings.Fields(s)
 	at := func(i int) netip.AddrPort { return netip.MustParseAddrPort(f[i]) }
-	x := flows.Tracked{Protocol: map[string]model.Protocol{"tcp": model.TCP, "udp": model.UDP}[f[0]], Client: at(1),
-		To: at(2), State: "established", LeftSeconds: 9}
+	x := flows.ConntrackEntry{Protocol: map[string]model.Protocol{"tcp": model.TCP, "udp": model.UDP}[f[0]], Client: at(1),
+		To: at(2), State: "established", TTLSeconds: 9}
 	x.Backend, x.SeenAs = x.To, x.Client
 	if f[3] != "-" {
 		x.Backend, x.SeenAs = at(3), at(4)
@@ -52,7 +52,7 @@ func tracked(t testing.TB, s string) flows.Tracked {
 
 func TestFlowSaysWhereAConnectionGoesAndWhy(t *testing.T) {
 	s := snapshot(t)
-	all := flows.New(s, model.ServiceName{}, except, pods)
+	all := flows.NewIndex(s, model.ServiceName{}, except, pods)
 	for name, c := range map[string]struct{ node, tracked, want string }{
 		"a pod by ClusterIP": {"node1", "tcp 10.244.1.99:40000 10.96.0.20:80 10.244.2.5:8080 10.244.1.99:40000",
 			"default/client to default/web ClusterIP at default/web-b on node2 seen as 10.244.1.99: inside, policy Cluster, 1 of 2"},
@@ -78,7 +78,7 @@ func TestFlowSaysWhereAConnectionGoesAndWhy(t *testing.T) {
 		"a connection that is of no Service at all": {"node1", "tcp 10.244.1.99:40000 192.0.2.1:80 -", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, ok := all.Of(s.NodeNamed(c.node), tracked(t, c.tracked))
+			f, ok := all.Lookup(s.NodeByName(c.node), tracked(t, c.tracked))
 			got := fmt.Sprintf("%s to %s %s at %s on %s seen as %s: %s", f.ClientPod, f.Service, f.Kind, f.BackendPod,
 				f.BackendNode, f.SeenAs, f.Reason)
 			if ok != (c.want != "") || ok && got != c.want {
@@ -90,12 +90,12 @@ func TestFlowSaysWhereAConnectionGoesAndWhy(t *testing.T) {
 
 func TestOnlyTheServiceThatIsAskedFor(t *testing.T) {
 	s := snapshot(t)
-	x := flows.New(s, model.ServiceName{Namespace: "default", Name: "sticky"}, except, pods)
+	x := flows.NewIndex(s, model.ServiceName{Namespace: "default", Name: "sticky"}, except, pods)
 	for c, want := range map[string]bool{
 		"tcp 10.244.1.99:40000 10.96.0.20:80 10.244.2.5:8080 10.244.1.99:40000": false,
 		"udp 10.244.1.99:40000 10.96.0.21:53 10.244.2.5:53 10.244.1.99:40000":   true,
 	} {
-		if _, ok := x.Of(s.NodeNamed("node1"), tracked(t, c)); ok != want {
+		if _, ok := x.Lookup(s.NodeByName("node1"), tracked(t, c)); ok != want {
 			t.Errorf("%s: %t", c, ok)
 		}
 	}
@@ -105,16 +105,16 @@ func TestOnlyTheServiceThatIsAskedFor(t *testing.T) {
 func lines(t *testing.T, watch bool, all ...string) []string {
 	t.Helper()
 	s := snapshot(t)
-	x := flows.New(s, model.ServiceName{}, except, pods)
+	x := flows.NewIndex(s, model.ServiceName{}, except, pods)
 	var b strings.Builder
-	text := flows.NewText(&b, watch)
+	text := flows.NewTableWriter(&b, watch)
 	if watch {
 		if err := text.Flush(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, c := range all {
-		f, _ := x.Of(s.NodeNamed("node1"), tracked(t, c))
+		f, _ := x.Lookup(s.NodeByName("node1"), tracked(t, c))
 		if watch {
 			f.Event = "new"
 		}
@@ -191,9 +191,9 @@ func TestColumnsHaveRoomForEveryAddress(t *testing.T) {
 // A list can be endless, so Text must not hold back all of it.
 func TestALongListIsPrintedWhileItComes(t *testing.T) {
 	s := snapshot(t)
-	f, _ := flows.New(s, model.ServiceName{}, except, pods).Of(s.NodeNamed("node1"), tracked(t, short))
+	f, _ := flows.NewIndex(s, model.ServiceName{}, except, pods).Lookup(s.NodeByName("node1"), tracked(t, short))
 	var b strings.Builder
-	text := flows.NewText(&b, false)
+	text := flows.NewTableWriter(&b, false)
 	for range 1000 {
 		if err := text.Print(f); err != nil {
 			t.Fatal(err)
@@ -207,10 +207,10 @@ func TestALongListIsPrintedWhileItComes(t *testing.T) {
 // A node tracks hundreds of thousands of connections, so explaining one must be cheap.
 func BenchmarkOf(b *testing.B) {
 	s := snapshot(b)
-	x := flows.New(s, model.ServiceName{}, except, pods)
-	n, c := s.NodeNamed("node1"), tracked(b, "tcp 10.244.1.99:40000 10.96.0.20:80 10.244.2.5:8080 10.244.1.99:40000")
+	x := flows.NewIndex(s, model.ServiceName{}, except, pods)
+	n, c := s.NodeByName("node1"), tracked(b, "tcp 10.244.1.99:40000 10.96.0.20:80 10.244.2.5:8080 10.244.1.99:40000")
 	b.ReportAllocs()
 	for b.Loop() {
-		x.Of(n, c)
+		x.Lookup(n, c)
 	}
 }

@@ -29,9 +29,9 @@ var usual = [nColumns]int{8, 5, 46, 36, 46, 11, 6}
 // list may have hundreds of thousands of rows.
 const heldRows = 256
 
-// Text prints flows as a table. In a list, it holds back the first rows to find the widths of the columns. In a watch,
-// it prints each row at once, and a wider cell widens its column from there on. Only one goroutine may use it.
-type Text struct {
+// TableWriter prints flows as a table. In a list, it holds back the first rows to find the widths of the columns. In a
+// watch, it prints each row at once, and a wider cell widens its column from there on. Only one goroutine may use it.
+type TableWriter struct {
 	w      io.Writer
 	watch  bool
 	widths [nColumns]int
@@ -39,9 +39,9 @@ type Text struct {
 	begun  bool // the header has been printed
 }
 
-// NewText makes a Text that writes to w.
-func NewText(w io.Writer, watch bool) *Text {
-	t := &Text{w: w, watch: watch}
+// NewTableWriter makes a Text that writes to w.
+func NewTableWriter(w io.Writer, watch bool) *TableWriter {
+	t := &TableWriter{w: w, watch: watch}
 	t.widen(headed)
 	if watch {
 		t.widths = usual
@@ -50,7 +50,7 @@ func NewText(w io.Writer, watch bool) *Text {
 }
 
 // Print prints the flow, or holds it back until Flush.
-func (t *Text) Print(f Flow) error {
+func (t *TableWriter) Print(f Flow) error {
 	r := f.row()
 	t.widen(r)
 	if !t.begun {
@@ -63,11 +63,11 @@ func (t *Text) Print(f Flow) error {
 	return t.line(r)
 }
 
-// Empty reports whether there were no flows at all.
-func (t *Text) Empty() bool { return !t.begun && len(t.held) == 0 }
+// IsEmpty reports whether there were no flows at all.
+func (t *TableWriter) IsEmpty() bool { return !t.begun && len(t.held) == 0 }
 
 // Flush prints all rows that are held back, and the header before the first row. A watch calls Flush at its start.
-func (t *Text) Flush() error {
+func (t *TableWriter) Flush() error {
 	if !t.begun {
 		t.begun = true
 		if err := t.line(headed); err != nil {
@@ -83,14 +83,14 @@ func (t *Text) Flush() error {
 	return nil
 }
 
-func (t *Text) widen(r row) {
+func (t *TableWriter) widen(r row) {
 	for i, c := range r.cells {
 		t.widths[i] = max(t.widths[i], len(c))
 	}
 }
 
 // line prints a row. LEFT is a number, so it is aligned to the right.
-func (t *Text) line(r row) error {
+func (t *TableWriter) line(r row) error {
 	var b strings.Builder
 	if t.watch {
 		fmt.Fprintf(&b, "%-4s", r.event)
@@ -113,7 +113,7 @@ func (f Flow) row() row {
 	}
 	return row{f.Event, [nColumns]string{f.Node, f.Protocol, with(f.Client, f.ClientPod),
 		strings.TrimSpace(f.Service + " " + with(f.Frontend, "")),
-		with(f.Backend, f.BackendPod), cmp.Or(f.State, "-"), fmt.Sprintf("%ds", f.LeftSeconds)}, reason}
+		with(f.Backend, f.BackendPod), cmp.Or(f.State, "-"), fmt.Sprintf("%ds", f.TTLSeconds)}, reason}
 }
 
 func with(a netip.AddrPort, pod string) string {

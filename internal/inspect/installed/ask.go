@@ -31,8 +31,8 @@ func (e notFound) Error() string { return string(e) }
 // watch, also within it.
 func (c *Cluster) open(ctx context.Context, p Pod, path string, v url.Values, timeout time.Duration) (io.ReadCloser,
 	error) {
-	if p.NotRunning != "" {
-		return nil, errors.New("its container is not running: " + p.NotRunning)
+	if p.NotRunningReason != "" {
+		return nil, errors.New("its container is not running: " + p.NotRunningReason)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	a := &answer{ctx: ctx, cancel: cancel, timeout: timeout, watch: v.Has("watch"),

@@ -19,7 +19,7 @@ import (
 )
 
 // findings collects the results of checks.
-type findings []checklist.Finding
+type findings []checklist.Result
 
 // add records one finding for each line, and reports whether there is one.
 func (f *findings) add(check string, level checklist.Level, do string, lines ...string) bool {
@@ -28,9 +28,9 @@ func (f *findings) add(check string, level checklist.Level, do string, lines ...
 		lines = append(lines[:most-1:most-1], fmt.Sprintf("and %d more", len(lines)-most+1))
 	}
 	for i, line := range lines {
-		*f = append(*f, checklist.Finding{Check: check, Level: level, Found: line})
+		*f = append(*f, checklist.Result{Check: check, Level: level, Message: line})
 		if i == len(lines)-1 {
-			(*f)[len(*f)-1].Do = do
+			(*f)[len(*f)-1].Fix = do
 		}
 	}
 	return len(lines) > 0
@@ -44,7 +44,7 @@ func (f *findings) check(check, well string, level checklist.Level, do string, l
 }
 
 // Doctor checks the installation, and the nodes on which it runs. Each finding says what to do.
-func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
+func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	s, err := c.Status(ctx, "")
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
 	f.checkSpread(s)
 	var proxies []Pod
 	for _, p := range s.Pods {
-		if p.Report.Does(report.Proxy) {
+		if p.Report.Serves(report.ComponentProxy) {
 			proxies = append(proxies, p.Pod)
 		}
 	}
@@ -72,7 +72,7 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Finding, error) {
 
 // checkServed says who serves each job, and what the installation lacks.
 func (f *findings) checkServed(s Status) {
-	for _, j := range s.Jobs {
+	for _, j := range s.Components {
 		for _, outage := range j.Outages {
 			f.add("jobs", checklist.Fail, outage.Advice, j.Name+": "+outage.Text)
 		}
@@ -109,7 +109,7 @@ func (f *findings) checkPods(s Status) {
 		}
 		images.add(p.Image, p.Name)
 	}
-	f.check("pods", "no fault in "+plural.Of(len(s.Pods), "pod"), checklist.Fail,
+	f.check("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
 		"see `kubectl describe pod "+example+"` and `kubectl logs "+example+"`", broken.lines()...)
 	f.add("pods", checklist.Warn, "", warned.lines()...)
 	switch versions := s.versions(); {
@@ -137,7 +137,7 @@ func (f *findings) checkJobs(s Status) {
 		if isAgent(p.Pod) && p.Report != nil && p.Report.Serving {
 			agents++
 		}
-		if p.Workload == DNS {
+		if p.Workload == WorkloadDNS {
 			if dns++; p.servesDNS {
 				servingDNS++
 			}
@@ -148,7 +148,7 @@ func (f *findings) checkJobs(s Status) {
 	}
 	switch sending := senders(s.Pods); {
 	case len(sending) > 0:
-		f.check("heartbeats", "all are received, among "+plural.Of(len(sending), "agent"), checklist.Warn,
+		f.check("heartbeats", "all are received, among "+plural.Count(len(sending), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
 				model.HeartbeatPort), unheard(s.Pods)...)
 	case agents > 1 && agents <= model.MaxHeartbeatNodes:
@@ -166,7 +166,7 @@ func (f *findings) checkJobs(s Status) {
 			"`minato explain ADDRESS:PORT --from lan` says what to change", append(unannounced, s.duplicates...)...)
 	}
 	if len(s.Sessions) > 0 {
-		f.check("bgp", plural.Of(len(s.Sessions), "session")+" up", checklist.Warn,
+		f.check("bgp", plural.Count(len(s.Sessions), "session")+" up", checklist.Warn,
 			"compare the BGPPeer with the router's configuration; `minato status` shows all sessions",
 			report.SessionWarnings(s.Sessions)...)
 	}
@@ -184,7 +184,7 @@ func (f *findings) checkSpread(s Status) {
 		if !p.Ready || p.Terminating {
 			continue
 		}
-		if nodes[p.Node] = true; p.Workload == DNS || p.Workload == Ingress {
+		if nodes[p.Node] = true; p.Workload == WorkloadDNS || p.Workload == WorkloadIngress {
 			name := p.Workload
 			if p.Class != "" {
 				name += " for class " + p.Class
@@ -239,20 +239,20 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 		if err := cmp.Or(errs[i], machineErrs[i]); err != nil {
 			failed.add(err.Error(), name)
 		}
-		if len(m.KubeProxy) > 0 {
+		if len(m.KubeProxyRules) > 0 {
 			leftovers.add("kube-proxy has rules too, which may translate connections first", name)
 		}
-		for _, sysctl := range m.NotForwarded {
+		for _, sysctl := range m.DisabledForwardingSysctls {
 			unforwarded.add(sysctl+" is 0", name)
 		}
 		for _, chain := range m.ClosedChains {
 			closed.add("the nftables chain "+chain+" drops forwarded packets unless a rule accepts them", name)
 		}
-		for _, link := range m.StrictLinks {
+		for _, link := range m.StrictRPFilterInterfaces {
 			strict.add(link+" has a strict rp_filter and no default route, so its load balancers drop clients from other "+
 				"subnets", name)
 		}
-		if m.MaxTracked > 0 && m.Tracked >= m.MaxTracked/10*9 {
+		if m.ConntrackMax > 0 && m.ConntrackCount >= m.ConntrackMax/10*9 {
 			full.add("the table is at least 90 % full; a full one drops new connections", name)
 		}
 	}
@@ -264,7 +264,7 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 	if checked == 0 {
 		return
 	}
-	on := " on " + plural.Of(checked, "node")
+	on := " on " + plural.Count(checked, "node")
 	f.check("kernel", "the rules are as expected"+on, checklist.Fail,
 		"differences are repaired within seconds; if they persist, see `minato diff`", different.lines()...)
 	f.check("kube-proxy", "no leftover rules"+on, checklist.Warn,

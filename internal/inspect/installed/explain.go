@@ -15,17 +15,18 @@ import (
 	"minato/internal/model"
 )
 
-// Agents is what the agents of a cluster add to its explanations. The zero value adds nothing.
-type Agents struct {
-	// Proxy says that minato is the proxy of the cluster. If no agent can be asked, it is enough that there is one.
-	Proxy bool
+// AgentNotes is what the agents of a cluster add to its explanations. The zero value adds nothing.
+type AgentNotes struct {
+	// IsServiceProxy says that minato is the proxy of the cluster. If no agent can be asked, it is enough that there is
+	// one.
+	IsServiceProxy bool
 
 	notes     []string
 	unchecked string // why no agent was asked
 }
 
 // Annotate adds the lines about the agents to an explanation that passes the proxy of a node.
-func (a Agents) Annotate(r *explain.Result) {
+func (a AgentNotes) Annotate(r *explain.Result) {
 	if r.Policy == "" {
 		return
 	}
@@ -36,58 +37,63 @@ func (a Agents) Annotate(r *explain.Result) {
 }
 
 // Attach adds to a World what only the pods of minato know. It asks one agent now, for the heartbeats and the settings
-// of the proxy. The explain.Nodes that it adds asks a node for each call, until ctx ends. Attach cannot fail: without
-// an answer, the World stays as it is.
-func (c *Cluster) Attach(ctx context.Context, w *explain.World) Agents {
+// of the proxy. The explain.NodeSource that it adds asks a node for each call, until ctx ends. Attach cannot fail:
+// without an answer, the World stays as it is.
+func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	pods, _, err := c.find(ctx, "")
 	if errors.Is(err, ErrNotInstalled) {
-		return Agents{}
+		return AgentNotes{}
 	} else if err != nil {
-		return Agents{unchecked: err.Error()}
+		return AgentNotes{unchecked: err.Error()}
 	}
-	if i := slices.IndexFunc(pods, func(p Pod) bool { return p.Workload == Ingress && p.Class == "minato" }); i >= 0 {
-		w.Front, w.FrontInPods = model.ServiceName{Namespace: pods[i].Namespace, Name: model.IngressService.Name}, true
+	if i := slices.IndexFunc(pods, func(p Pod) bool {
+		return p.Workload == WorkloadIngress && p.Class == "minato"
+	}); i >= 0 {
+		w.ProxyService, w.ProxiesInPods = model.ServiceName{
+			Namespace: pods[i].Namespace,
+			Name:      model.IngressService.Name,
+		}, true
 	}
 	p, r, err := c.withJob(ctx, where(pods, isAgent), "")
 	if errors.Is(err, errNoJob) {
-		return Agents{}
+		return AgentNotes{}
 	} else if err != nil {
-		return Agents{Proxy: true, unchecked: err.Error()}
+		return AgentNotes{IsServiceProxy: true, unchecked: err.Error()}
 	}
-	var a Agents
+	var a AgentNotes
 	n := &nodeReader{Cluster: c, ctx: ctx, nodes: map[string]node{}, failed: map[string]error{},
 		reports: map[string]*report.Pod{p.Node: r}}
 	for _, one := range nodesOf(pods) {
 		n.nodes[one.name] = one
 	}
 	if r.SendsHeartbeats {
-		peers := report.Peers(r.Heartbeats)
-		silent := model.SilentNodes(p.Node, peers)
-		w.Snapshot = w.Snapshot.WithPeers(peers).WithSilent(silent, model.Empty())
+		peers := report.PeersFromHeartbeats(r.Heartbeats)
+		silent := model.DeadNodes(p.Node, peers)
+		w.Snapshot = w.Snapshot.WithPeers(peers).WithDeadNodes(silent, model.EmptySnapshot())
 		for _, name := range silent {
 			n.failed[name] = errors.New("no heartbeats come from the node") // so it would only time out
 		}
 		a.notes = append(a.notes, heartbeatNote(p.Node, r.Heartbeats))
 	}
-	if r.Does(report.Ingress) {
-		w.Front, w.FrontInPods = model.IngressService, false
+	if r.Serves(report.ComponentIngress) {
+		w.ProxyService, w.ProxiesInPods = model.IngressService, false
 	}
-	if r.Does(report.LoadBalancer) {
+	if r.Serves(report.ComponentLoadBalancer) {
 		w.Nodes, n.announces, w.AgentsAnnounce = n, true, true
 		l, _ := ask[*report.Pools](ctx, c, p, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
 		if l != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
 			w.Snapshot = withPools(w.Snapshot, l)
 		}
 	}
-	if a.Proxy = r.Does(report.Proxy); !a.Proxy {
+	if a.IsServiceProxy = r.Serves(report.ComponentProxy); !a.IsServiceProxy {
 		return a
 	}
 	w.Nodes, n.forwards, w.IPTables = n, true, false
-	if m, err := c.machine(ctx, node{p.Node, []Pod{p}}); err == nil && len(m.KubeProxy) > 0 {
+	if m, err := c.machine(ctx, node{p.Node, []Pod{p}}); err == nil && len(m.KubeProxyRules) > 0 {
 		a.notes = append(a.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", p.Node))
 	} else if err == nil {
-		w.Proxy = &m.Proxy
+		w.ProxySettings = &m.Proxy
 	}
 	return a
 }
@@ -95,9 +101,9 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) Agents {
 // withPools puts the configuration of an agent into a snapshot. The nodes of a snapshot have only the labels that its
 // own configuration selects by.
 func withPools(s *model.Snapshot, p *report.Pools) *model.Snapshot {
-	with := s.With(func(e *model.Edit) {
+	with := s.Edit(func(e *model.Editor) {
 		for name, labels := range p.NodeLabels {
-			if n := s.NodeNamed(name); n != nil {
+			if n := s.NodeByName(name); n != nil {
 				labelled := *n
 				labelled.Labels = labels
 				e.SetNode(&labelled)
@@ -113,7 +119,7 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 	for _, h := range heartbeats {
 		switch {
 		case h.Node == self:
-		case h.State == report.Silent || h.State == report.Stopped:
+		case h.State == report.HeartbeatDead || h.State == report.HeartbeatStopped:
 			unheard = append(unheard, h.Node)
 		default:
 			heard = append(heard, h.Node)
@@ -129,7 +135,7 @@ func heartbeatNote(self string, heartbeats []report.Heartbeat) string {
 // nodeReader asks the agents of single nodes. A node that has failed once is not asked again, so that it costs one
 // timeout at most.
 type nodeReader struct {
-	explain.Unseen
+	explain.NopSource
 	*Cluster
 	ctx                 context.Context
 	nodes               map[string]node
@@ -157,9 +163,11 @@ func parameters(at netip.AddrPort, p model.Protocol) url.Values {
 	return url.Values{"address": {at.String()}, "protocol": {fmt.Sprint(uint8(p))}}
 }
 
-func (n *nodeReader) Held(node string, f explain.Frontend, client netip.Addr) (held explain.Held, err error) {
+func (n *nodeReader) KernelState(
+	node string, f explain.Frontend, client netip.Addr,
+) (held explain.KernelState, err error) {
 	if !n.forwards {
-		return held, explain.ErrUnseen
+		return held, explain.ErrNotVisible
 	}
 	v := parameters(f.Addr, f.Protocol)
 	v.Set("service", f.Service.String())
@@ -169,25 +177,25 @@ func (n *nodeReader) Held(node string, f explain.Frontend, client netip.Addr) (h
 		v.Set("client", client.String())
 	}
 	err = n.read(node, func(p Pod) (err error) {
-		held, err = ask[explain.Held](n.ctx, n.Cluster, p, "/inspect/"+report.InspectKernel, v, n.Timeout)
+		held, err = ask[explain.KernelState](n.ctx, n.Cluster, p, "/inspect/"+report.InspectKernel, v, n.Timeout)
 		return err
 	})
 	return held, err
 }
 
-func (n *nodeReader) Direct(node string, f explain.Frontend) (explain.Direct, error) {
+func (n *nodeReader) DSR(node string, f explain.Frontend) (explain.DSR, error) {
 	if !n.forwards || !n.announces {
-		return explain.Direct{Fallback: "its agent does not run both of the components proxy and loadbalancer"}, nil
+		return explain.DSR{FallbackReason: "its agent does not run both of the components proxy and loadbalancer"}, nil
 	}
-	held, err := n.Held(node, f, netip.Addr{})
-	return *cmp.Or(held.Direct, &explain.Direct{Fallback: "its agent is too old"}), err
+	held, err := n.KernelState(node, f, netip.Addr{})
+	return *cmp.Or(held.Direct, &explain.DSR{FallbackReason: "its agent is too old"}), err
 }
 
-func (n *nodeReader) SeesSockets() (ofNodes, ofPods bool) { return n.forwards, false }
+func (n *nodeReader) CanReadSockets() (ofNodes, ofPods bool) { return n.forwards, false }
 
-func (n *nodeReader) Listens(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {
+func (n *nodeReader) IsListening(node string, at netip.AddrPort, protocol model.Protocol) (yes bool, err error) {
 	if !n.forwards {
-		return false, explain.ErrUnseen
+		return false, explain.ErrNotVisible
 	}
 	if protocol == model.SCTP {
 		return false, errors.New("sockets of SCTP cannot be listed")
@@ -199,8 +207,8 @@ func (n *nodeReader) Listens(node string, at netip.AddrPort, protocol model.Prot
 	return yes, err
 }
 
-// Unannounced returns nothing for a node that does not answer. The line about its kernel says that.
-func (n *nodeReader) Unannounced(node string, addr netip.Addr) (why string) {
+// UnannouncedReason returns nothing for a node that does not answer. The line about its kernel says that.
+func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (why string) {
 	if !n.announces {
 		return ""
 	}

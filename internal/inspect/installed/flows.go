@@ -146,10 +146,10 @@ func (l *flowList) copy(body io.Reader, clients map[netip.Addr]string) error {
 			l.write(func() error { l.none = f.Reason; return nil })
 			return nil
 		case printer.EventMissed:
-			l.write(func() error { return l.out.Missed(f.Node) })
+			l.write(func() error { return l.out.WriteMissed(f.Node) })
 		default:
 			f.ClientPod = clients[f.Client.Addr()]
-			l.write(func() error { return l.out.Flow(f) })
+			l.write(func() error { return l.out.WriteFlow(f) })
 		}
 	}
 }

@@ -36,8 +36,8 @@ import (
 type Cluster struct {
 	// Timeout is how long a pod may take to answer. Commands that read a whole kernel wait four times as long.
 	Timeout time.Duration
-	// Survey reads who serves the jobs, also among other programs. If it is nil, only minato's pods are judged.
-	Survey func(context.Context, kubernetes.Interface) (report.Overview, error)
+	// ReadOverview reads who serves the jobs, also among other programs. If it is nil, only minato's pods are judged.
+	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)
 
 	rest      *rest.Config
 	api       kubernetes.Interface
@@ -60,7 +60,7 @@ func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.QPS = -1 // the number of requests at a time is limited instead
-	api, err := kube.CommandClient(cfg)
+	api, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -82,25 +82,25 @@ func (c *Cluster) Close() { c.pods.CloseIdleConnections() }
 
 // The workloads. Their pods have the label nameLabel with "minato-" before this name, and a container of this name.
 const (
-	Agent      = "agent"
-	DNS        = "dns"
-	Ingress    = "ingress"
-	Controller = "controller"
+	WorkloadAgent      = "agent"
+	WorkloadDNS        = "dns"
+	WorkloadIngress    = "ingress"
+	WorkloadController = "controller"
 
 	nameLabel = "app.kubernetes.io/name"
 )
 
 // Pod is a pod of minato, as the API describes it.
 type Pod struct {
-	Namespace   string `json:"namespace"`
-	Name        string `json:"name"`
-	Node        string `json:"node"`
-	Workload    string `json:"workload"`
-	Class       string `json:"class,omitempty"` // of an Ingress pod
-	Image       string `json:"image"`
-	Ready       bool   `json:"ready"`
-	Terminating bool   `json:"terminating,omitempty"`
-	NotRunning  string `json:"notRunning,omitempty"` // why its container does not run, such as ImagePullBackOff
+	Namespace        string `json:"namespace"`
+	Name             string `json:"name"`
+	Node             string `json:"node"`
+	Workload         string `json:"workload"`
+	Class            string `json:"class,omitempty"` // of an Ingress pod
+	Image            string `json:"image"`
+	Ready            bool   `json:"ready"`
+	Terminating      bool   `json:"terminating,omitempty"`
+	NotRunningReason string `json:"notRunning,omitempty"` // why its container does not run, such as ImagePullBackOff
 
 	created     time.Time
 	hostNetwork bool
@@ -189,34 +189,34 @@ func (c *Cluster) list(ctx context.Context, namespace string) (all []Pod, err er
 func convert(o *corev1.Pod) (Pod, bool) {
 	workload, named := strings.CutPrefix(o.Labels[nameLabel], "minato-")
 	i := slices.IndexFunc(o.Spec.Containers, func(c corev1.Container) bool { return c.Name == workload })
-	if !named || i < 0 || kube.PodEnded(o) {
+	if !named || i < 0 || kube.IsPodFinished(o) {
 		return Pod{}, false
 	}
 	p := Pod{Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, Workload: workload,
 		Class: o.Labels["minato.io/class"], Image: o.Spec.Containers[i].Image, Terminating: o.DeletionTimestamp != nil,
-		NotRunning: string(corev1.PodPending), created: o.CreationTimestamp.Time, hostNetwork: o.Spec.HostNetwork,
-		servesDNS: o.Labels[model.DNSLabel] == model.DNSValue}
+		NotRunningReason: string(corev1.PodPending), created: o.CreationTimestamp.Time, hostNetwork: o.Spec.HostNetwork,
+		servesDNS: o.Labels[model.DNSLabel] == model.DNSLabelValue}
 	for _, c := range o.Status.Conditions {
 		p.Ready = p.Ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			p.NotRunning = cmp.Or(c.Message, c.Reason, p.NotRunning)
+			p.NotRunningReason = cmp.Or(c.Message, c.Reason, p.NotRunningReason)
 		}
 	}
 	for _, c := range o.Status.ContainerStatuses {
 		switch s := c.State; {
 		case c.Name != workload:
 		case s.Running != nil:
-			p.NotRunning = ""
+			p.NotRunningReason = ""
 		case s.Waiting != nil:
-			p.NotRunning = cmp.Or(s.Waiting.Reason, p.NotRunning)
+			p.NotRunningReason = cmp.Or(s.Waiting.Reason, p.NotRunningReason)
 		case s.Terminated != nil:
-			p.NotRunning = fmt.Sprintf("%s, exit code %d", s.Terminated.Reason, s.Terminated.ExitCode)
+			p.NotRunningReason = fmt.Sprintf("%s, exit code %d", s.Terminated.Reason, s.Terminated.ExitCode)
 		}
 	}
 	return p, true
 }
 
-func isAgent(p Pod) bool { return p.Workload == Agent }
+func isAgent(p Pod) bool { return p.Workload == WorkloadAgent }
 
 // where returns the elements that keep accepts.
 func where[T any](all []T, keep func(T) bool) []T {

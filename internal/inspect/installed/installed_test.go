@@ -34,11 +34,11 @@ import (
 
 func TestPodsCountOnlyInTheNamespacesOfAnInstallation(t *testing.T) {
 	tenant := func() *corev1.Pod { // may not use the host's network
-		p := podapi.Pod(Agent, "tenant", "fake", "node1")
+		p := podapi.Pod(WorkloadAgent, "tenant", "fake", "node1")
 		p.Spec.HostNetwork = false
 		return p
 	}
-	agent := func(namespace string) *corev1.Pod { return podapi.Pod(Agent, namespace, "a", "node1") }
+	agent := func(namespace string) *corev1.Pod { return podapi.Pod(WorkloadAgent, namespace, "a", "node1") }
 	evicted := agent("minato-system")
 	evicted.Status.Phase = corev1.PodFailed
 	for name, tt := range map[string]struct {
@@ -46,10 +46,10 @@ func TestPodsCountOnlyInTheNamespacesOfAnInstallation(t *testing.T) {
 		flag, want string
 		denied     []string
 	}{
-		"the chart": {pods: []*corev1.Pod{agent("minato-system"), podapi.Pod(DNS, "kube-system", "d", "node1"),
+		"the chart": {pods: []*corev1.Pod{agent("minato-system"), podapi.Pod(WorkloadDNS, "kube-system", "d", "node1"),
 			agent("tenant")}, want: "minato-system kube-system"},
 		"the plain manifests": {pods: []*corev1.Pod{agent("kube-system")}, want: "kube-system"},
-		"another namespace": {pods: []*corev1.Pod{agent("net"), podapi.Pod(Ingress, "net", "i", "node1"), tenant()},
+		"another namespace": {pods: []*corev1.Pod{agent("net"), podapi.Pod(WorkloadIngress, "net", "i", "node1"), tenant()},
 			want: "net net"},
 		"two other namespaces": {pods: []*corev1.Pod{agent("a"), agent("b")},
 			want: "the namespaces a, b all have agents; choose one with --agent-namespace"},
@@ -89,7 +89,7 @@ func TestStatusNamesTheFaultOfEachPod(t *testing.T) {
 	now := time.Unix(1000, 0) // the clock of the pods is not that of the user
 	behind := func(seconds time.Duration) report.Pod {
 		r := proxy
-		r.Time, r.Components = now, []report.Component{{Behind: 1,
+		r.Time, r.Components = now, []report.ComponentStatus{{RevisionsBehind: 1,
 			Entry: status.Entry{Component: "nftables", BehindSince: now.Add(-seconds * time.Second)}}}
 		return r
 	}
@@ -97,14 +97,14 @@ func TestStatusNamesTheFaultOfEachPod(t *testing.T) {
 	w.agent("node2", reporting(behind(30), nil))
 	w.agent("node3", released)
 	w.agent("node4", crashing)
-	w.agent("node5", reporting(report.Pod{Version: "v3", Jobs: proxy.Jobs,
-		Problems: []report.Problem{{Part: "not ready", Error: "no Node"}}}, nil))
-	pulling := podapi.Pod(DNS, "kube-system", "dns", "node1")
+	w.agent("node5", reporting(report.Pod{Version: "v3", EnabledComponents: proxy.EnabledComponents,
+		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
+	pulling := podapi.Pod(WorkloadDNS, "kube-system", "dns", "node1")
 	pulling.Status.ContainerStatuses[0].State = corev1.ContainerState{
 		Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
 	w.Add(pulling, nil)
-	w.Add(podapi.Pod(Ingress, "minato-system", "ingress", "node1"),
-		reporting(report.Pod{Version: "v2", Jobs: []string{"ingress"}, Serving: true}, nil))
+	w.Add(podapi.Pod(WorkloadIngress, "minato-system", "ingress", "node1"),
+		reporting(report.Pod{Version: "v2", EnabledComponents: []string{"ingress"}, Serving: true}, nil))
 	s := w.status()
 	expectText(t, s.text(), `minato v2 and v3, 7 pods, agents on 5 nodes
 
@@ -135,7 +135,7 @@ func TestStatusTakesTheWordOfTheNodeThatAnnounces(t *testing.T) {
 			Node: node, Announced: announced, Reason: reason}
 	}
 	balancer := func(leader bool, hears string, all ...report.Address) podapi.Process {
-		return reporting(report.Pod{Version: "v2", Jobs: []string{"loadbalancer"}, Serving: true, Leader: leader,
+		return reporting(report.Pod{Version: "v2", EnabledComponents: []string{"loadbalancer"}, Serving: true, Leader: leader,
 			Addresses: all, SendsHeartbeats: true, Heartbeats: []report.Heartbeat{{Node: hears, State: "heard"}}}, nil)
 	}
 	w.agent("node1", balancer(true, "node2", address(1, "node2", false, ""), address(2, "node2", false, ""),
@@ -163,7 +163,7 @@ func TestNodesThatFailReduceTheAnswer(t *testing.T) {
 	w.agent("node2", reporting(proxy, map[string]string{"/diff": `["missing: x"]`, "/show/nftables": "rules\n",
 		"/flows": flow + `{"event":"end of list"}`}))
 	w.agent("node3", reporting(proxy, map[string]string{"/diff": "null", "/flows": "", "/show/nftables": "rules\n"}))
-	c, q := w.open(""), controlsocket.Query{Output: controlsocket.Text}
+	c, q := w.open(""), controlsocket.Query{Output: controlsocket.OutputText}
 	const old = "not checked: node1: this release of minato is too old to be queried; upgrade it"
 
 	var out bytes.Buffer
@@ -251,8 +251,8 @@ func TestAMissingRightIsNamedOnceAndNotTriedForEachPod(t *testing.T) {
 	for i := range 500 {
 		w.agent(fmt.Sprintf("n%03d", i), nil)
 	}
-	w.Add(podapi.Pod(DNS, "kube-system", "dns", "n000"),
-		reporting(report.Pod{Version: "v2", Jobs: []string{"dns"}, Serving: true, Leader: true}, nil))
+	w.Add(podapi.Pod(WorkloadDNS, "kube-system", "dns", "n000"),
+		reporting(report.Pod{Version: "v2", EnabledComponents: []string{"dns"}, Serving: true, Leader: true}, nil))
 	w.Deny("pods/exec minato-system")
 	const right = "this account lacks the permission `create pods/exec` in namespace minato-system"
 	s := w.status()
@@ -264,7 +264,7 @@ func TestAMissingRightIsNamedOnceAndNotTriedForEachPod(t *testing.T) {
 		t.Errorf("%d requests for pods/exec, want at most %d", w.Execs(), most)
 	}
 
-	world, r := explain.World{Snapshot: model.Empty()}, explain.Result{Policy: "Cluster"}
+	world, r := explain.World{Snapshot: model.EmptySnapshot()}, explain.Result{Policy: "Cluster"}
 	w.open("").Attach(t.Context(), &world).Annotate(&r)
 	if world.Nodes != nil || len(r.NotChecked) != 1 || !strings.HasSuffix(r.NotChecked[0].Text, right) {
 		t.Errorf("explain has not checked %q", r.NotChecked)
@@ -286,8 +286,8 @@ func TestDoctorFindsWhatIsWrongWithTheNodes(t *testing.T) {
 	}
 	var got strings.Builder
 	for _, f := range found {
-		fmt.Fprintln(&got, f.Level, f.Check+":", f.Found)
-		if (f.Level == checklist.OK) != (f.Do == "") {
+		fmt.Fprintln(&got, f.Level, f.Check+":", f.Message)
+		if (f.Level == checklist.OK) != (f.Fix == "") {
 			t.Errorf("%+v: exactly the faults need advice", f)
 		}
 	}
@@ -314,7 +314,7 @@ func TestDoctorWarnsOfReplicasOnOneOfSeveralNodes(t *testing.T) {
 			w.agent(node, reporting(proxy, nil))
 		}
 		for n, node := range strings.Fields(c.replicas) {
-			w.Add(podapi.Pod(DNS, "kube-system", fmt.Sprint("dns-", n), node), reporting(report.Pod{Serving: true}, nil))
+			w.Add(podapi.Pod(WorkloadDNS, "kube-system", fmt.Sprint("dns-", n), node), reporting(report.Pod{Serving: true}, nil))
 		}
 		found, err := w.open("").Doctor(t.Context())
 		if err != nil || strings.Contains(fmt.Sprint(found), "kubectl delete pod -n kube-system dns-") != c.warns {
@@ -329,7 +329,7 @@ func TestWithoutMinatoExplainStaysAsItIs(t *testing.T) {
 		t.Error(err)
 	}
 	world := explain.World{}
-	if a := w.open("").Attach(t.Context(), &world); !reflect.DeepEqual(a, Agents{}) ||
+	if a := w.open("").Attach(t.Context(), &world); !reflect.DeepEqual(a, AgentNotes{}) ||
 		!reflect.DeepEqual(world, explain.World{}) {
 		t.Errorf("%+v, %+v", a, world)
 	}
@@ -339,7 +339,7 @@ func TestPromisesOfJSON(t *testing.T) {
 	today := promises.Set{}
 	today.AddJSON("status on a cluster", reflect.TypeFor[Status]())
 	today.AddJSON("an agent's machine", reflect.TypeFor[report.Machine]())
-	today.AddJSON("an agent's kernel", reflect.TypeFor[explain.Held]())
+	today.AddJSON("an agent's kernel", reflect.TypeFor[explain.KernelState]())
 	promises.Keep(t, "json-installed", today)
 }
 
@@ -352,7 +352,9 @@ func TestStatusFailsIfItCannotFindOutWhoServesUnlessThatIsForbidden(t *testing.T
 		w := newWorld(t)
 		w.agent("node1", reporting(proxy, nil))
 		c := w.open("")
-		c.Survey = func(context.Context, kubernetes.Interface) (report.Overview, error) { return report.Overview{}, err }
+		c.ReadOverview = func(context.Context, kubernetes.Interface) (report.Overview, error) {
+			return report.Overview{}, err
+		}
 		s, failure := c.Status(t.Context(), "")
 		if failure != nil || s.Healthy != apierrors.IsForbidden(err) || !strings.Contains(s.text(), words) {
 			t.Errorf("after %v, the cluster is healthy: %t, %v\n%s", err, s.Healthy, failure, s.text())

@@ -11,17 +11,17 @@ import (
 )
 
 // joinSessions lists each BGP session once. During an update, a node has two agents, of which one has the session.
-func joinSessions(pods []PodStatus) (all []status.Session) {
+func joinSessions(pods []PodStatus) (all []status.BGPSession) {
 	for _, p := range pods {
 		if p.Report != nil {
 			all = append(all, p.Report.Sessions...)
 		}
 	}
-	down := func(s status.Session) int { return map[bool]int{false: 1}[s.Up] }
-	slices.SortStableFunc(all, func(a, b status.Session) int {
+	down := func(s status.BGPSession) int { return map[bool]int{false: 1}[s.Up] }
+	slices.SortStableFunc(all, func(a, b status.BGPSession) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Peer, b.Peer), down(a)-down(b))
 	})
-	return slices.CompactFunc(all, func(a, b status.Session) bool { return a.Node == b.Node && a.Peer == b.Peer })
+	return slices.CompactFunc(all, func(a, b status.BGPSession) bool { return a.Node == b.Node && a.Peer == b.Peer })
 }
 
 // sessionStates says whether the session of a node with a peer is up, if its agent has reported it.
@@ -30,7 +30,7 @@ type sessionStates struct {
 	anyUp bool
 }
 
-func statesOf(all []status.Session) sessionStates {
+func statesOf(all []status.BGPSession) sessionStates {
 	states := sessionStates{up: map[[2]string]bool{}}
 	for _, s := range all {
 		states.up[[2]string{s.Node, s.Peer}], states.anyUp = s.Up, states.anyUp || s.Up
@@ -39,7 +39,7 @@ func statesOf(all []status.Session) sessionStates {
 }
 
 // judge corrects the leader's plan for an address by the sessions.
-func (states sessionStates) judge(plan report.Routing) *report.Routing {
+func (states sessionStates) judge(plan report.BGPRouting) *report.BGPRouting {
 	plan.Entries = slices.Clone(plan.Entries)
 	unknown := false
 	for i, e := range plan.Entries {
@@ -50,7 +50,7 @@ func (states sessionStates) judge(plan report.Routing) *report.Routing {
 		}
 		plan.Entries[i].Down = allDown
 	}
-	switch plan.Advertised = plan.Advertised || plan.More > 0 && states.anyUp; {
+	switch plan.Advertised = plan.Advertised || plan.OmittedEntries > 0 && states.anyUp; {
 	case plan.Advertised || len(plan.Entries) == 0:
 	case unknown:
 		plan.Reason = "no BGP session for it is known to be up; not all agents have reported theirs"
@@ -61,7 +61,7 @@ func (states sessionStates) judge(plan report.Routing) *report.Routing {
 }
 
 // advertisers lists the nodes that advertise an address.
-func advertisers(r *report.Routing) string {
+func advertisers(r *report.BGPRouting) string {
 	var nodes []string
 	for _, e := range r.Entries {
 		if !e.Down {
@@ -69,12 +69,12 @@ func advertisers(r *report.Routing) string {
 		}
 	}
 	switch {
-	case r.More == 0:
+	case r.OmittedEntries == 0:
 		return "BGP: " + few(nodes)
 	case len(nodes) == 0:
-		return fmt.Sprintf("BGP: up to %d nodes", r.More)
+		return fmt.Sprintf("BGP: up to %d nodes", r.OmittedEntries)
 	}
-	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.More)
+	return fmt.Sprintf("BGP: %s and up to %d more", nodes[0], len(nodes)-1+r.OmittedEntries)
 }
 
 // Sessions asks the agents of the first nodes, all at once. The sessions of other nodes stay unknown.
@@ -96,7 +96,7 @@ func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
 	})
 	for i, name := range nodes {
 		if n.reports[name], n.failed[name] = reports[i], errs[i]; reports[i] != nil {
-			all = append(all, report.Explained(reports[i].Sessions)...)
+			all = append(all, report.ToExplainSessions(reports[i].Sessions)...)
 		}
 	}
 	return all

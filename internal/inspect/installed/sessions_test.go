@@ -16,11 +16,12 @@ import (
 
 // speakers adds a leader whose session is up, an agent whose session is down, and an older agent.
 func (w world) speakers(answers map[string]string, addresses ...report.Address) {
-	agent := report.Pod{Version: "v2", Jobs: []string{"loadbalancer"}, Serving: true}
+	agent := report.Pod{Version: "v2", EnabledComponents: []string{"loadbalancer"}, Serving: true}
 	w.agent("node3", reporting(agent, answers))
-	agent.Sessions = []status.Session{{Node: "node2", Peer: "tor", Address: "10.0.0.254", Reason: "connection refused"}}
+	agent.Sessions = []status.BGPSession{{Node: "node2", Peer: "tor", Address: "10.0.0.254", Reason: "connection refused"}}
 	w.agent("node2", reporting(agent, answers))
-	agent.Sessions = []status.Session{{Node: "node1", Peer: "tor", Address: "10.0.0.254", Up: true, Routes: 2, BFD: "up"}}
+	agent.Sessions = []status.BGPSession{{Node: "node1", Peer: "tor", Address: "10.0.0.254",
+		Up: true, Routes: 2, BFD: "up"}}
 	agent.Leader, agent.Addresses = true, addresses
 	w.agent("node1", reporting(agent, answers))
 }
@@ -29,9 +30,9 @@ func TestStatusJudgesRoutesByTheSessions(t *testing.T) {
 	address := func(last byte, onLAN, reason string, more int, nodes ...string) report.Address {
 		a := report.Address{Address: netip.AddrFrom4([4]byte{192, 0, 2, last}), Services: []string{"default/web"},
 			Node: onLAN, Announced: reason == "", Reason: reason,
-			BGP: &report.Routing{Only: onLAN == "", Reason: reason, More: more}}
+			BGP: &report.BGPRouting{BGPOnly: onLAN == "", Reason: reason, OmittedEntries: more}}
 		for _, n := range nodes {
-			a.BGP.Entries = append(a.BGP.Entries, report.Entry{Node: n, Peers: []string{"tor"}})
+			a.BGP.Entries = append(a.BGP.Entries, report.EntryNode{Node: n, Peers: []string{"tor"}})
 		}
 		return a
 	}
@@ -67,7 +68,7 @@ warning: the BGP session of node2 with peer tor is down: connection refused`)
 
 func TestOfTwoAgentsOnANodeTheOneWithTheSessionCounts(t *testing.T) {
 	pod := func(up bool) PodStatus {
-		return PodStatus{Report: &report.Pod{Sessions: []status.Session{{Node: "node1", Peer: "tor", Up: up}}}}
+		return PodStatus{Report: &report.Pod{Sessions: []status.BGPSession{{Node: "node1", Peer: "tor", Up: up}}}}
 	}
 	if all := joinSessions([]PodStatus{pod(false), pod(true), {}}); len(all) != 1 || !all[0].Up {
 		t.Error(all)
@@ -82,14 +83,16 @@ func TestExplainGetsSessionsAndLabelsFromTheAgents(t *testing.T) {
 	}
 	w := newWorld(t)
 	w.speakers(map[string]string{"/inspect/pools": string(pools)})
-	in := explain.World{Snapshot: model.Empty().With(func(e *model.Edit) { e.SetNode(&model.Node{Name: "node1"}) })}
+	in := explain.World{Snapshot: model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e.SetNode(&model.Node{Name: "node1"})
+	})}
 	w.open("").Attach(t.Context(), &in)
 	want := []explain.Session{{Node: "node1", Peer: "tor", State: explain.SessionUp},
 		{Node: "node2", Peer: "tor", State: explain.SessionDown, Reason: "connection refused"}}
 	if d := cmp.Diff(want, in.Nodes.Sessions([]string{"node1", "node2", "node3", "without-agent"})); d != "" {
 		t.Errorf("(-want +got):\n%s", d)
 	}
-	if s := in.Snapshot; len(s.LoadBalancing.Peers) != 1 || s.NodeNamed("node1").Labels["rack"] != "left" {
-		t.Errorf("peers %v, node %v", s.LoadBalancing.Peers, s.NodeNamed("node1"))
+	if s := in.Snapshot; len(s.LoadBalancing.Peers) != 1 || s.NodeByName("node1").Labels["rack"] != "left" {
+		t.Errorf("peers %v, node %v", s.LoadBalancing.Peers, s.NodeByName("node1"))
 	}
 }

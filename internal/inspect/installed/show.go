@@ -16,9 +16,9 @@ import (
 
 // jobOf returns the job that a pod needs for a view of `show`; it is empty if any pod has the view.
 func jobOf(view string) string {
-	return map[string]string{"frontends": report.Proxy, "nftables": report.Proxy, "connections": report.Proxy,
-		"addresses": report.LoadBalancer, "announcements": report.LoadBalancer, "routes": report.Ingress,
-		"dns": report.DNS}[view]
+	return map[string]string{"frontends": report.ComponentProxy, "nftables": report.ComponentProxy, "connections": report.ComponentProxy,
+		"addresses": report.ComponentLoadBalancer, "announcements": report.ComponentLoadBalancer, "routes": report.ComponentIngress,
+		"dns": report.ComponentDNS}[view]
 }
 
 // Show prints a view as one pod has it, and returns this pod. q.Node and pod may limit the choice.
@@ -68,7 +68,7 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 	}
 	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(rank(a), rank(b)) })
 	pods = pods[:min(len(pods), parallel)]
-	reports, errs := c.race(ctx, pods, func(r *report.Pod) bool { return r.Serving && (job == "" || r.Does(job)) })
+	reports, errs := c.race(ctx, pods, func(r *report.Pod) bool { return r.Serving && (job == "" || r.Serves(job)) })
 	failures, lacking := grouped{}, 0
 	for i, p := range pods {
 		switch {

@@ -19,15 +19,15 @@ import (
 // Status is the state of minato in a cluster. Its JSON is the output of `minato status -o json` there.
 type Status struct {
 	// Healthy is about what was checked. A pod that the account may not ask, or that is too old, counts if it is Ready.
-	Healthy    bool             `json:"healthy"`
-	API        string           `json:"api"`
-	Pods       []PodStatus      `json:"pods"`
-	Jobs       []report.Job     `json:"jobs,omitempty"`
-	Addresses  []report.Address `json:"addresses"`
-	Sessions   []status.Session `json:"sessions,omitempty"` // of BGP
-	Problems   []string         `json:"problems,omitempty"` // of the whole cluster
-	Warnings   []string         `json:"warnings,omitempty"` // they leave it healthy
-	NotChecked []string         `json:"notChecked,omitempty"`
+	Healthy    bool                      `json:"healthy"`
+	API        string                    `json:"api"`
+	Pods       []PodStatus               `json:"pods"`
+	Components []report.ClusterComponent `json:"jobs,omitempty"`
+	Addresses  []report.Address          `json:"addresses"`
+	Sessions   []status.BGPSession       `json:"sessions,omitempty"` // of BGP
+	Problems   []string                  `json:"problems,omitempty"` // of the whole cluster
+	Warnings   []string                  `json:"warnings,omitempty"` // they leave it healthy
+	NotChecked []string                  `json:"notChecked,omitempty"`
 
 	// These are parts of Problems and Warnings.
 	duplicates, leaderless []string
@@ -48,9 +48,9 @@ type PodStatus struct {
 func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	var overview report.Overview
 	var unsurveyed error
-	if c.Survey != nil && node == "" {
+	if c.ReadOverview != nil && node == "" {
 		brief, cancel := context.WithTimeout(ctx, c.longTimeout())
-		overview, unsurveyed = c.Survey(brief, c.api)
+		overview, unsurveyed = c.ReadOverview(brief, c.api)
 		cancel()
 	}
 	if unsurveyed != nil && !apierrors.IsForbidden(unsurveyed) && !apierrors.IsNotFound(unsurveyed) {
@@ -114,13 +114,13 @@ func summarize(pods []PodStatus, whole bool) Status {
 func (s *Status) addOverview(o report.Overview) {
 	var allocation report.Allocation
 	for _, p := range s.Pods {
-		if p.Report.Does(report.LoadBalancer) && p.Report.Leader {
+		if p.Report.Serves(report.ComponentLoadBalancer) && p.Report.Leader {
 			allocation = p.Report.Allocation
 		}
 	}
-	o.AddAddresses(s.Addresses, allocation)
-	s.Jobs, s.faults, s.hints, s.doubts = o.Jobs, o.Faults, o.Hints, o.Warnings
-	for _, j := range s.Jobs {
+	o.AddAddressOutages(s.Addresses, allocation)
+	s.Components, s.faults, s.hints, s.doubts = o.Components, o.Faults, o.Hints, o.Warnings
+	for _, j := range s.Components {
 		for _, f := range j.Outages {
 			s.Problems = append(s.Problems, j.Name+": "+f.Text)
 		}
@@ -138,8 +138,8 @@ func (p PodStatus) judge(served bool) (state string, healthy bool) {
 	switch r := p.Report; {
 	case p.Terminating && (served || !isAgent(p.Pod)):
 		return "ok; terminating", true
-	case p.NotRunning != "":
-		return "not running: " + p.NotRunning, false
+	case p.NotRunningReason != "":
+		return "not running: " + p.NotRunningReason, false
 	case p.unchecked() && p.Ready:
 		return "ok; Ready, but not asked", true
 	case p.unchecked():
@@ -164,11 +164,11 @@ func (p PodStatus) judge(served bool) (state string, healthy bool) {
 // With a controller, the agents depend on its election.
 func (p PodStatus) election(controlled bool) string {
 	switch {
-	case p.Workload == DNS:
+	case p.Workload == WorkloadDNS:
 		return "the DNS pods"
-	case p.Workload == Ingress:
+	case p.Workload == WorkloadIngress:
 		return "the Ingress pods of class " + p.Class
-	case p.Report != nil && slices.Equal(p.Report.Jobs, []string{report.Proxy}):
+	case p.Report != nil && slices.Equal(p.Report.EnabledComponents, []string{report.ComponentProxy}):
 		return ""
 	case controlled:
 		return "the pods of minato-controller"
@@ -180,10 +180,10 @@ func (p PodStatus) election(controlled bool) string {
 func leaderless(pods []PodStatus) (problems []string) {
 	mayLead := map[string]bool{}
 	controlled := slices.ContainsFunc(pods, func(p PodStatus) bool {
-		return p.Workload == Controller || p.Report != nil && p.Report.Controlled
+		return p.Workload == WorkloadController || p.Report != nil && p.Report.HasController
 	})
 	for _, p := range pods {
-		if e := p.election(controlled); e != "" && p.NotRunning == "" {
+		if e := p.election(controlled); e != "" && p.NotRunningReason == "" {
 			mayLead[e] = mayLead[e] || p.Report == nil || p.Report.Leader
 		}
 	}
@@ -206,13 +206,13 @@ func unheard(pods []PodStatus) (warnings []string) {
 	for _, p := range agents {
 		states := map[string]string{}
 		for _, other := range agents {
-			states[other.Node] = report.Silent // it may never have been heard
+			states[other.Node] = report.HeartbeatDead // it may never have been heard
 		}
 		for _, h := range p.Report.Heartbeats {
 			states[h.Node] = h.State
 		}
 		for node, state := range states {
-			if node != p.Node && state == report.Silent {
+			if node != p.Node && state == report.HeartbeatDead {
 				deaf.add(node, p.Node)
 			}
 		}
@@ -226,7 +226,7 @@ func unheard(pods []PodStatus) (warnings []string) {
 // joinAddresses lists each address once. The word of the node that announces it counts more than the leader's plan.
 func (s *Status) joinAddresses() {
 	rows, answered := map[netip.Addr]report.Address{}, map[string]bool{}
-	routed, states := map[netip.Addr]*report.Routing{}, statesOf(s.Sessions)
+	routed, states := map[netip.Addr]*report.BGPRouting{}, statesOf(s.Sessions)
 	rank := func(a report.Address) int {
 		if a.Announced {
 			return 2
@@ -234,7 +234,7 @@ func (s *Status) joinAddresses() {
 		return min(len(a.Reason), 1)
 	}
 	for _, p := range s.Pods {
-		if !p.Report.Does(report.LoadBalancer) {
+		if !p.Report.Serves(report.ComponentLoadBalancer) {
 			continue
 		}
 		answered[p.Node] = answered[p.Node] || isAgent(p.Pod)
@@ -254,7 +254,7 @@ func (s *Status) joinAddresses() {
 	s.Addresses = []report.Address{}
 	for _, addr := range slices.SortedFunc(maps.Keys(rows), netip.Addr.Compare) {
 		a := rows[addr]
-		if a.BGP = routed[addr]; a.BGP != nil && a.BGP.Only {
+		if a.BGP = routed[addr]; a.BGP != nil && a.BGP.BGPOnly {
 			a.Node, a.Announced, a.Reason = "", a.BGP.Advertised, a.BGP.Reason
 		} else if !a.Announced && answered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")

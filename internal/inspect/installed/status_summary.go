@@ -27,7 +27,7 @@ func (s Status) summary() report.Summary {
 func (s Status) summarizePods(sum *report.Summary) {
 	ok := 0
 	for _, p := range s.Pods {
-		place, faults := p.Name+model.Prefixed(" on ", p.Node), p.faults()
+		place, faults := p.Name+model.PrefixIfNotEmpty(" on ", p.Node), p.faults()
 		if p.Healthy {
 			ok++
 		} else if len(faults) == 0 {
@@ -40,7 +40,10 @@ func (s Status) summarizePods(sum *report.Summary) {
 			sum.Warnings.Add(place, text)
 		}
 	}
-	sum.Parts = append(sum.Parts, report.Part{Label: "pods", Text: report.Share(ok, len(s.Pods), "pod", "ok")})
+	sum.Lines = append(sum.Lines, report.SummaryLine{
+		Label: "pods",
+		Text:  report.FormatCount(ok, len(s.Pods), "pod", "ok"),
+	})
 }
 
 // summarizeJobs names the jobs that are served, and their programs unless these are minato's. The others are among
@@ -48,7 +51,7 @@ func (s Status) summarizePods(sum *report.Summary) {
 func (s Status) summarizeJobs(sum *report.Summary) {
 	other := func(program string) bool { return !strings.HasPrefix(program, "minato") }
 	var served []string
-	for _, j := range s.Jobs {
+	for _, j := range s.Components {
 		switch {
 		case len(j.Outages) > 0 || len(j.ServedBy) == 0:
 		case slices.ContainsFunc(j.ServedBy, other):
@@ -58,7 +61,7 @@ func (s Status) summarizeJobs(sum *report.Summary) {
 		}
 	}
 	if len(served) > 0 {
-		sum.Parts = append(sum.Parts, report.Part{Label: "served", Text: strings.Join(served, ", ")})
+		sum.Lines = append(sum.Lines, report.SummaryLine{Label: "served", Text: strings.Join(served, ", ")})
 	}
 }
 
@@ -72,6 +75,6 @@ func (s Status) summarizeAddresses(sum *report.Summary) {
 			announced++
 		}
 	}
-	sum.Parts = append(sum.Parts, report.Part{Label: "addresses",
-		Text: report.Share(announced, len(s.Addresses), "LoadBalancer IP", "announced")})
+	sum.Lines = append(sum.Lines, report.SummaryLine{Label: "addresses",
+		Text: report.FormatCount(announced, len(s.Addresses), "LoadBalancer IP", "announced")})
 }

@@ -13,14 +13,15 @@ import (
 func TestAHealthyClusterIsAFewLinesOnATerminal(t *testing.T) {
 	w := newWorld(t)
 	leader := proxy
-	leader.Leader, leader.Jobs = true, []string{report.Proxy, report.LoadBalancer}
+	leader.Leader, leader.EnabledComponents = true, []string{report.ComponentProxy, report.ComponentLoadBalancer}
 	leader.Addresses = []report.Address{{Address: netip.MustParseAddr("192.0.2.1"), Node: "node1", Announced: true},
 		{Address: netip.MustParseAddr("192.0.2.2"), Reason: "no endpoint"}}
 	w.agent("node1", reporting(leader, nil))
 	w.agent("node2", reporting(proxy, nil))
 	s := w.status()
-	s.API, s.Jobs = "https://api", []report.Job{{Name: report.Proxy, ServedBy: []string{"minato-agent"}},
-		{Name: report.DNS, ServedBy: []string{"CoreDNS"}}, {Name: report.Ingress}}
+	s.API, s.Components = "https://api",
+		[]report.ClusterComponent{{Name: report.ComponentProxy, ServedBy: []string{"minato-agent"}},
+			{Name: report.ComponentDNS, ServedBy: []string{"CoreDNS"}}, {Name: report.ComponentIngress}}
 	expectText(t, s.textFor(layout.Layout{Width: 80}), `healthy minato v2, 2 pods, agents on 2 nodes
 pods 2 pods ok
 served proxy, dns (by CoreDNS)
@@ -29,8 +30,10 @@ api https://api
 more -v shows the full tables`)
 
 	for q, summary := range map[controlsocket.Query]bool{
-		{Output: controlsocket.Text, Width: 80}: true, {Output: controlsocket.Text, Width: 80, Verbose: true}: false,
-		{Output: controlsocket.Text}: false, {Output: controlsocket.JSON, Width: 80}: false,
+		{Output: controlsocket.OutputText, Width: 80}:                true,
+		{Output: controlsocket.OutputText, Width: 80, Verbose: true}: false,
+		{Output: controlsocket.OutputText}:                           false,
+		{Output: controlsocket.OutputJSON, Width: 80}:                false,
 	} {
 		var b strings.Builder
 		if _, err := w.open("").WriteStatus(t.Context(), q, &b); err != nil ||
@@ -43,13 +46,13 @@ more -v shows the full tables`)
 func TestTheSummaryBeginsWithWhatIsWrong(t *testing.T) {
 	w := newWorld(t)
 	warning := proxy
-	warning.Warnings = []report.Problem{{Part: "conntrack", Error: "almost full"}}
+	warning.Warnings = []report.ComponentError{{Part: "conntrack", Error: "almost full"}}
 	w.agent("node1", reporting(warning, nil))
 	w.agent("node2", crashing)
 	w.agent("node3", crashing)
 	w.agent("node4", released)
-	w.agent("node5", reporting(report.Pod{Version: "v2", Jobs: proxy.Jobs,
-		Problems: []report.Problem{{Part: "not ready", Error: "no Node"}}}, nil))
+	w.agent("node5", reporting(report.Pod{Version: "v2", EnabledComponents: proxy.EnabledComponents,
+		Problems: []report.ComponentError{{Part: "not ready", Error: "no Node"}}}, nil))
 	s := w.status()
 	s.API, s.Problems = "https://api", []string{"dns: no ready endpoint"}
 	expectText(t, s.textFor(layout.Layout{Width: 80}), `unhealthy minato v2, 5 pods, agents on 5 nodes

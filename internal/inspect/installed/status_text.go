@@ -36,7 +36,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 			if last != "" {
 				fmt.Fprintln(w)
 			}
-			if last = text; q.Output == controlsocket.Text {
+			if last = text; q.Output == controlsocket.OutputText {
 				_, err = io.WriteString(w, text)
 			} else {
 				err = controlsocket.Encode(w, q.Output, s)
@@ -52,7 +52,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 }
 
 func (s Status) textFor(l layout.Layout) string {
-	if !l.Folded() {
+	if !l.IsCompact() {
 		return s.text()
 	}
 	var b strings.Builder
@@ -66,14 +66,14 @@ func (s Status) headline() string {
 		pods[i] = p.Pod
 	}
 	return fmt.Sprintf("%s, %s, agents on %s", strings.TrimSpace("minato "+strings.Join(s.versions(), " and ")),
-		plural.Of(len(pods), "pod"), plural.Of(len(nodesOf(pods)), "node"))
+		plural.Count(len(pods), "pod"), plural.Count(len(nodesOf(pods)), "node"))
 }
 
 func (s Status) text() string {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s; API %s\n\n", s.headline(), s.API)
 	s.writePods(&b)
-	_ = report.WriteJobs(&b, s.Jobs) // a buffer takes everything
+	_ = report.WriteComponents(&b, s.Components) // a buffer takes everything
 	if len(s.Addresses) > 0 {
 		b.WriteString("\n")
 		t := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
@@ -108,7 +108,7 @@ func announcers(a report.Address) string {
 	if a.BGP.Advertised {
 		byBGP = advertisers(a.BGP)
 	}
-	if a.BGP.Only {
+	if a.BGP.BGPOnly {
 		return byBGP
 	}
 	return "LAN: " + onLAN + "; " + byBGP
@@ -122,7 +122,7 @@ func (s Status) writePods(b *bytes.Buffer) {
 		states := p.states()
 		version, jobs, leader, services := imageTag(p.Image), "-", "-", "-"
 		if r := p.Report; r != nil {
-			version, jobs = r.Version, cmp.Or(strings.Join(r.Jobs, ","), "-")
+			version, jobs = r.Version, cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
 			if r.Serving {
 				services = fmt.Sprint(r.Services)
 			}

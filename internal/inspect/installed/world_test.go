@@ -40,7 +40,7 @@ func (w world) open(namespace string) *Cluster {
 }
 
 func (w world) agent(node string, run podapi.Process) {
-	w.Add(podapi.Pod(Agent, "minato-system", "agent-"+node, node), run)
+	w.Add(podapi.Pod(WorkloadAgent, "minato-system", "agent-"+node, node), run)
 }
 
 func (w world) status() Status {
@@ -78,7 +78,7 @@ func reporting(r report.Pod, more map[string]string) podapi.Process {
 	})
 }
 
-var proxy = report.Pod{Version: "v2", Jobs: []string{"proxy"}, Serving: true, Services: 7}
+var proxy = report.Pod{Version: "v2", EnabledComponents: []string{"proxy"}, Serving: true, Services: 7}
 
 // released is the minato-agent of release 8b0c187, which lacks the flag.
 func released(_ []string, _ io.Reader, _, errs io.Writer) int {

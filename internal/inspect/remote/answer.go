@@ -23,7 +23,7 @@ import (
 func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	q.Namespace = cmp.Or(q.Namespace, c.Namespace)
 	r, err := trace.Explain(c.World, q)
-	if unread := c.inventory.Pods.Unread(); err != nil && len(unread) > 0 {
+	if unread := c.inventory.Pods.ForbiddenResources(); err != nil && len(unread) > 0 {
 		err = fmt.Errorf("%w (this account may not list %s)", err, strings.Join(unread, ", "))
 	}
 	if err = errors.Join(c.inventory.Pods.Err(), err); err != nil {
@@ -33,15 +33,15 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	c.agents.Annotate(&r)
 	code := model.Unchecked
 	if namespace := c.unreadPolicies(r); namespace != "" {
-		if code = model.UncheckedPolicy; r.Verdict == explain.Delivered && c.World.Enforced {
-			r.Unsure(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
+		if code = model.UncheckedPolicy; r.Verdict == explain.Delivered && c.World.PoliciesEnforced {
+			r.RecordUnknown(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
 				"connection", namespace).Fixf("use an account that may, or try --probe"))
-			r.Settle()
+			r.Finalize()
 		}
 	}
-	r.NotChecked.Add(code.Each(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
+	r.NotChecked.Add(code.Findings(c.unread(func(resource string) bool { return matters(resource, r) })...)...)
 	if matters("httproutes", r) {
-		r.NotChecked.Add(model.Unchecked.Each(c.inventory.Unreadable...)...)
+		r.NotChecked.Add(model.Unchecked.Findings(c.inventory.SkippedObjects...)...)
 	}
 	return r, nil
 }
@@ -50,10 +50,10 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 func (c *Cluster) unreadPolicies(r explain.Result) string {
 	ends := []string{r.From.Namespace}
 	for _, b := range slices.Concat(r.Backends, cmp.Or(r.HTTP, new(explain.Request)).Backends) {
-		ends = append(ends, explain.ObjectName(b.Pod).Namespace)
+		ends = append(ends, explain.ParseObjectName(b.Pod).Namespace)
 	}
 	for _, namespace := range ends {
-		if namespace != "" && c.inventory.Pods.Refused(source.NetworkPolicyKind, namespace) {
+		if namespace != "" && c.inventory.Pods.IsForbidden(source.NetworkPolicyKind, namespace) {
 			return namespace
 		}
 	}
@@ -63,10 +63,10 @@ func (c *Cluster) unreadPolicies(r explain.Result) string {
 // Check lists the broken Services, Ingresses, Gateways, routes and calls of a namespace; "" stands for all.
 func (c *Cluster) Check(namespace string) check.Report {
 	if namespace == "" {
-		c.inventory.Pods.Load()
+		c.inventory.Pods.Preload()
 	}
 	r := check.Run(c.World, namespace)
-	calls.Add(c.World, namespace, nil, &r)
+	calls.AddToReport(c.World, namespace, nil, &r)
 	r.DropRepeatedCalls()
 	c.addUnread(&r, namespace)
 	return r
@@ -78,7 +78,7 @@ func (c *Cluster) addUnread(r *check.Report, namespace string) {
 		return inventory.IsGatewayResource(resource) && (namespace == "" || resource == "httproutes" && r.Routes == 0) ||
 			namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource)
 	})...)
-	r.NotChecked = append(r.NotChecked, c.inventory.Unreadable...)
+	r.NotChecked = append(r.NotChecked, c.inventory.SkippedObjects...)
 	if err := c.inventory.Pods.Err(); err != nil {
 		r.Errors = append(r.Errors, err.Error())
 	}
@@ -86,8 +86,10 @@ func (c *Cluster) addUnread(r *check.Report, namespace string) {
 
 // unread names the missing rights that have reduced an answer.
 func (c *Cluster) unread(matters func(resource string) bool) []string {
-	all := slices.Clone(c.inventory.Pods.Unread())
-	whole := slices.DeleteFunc(slices.Clone(c.inventory.Unread), func(resource string) bool { return !matters(resource) })
+	all := slices.Clone(c.inventory.Pods.ForbiddenResources())
+	whole := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
+		return !matters(resource)
+	})
 	if i := slices.Index(whole, "configmaps"); i >= 0 {
 		whole, all = slices.Delete(whole, i, i+1), append(all, "the Corefile (ConfigMap kube-system/coredns)")
 	}
@@ -123,12 +125,12 @@ func matters(resource string, r explain.Result) bool {
 
 // differences says who decides in reality, and where kube-proxy would treat this connection differently.
 func (c *Cluster) differences(r explain.Result) (notes []string) {
-	if !c.Own && !c.World.Planned && r.Policy != "" {
+	if !c.IsServiceProxy && !c.World.FromManifests && r.Policy != "" {
 		notes = append(notes,
 			"the cluster's own proxy decides, not minato: kube-proxy follows the same rules, other proxies may not")
 	}
 	switch {
-	case !c.Own && r.Addr.Addr().IsLoopback() && r.Kind == model.NodePort.String():
+	case !c.IsServiceProxy && r.Addr.Addr().IsLoopback() && r.Kind == model.NodePort.String():
 		notes = append(notes, "kube-proxy serves NodePorts at 127.0.0.1 only in iptables mode, and at ::1 never")
 	case r.HTTP != nil && r.HTTP.Traefik:
 		notes = append(notes, "Traefik answers; minato has assumed the entry points and the defaults of its Helm chart")
@@ -136,18 +138,18 @@ func (c *Cluster) differences(r explain.Result) (notes []string) {
 		if r.HTTP != nil && r.Gateway.Controller != model.GatewayController {
 			notes = append(notes, "the Gateway's own controller answers; minato has applied the rules of the Gateway API")
 		}
-	case r.HTTP != nil && c.World.Front.Name == "" && (r.Verdict == explain.Delivered || r.HTTP.Route == ""):
+	case r.HTTP != nil && c.World.ProxyService.Name == "" && (r.Verdict == explain.Delivered || r.HTTP.Route == ""):
 		notes = append(notes,
 			"the cluster's own Ingress controller answers; minato has read only the annotations of ingress-nginx")
 	}
 	return notes
 }
 
-// shell is the explain.Outside of a client, which knows only its environment.
-type shell struct{ explain.Unseen }
+// shell is the explain.LANClient of a client, which knows only its environment.
+type shell struct{ explain.NopSource }
 
-// HTTPProxy reports whether this machine's environment sends a request to a proxy.
-func (shell) HTTPProxy(to *url.URL) bool {
+// UsesHTTPProxy reports whether this machine's environment sends a request to a proxy.
+func (shell) UsesHTTPProxy(to *url.URL) bool {
 	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(to) // nil also for a value that is no URL
 	return proxy != nil
 }

@@ -20,7 +20,7 @@ type files struct {
 }
 
 type lookedFor struct {
-	kinds model.More
+	kinds model.UnreadKinds
 	cause model.ObjectRef
 }
 
@@ -31,22 +31,22 @@ func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, 
 		return nil, err
 	}
 	c.Namespace = namespace
-	c.setVendors(set.Vendors)
-	set.Routes.AddTraefik(c.World.Vendors.Routes)
-	c.World.Unread = func(o model.ObjectRef) string {
+	c.setVendors(set.ThirdParty)
+	set.Routes.AddTraefik(c.World.ThirdParty.Routes)
+	c.World.UnreadReason = func(o model.ObjectRef) string {
 		if o.Kind != "Namespace" {
 			return ""
 		}
-		return set.Elsewhere.Unseen(o)
+		return set.Unrendered.UnseenReason(o)
 	}
 	for l, secrets := range set.MissingSecrets() {
-		c.World.Assumed[model.ListenerSubject(l)] = model.Assumption{Unchecked: secrets}
+		c.World.Assumptions[model.ListenerAssumptionKey(l)] = model.Assumption{Unchecked: secrets}
 	}
 	return &files{c, set, map[lookedFor]model.Finding{}}, nil
 }
 
 func (f *files) explain(q explain.Query) (explain.Result, error) {
-	q.To, q.From = f.set.Unknown.StandIn(q.To), f.set.Unknown.StandIn(q.From)
+	q.To, q.From = f.set.Placeholders.Substitute(q.To), f.set.Placeholders.Substitute(q.From)
 	r, err := f.cluster.Explain(q)
 	if err != nil {
 		return r, err
@@ -57,24 +57,24 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 	}
 	f.placeRoute(&r)
 	namespace, name, _ := strings.Cut(service, "/")
-	if at := f.set.Position("Service", namespace, name, ""); at != "" {
+	if at := f.set.FormatPosition("Service", namespace, name, ""); at != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Service %s is at %s", service, at))
-		r.Notes = append(r.Notes, f.set.Templates(namespace, name)...)
+		r.Notes = append(r.Notes, f.set.PodTemplatePositions(namespace, name)...)
 	}
-	runs := func(c explain.Choice) bool { return !f.isScaledToZero(c.Pod) }
+	runs := func(c explain.Backend) bool { return !f.isScaledToZero(c.Pod) }
 	if len(backends) > 0 && !slices.ContainsFunc(backends, runs) {
-		r.SuspectOnly(model.NoEndpoints.With(
+		r.AddDoubtWithoutAdvice(model.NoEndpoints.Finding(
 			"its workload has `replicas: 0`, so there is no pod until something scales it up",
 			"raise the replicas, unless an autoscaler does"))
 	}
 	f.addGap(&r)
-	r.Notes = append(r.Notes, f.set.Unknown.Legend()...)
+	r.Notes = append(r.Notes, f.set.Placeholders.Legend()...)
 	for _, p := range f.set.Problems {
 		if p.Code != "" && !p.Harmless {
 			r.Uncheckedf("%s", p)
 		}
 	}
-	r.NotChecked.Add(model.Unchecked.Each(plural.Alike(f.set.Unread())...)...)
+	r.NotChecked.Add(model.Unchecked.Findings(plural.CollapseSimilar(f.set.UnusedParts())...)...)
 	r.NotChecked.Add(model.Unchecked.Findingf(
 		"the real cluster and its other objects: here every pod is ready and on one node, and the addresses are made up"))
 	return r, nil
@@ -83,9 +83,9 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 // addGap makes an answer uncertain if objects outside the files could remove its cause. That cause would blame a
 // selector or a name that may well be right, so the gap takes its place.
 func (f *files) addGap(r *explain.Result) {
-	defer r.Settle()
+	defer r.Finalize()
 	if r.Lookup != nil && r.Service == "" {
-		r.Unsure(f.set.Unknown.In(r.Lookup.Name))
+		r.RecordUnknown(f.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
 	what, gap := f.more(r.Code, r.Object)
 	if gap.Text == "" {
@@ -93,30 +93,30 @@ func (f *files) addGap(r *explain.Result) {
 	}
 	r.NotChecked.Add(model.Unchecked.Findingf("%s: %s", what, gap.Text))
 	gap.Text = fmt.Sprintf("%s may exist outside the files: %s", what, gap.Text)
-	r.Unsure(gap)
-	if r.Code.Row().ChangedBy&model.MorePolicies == 0 {
-		r.Cause, r.Cure, r.Advice = gap.Text, gap.Fix, nil
+	r.RecordUnknown(gap)
+	if r.Code.Doc().ChangedBy&model.UnreadPolicies == 0 {
+		r.Cause, r.Fix, r.Advice = gap.Text, gap.Fix, nil
 	}
 }
 
 // more returns what a finding with a code and a cause misses, and why that may exist outside the files. why is zero for
 // a mistake.
 func (f *files) more(code model.Code, cause model.ObjectRef) (what string, why model.Finding) {
-	kinds := code.Row().ChangedBy
+	kinds := code.Doc().ChangedBy
 	key := lookedFor{kinds, cause}
 	why, asked := f.reasons[key]
 	if !asked {
-		why = f.set.Elsewhere.More(kinds, cause)
+		why = f.set.Unrendered.ExplainMissingKinds(kinds, cause)
 		f.reasons[key] = why
 	}
 	switch {
-	case kinds&model.MoreBackends != 0:
+	case kinds&model.UnreadBackends != 0:
 		return "the backends of " + cause.String(), why
-	case kinds&model.MoreRoutes != 0:
+	case kinds&model.UnreadRoutes != 0:
 		return "a route for " + cause.Name, why
-	case kinds&model.MoreClients != 0:
+	case kinds&model.UnreadClients != 0:
 		return "further pods in namespace " + cause.Namespace, why
-	case kinds&model.MorePolicies != 0:
+	case kinds&model.UnreadPolicies != 0:
 		return "further policies for namespace " + cause.Namespace, why
 	}
 	return cause.String(), why
@@ -131,12 +131,12 @@ func (f *files) placeRoute(r *explain.Result) {
 	} else if r.HTTP != nil {
 		route, field = r.HTTP.Source, r.HTTP.Field
 	}
-	if at := f.set.Position(route.Kind, route.Namespace, route.Name, field); at != "" {
+	if at := f.set.FormatPosition(route.Kind, route.Namespace, route.Name, field); at != "" {
 		r.Notef("the rule of %s is at %s", route, at)
 	}
 }
 
 func (f *files) isScaledToZero(pod string) bool {
 	namespace, name, _ := strings.Cut(pod, "/")
-	return f.set.ScaledToZero(namespace, name)
+	return f.set.IsScaledToZero(namespace, name)
 }

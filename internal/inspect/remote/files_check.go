@@ -30,7 +30,7 @@ func (f *files) check() check.Report {
 				"workload has `replicas: 0`", s.Name))
 		}
 		for i, p := range s.Ports {
-			if why := f.set.PortUnknown(s.Name.Namespace, s.Name.Name, i); why != "" {
+			if why := f.set.UnknownPortReason(s.Name.Namespace, s.Name.Name, i); why != "" {
 				unknownPorts[fmt.Sprintf("%s spec.ports[%d].targetPort", s.Name, i)] = true
 				r.NotChecked = append(r.NotChecked,
 					fmt.Sprintf("port %d/%s of Service %s: %s", p.Port, p.Protocol, s.Name, why))
@@ -51,26 +51,27 @@ func (f *files) check() check.Report {
 				r.NotChecked = append(r.NotChecked, text)
 			}
 		case found.Kind == "Service" && (found.Code == model.PolicyBlocks || found.Code == model.PolicyPeerMissing) &&
-			f.set.IsChartsOwn(found.Object().ObjectName, found.Field): // charts close the ports of features that are off
+			f.set.IsChartDefault(found.Object().ObjectName, found.Field): // charts close the ports of features that are off
 			found.Severity = check.Note
 			r.Notes = append(r.Notes, found)
 		default:
 			if found.Kind == "Service" {
-				found.Advice = append(found.Advice, f.set.Templates(found.Namespace, found.Name)...)
+				found.Advice = append(found.Advice, f.set.PodTemplatePositions(found.Namespace, found.Name)...)
 			}
-			if lacks := cmp.Or(f.set.LacksValues(found.Object()), f.set.LacksValues(found.Cause)); lacks != "" {
+			if lacks := cmp.Or(f.set.MissingValuesNote(found.Object()), f.set.MissingValuesNote(found.Cause)); lacks != "" {
 				found.Severity, found.Advice = check.Doubtful, append(found.Advice, lacks)
 			}
 			r.Findings = append(r.Findings, found)
 		}
 	}
 	for g := range f.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
-		if !f.cluster.World.Assumed[g.Ref].MadeUp && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
+		if !f.cluster.World.Assumptions[g.Ref].Synthesized && !f.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
 			r.Gateways-- // its own root counts it
 		}
 	}
 	r.Findings = slices.Concat(r.Findings, f.doubtParents(inPart), f.doubtClasses())
-	r.NotChecked, r.InPart, r.NotRendered = append(r.NotChecked, f.set.Unread()...), len(inPart), f.set.NotRendered()
+	r.NotChecked, r.PartlyChecked, r.NotRendered = append(r.NotChecked, f.set.UnusedParts()...),
+		len(inPart), f.set.UnrenderedCount()
 	f.addProblems(&r)
 	f.finish(&r)
 	return r
@@ -78,15 +79,15 @@ func (f *files) check() check.Report {
 
 // calls follows the calls of the workloads in the files.
 func (f *files) calls() (r check.Report) {
-	calls.Add(f.cluster.World, "", f.addGap, &r)
+	calls.AddToReport(f.cluster.World, "", f.addGap, &r)
 	for _, c := range r.Calls {
-		c.Position = f.set.LocateSetting(c.Pod, c.At).String()
+		c.Position = f.set.LocateSetting(c.Pod, c.SettingRef).String()
 	}
 	f.finish(&r)
 	return r
 }
 
-func setPosition(found *check.Finding, p manifest.Position) {
+func setPosition(found *check.Entry, p manifest.Position) {
 	if found.Position = p.String(); p.File != "stdin" {
 		found.File, found.Line = filepath.ToSlash(p.File), p.Line
 	}
@@ -95,9 +96,9 @@ func setPosition(found *check.Finding, p manifest.Position) {
 // addProblems adds the errors of the files to a report.
 func (f *files) addProblems(r *check.Report) {
 	for _, p := range f.set.Problems {
-		found := check.Finding{Code: cmp.Or(p.Code, model.ManifestInvalid), Kind: p.Kind, Namespace: p.Namespace,
+		found := check.Entry{Code: cmp.Or(p.Code, model.ManifestInvalid), Kind: p.Kind, Namespace: p.Namespace,
 			Name: p.Name, Field: p.Field, Reason: p.Reason}
-		add := func(all *[]check.Finding, s check.Severity) {
+		add := func(all *[]check.Entry, s check.Severity) {
 			found.Severity = s
 			setPosition(&found, p.Position)
 			*all = append(*all, found)
@@ -116,23 +117,23 @@ func (f *files) addProblems(r *check.Report) {
 // finish gives the findings their positions, sets aside those that are accepted, and puts the variables back in place
 // of their stand-ins.
 func (f *files) finish(r *check.Report) {
-	for _, all := range [][]check.Finding{r.Findings, r.Notes} {
+	for _, all := range [][]check.Entry{r.Findings, r.Notes} {
 		for i, found := range all {
 			if c := found.Call; c != nil {
-				setPosition(&all[i], f.set.LocateSetting(c.Pod, c.At))
+				setPosition(&all[i], f.set.LocateSetting(c.Pod, c.SettingRef))
 			} else if found.Position == "" {
 				setPosition(&all[i], f.set.Locate(found.Kind, found.Namespace, found.Name, found.Field))
 			}
 		}
 	}
 	r.IgnoreAnnotated(func(o model.ObjectRef) string { return f.set.Annotations(o)[model.IgnoreAnnotation] })
-	restore := f.set.Unknown.Restore
+	restore := f.set.Placeholders.Restore
 	restoreAll := func(texts []string) {
 		for i, text := range texts {
 			texts[i] = restore(text)
 		}
 	}
-	for _, all := range [][]check.Finding{r.Invalid, r.Findings, r.Notes, r.Ignored} {
+	for _, all := range [][]check.Entry{r.Invalid, r.Findings, r.Notes, r.Ignored} {
 		for i, found := range all {
 			all[i].Namespace, all[i].Name, all[i].Reason = restore(found.Namespace), restore(found.Name), restore(found.Reason)
 			restoreAll(found.Advice)
@@ -146,7 +147,7 @@ func (f *files) finish(r *check.Report) {
 
 func (f *files) hasOnlyScaledToZero(s *model.Service) (some bool) {
 	for b := range s.AllBackends() {
-		if some = true; !f.isScaledToZero(b.Target) {
+		if some = true; !f.isScaledToZero(b.Pod) {
 			return false
 		}
 	}
@@ -154,8 +155,8 @@ func (f *files) hasOnlyScaledToZero(s *model.Service) (some bool) {
 }
 
 // elsewhere returns what a finding misses, and why that may exist outside the files. why is empty for a mistake.
-func (f *files) elsewhere(found check.Finding) (what, why string) {
-	if why := f.set.Unknown.Decides(found.Object(), found.Field, found.Code, found.Cause); why != "" {
+func (f *files) elsewhere(found check.Entry) (what, why string) {
+	if why := f.set.Placeholders.UncertaintyReason(found.Object(), found.Field, found.Code, found.Cause); why != "" {
 		return fmt.Sprintf("%s of %s", found.Field, found.Object()), why
 	}
 	if found.Field == "spec.externalName" {
@@ -163,10 +164,10 @@ func (f *files) elsewhere(found check.Finding) (what, why string) {
 			f.usedWithoutDNS(model.ServiceName{Namespace: found.Namespace, Name: found.Name})
 	}
 	what, gap := f.more(found.Code, found.Cause)
-	switch kinds := found.Code.Row().ChangedBy; {
-	case kinds&(model.MorePolicies|model.MoreClients) != 0:
+	switch kinds := found.Code.Doc().ChangedBy; {
+	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
 		what = fmt.Sprintf("%s: %s", found.Object(), found.Reason)
-	case kinds&(model.MoreServices|model.MoreMiddlewares) != 0:
+	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0:
 		what = fmt.Sprintf("%s, which %s %s uses", what, found.Kind, found.Name)
 	}
 	return what, gap.Text
@@ -174,7 +175,7 @@ func (f *files) elsewhere(found check.Finding) (what, why string) {
 
 // usedWithoutDNS says why an ExternalName with an address may work. ingress-nginx and Traefik read it from the Service.
 func (f *files) usedWithoutDNS(name model.ServiceName) string {
-	route := f.set.Routes.To(name.Namespace, name.Name)
+	route := f.set.Routes.RouteToService(name.Namespace, name.Name)
 	if _, err := netip.ParseAddr(f.cluster.World.Snapshot.Service(name).ExternalName); err != nil || route == "" {
 		return ""
 	}

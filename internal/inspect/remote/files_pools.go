@@ -13,15 +13,15 @@ import (
 
 // planFiles returns the cluster of some manifests. If they have pools, Services get their addresses from these.
 func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	c, err := Planned(ctx, set.Objects, set.Elsewhere.Unseen)
-	if err == nil && set.AddInternalFronts(c.World.Snapshot) {
-		c, err = Planned(ctx, set.Objects, set.Elsewhere.Unseen)
+	c, err := FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
+	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
+		c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason)
 	}
 	if err != nil || c.World.Snapshot.LoadBalancing == nil {
 		return c, err
 	}
 	allocate(set, c.World.Snapshot)
-	if c, err = Planned(ctx, set.Objects, set.Elsewhere.Unseen); err == nil {
+	if c, err = FromManifests(ctx, set.Objects, set.Unrendered.UnseenReason); err == nil {
 		c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
 	}
 	return c, err
@@ -30,10 +30,10 @@ func planFiles(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 // allocate replaces the made-up load balancer addresses. Its problems are only warnings, because the cluster may have
 // further pools and advertisements.
 func allocate(set *manifest.Set, s *model.Snapshot) {
-	pending := s.With(func(e *model.Edit) {
+	pending := s.Edit(func(e *model.Editor) {
 		for svc := range s.Services() {
 			created := *svc
-			created.LoadBalancerAddrs, created.LoadBalancer.Author = nil, model.ByMinato // as with an empty status
+			created.LoadBalancerAddrs, created.LoadBalancer.StatusAuthor = nil, model.AuthorMinato // as with an empty status
 			e.SetService(&created)
 		}
 	})
@@ -47,7 +47,7 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 	for _, d := range ipam.Allocate(pending, nil).Decisions {
 		if len(d.Addrs) > 0 && d.Addrs[0].IsGlobalUnicast() &&
 			(!asked[d.Addrs[0]] || len(s.Service(d.Service).LoadBalancer.Addrs) > 0) {
-			set.SetBalancerAddrs(d.Service, d.Addrs)
+			set.SetLoadBalancerIPs(d.Service, d.Addrs)
 		}
 		// An invalid pool gets one warning, not one for each Service.
 		if d.Problem.Text != "" && s.LoadBalancing.Problem == "" {
@@ -66,11 +66,12 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
 	unknown := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
-		if entries, _ := a.Entries(); a.Node == "" && (a.Layer2() || !a.Routed()) || a.Routed() && len(entries) == 0 {
+		if entries, _ := a.BGPAdvertisers(); a.Node == "" && (a.UsesLayer2() || !a.UsesBGP()) ||
+			a.UsesBGP() && len(entries) == 0 {
 			unknown[a.Pool] = true
 		}
 	}
 	l := *s.LoadBalancing
 	l.Pools = slices.DeleteFunc(slices.Clone(l.Pools), func(p model.Pool) bool { return unknown[p.Name] })
-	return s.With(func(e *model.Edit) { e.SetLoadBalancing(&l) })
+	return s.Edit(func(e *model.Editor) { e.SetLoadBalancing(&l) })
 }

@@ -15,11 +15,11 @@ import (
 // CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once. Calls
 // often lead into another root, so it follows them in all roots that fit together.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
-	sets, joined, err := manifest.Both(in)
+	sets, joined, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
 		return check.Report{}, err
 	}
-	all := check.Report{Findings: []check.Finding{}}
+	all := check.Report{Findings: []check.Entry{}}
 	for _, set := range slices.Concat(sets, slices.DeleteFunc(slices.Clone(joined),
 		func(s *manifest.Set) bool { return slices.Contains(sets, s) })) {
 		f, err := filesOf(ctx, set, in.Namespace)
@@ -27,18 +27,18 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 			return all, err
 		}
 		if slices.Contains(sets, set) {
-			all.Include(f.check(), set.Root)
+			all.Merge(f.check(), set.Root)
 			if set.Root != "" {
 				all.Roots = append(all.Roots, set.Root)
 			}
 		}
 		if slices.Contains(joined, set) {
-			all.Include(f.calls(), set.Root)
+			all.Merge(f.calls(), set.Root)
 		}
 	}
 	all.DropRepeatedCalls()
 	if all.Services+all.Ingresses+all.Gateways+all.Routes == 0 && len(all.Errors)+len(all.Findings) == 0 &&
-		slices.ContainsFunc(sets, (*manifest.Set).LeavesOut) {
+		slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
 		all.Errors = append(all.Errors, "nothing was checked: the files have no Service, Ingress or route, except in the "+
 			"parts that are listed as not checked")
 	}
@@ -48,7 +48,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 // ExplainFiles answers a question from the objects that could be read. unread lists the others.
 func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r explain.Result, unread []string,
 	err error) {
-	sets, err := manifest.Together(in)
+	sets, err := manifest.ReadMerged(in)
 	if err != nil {
 		return r, nil, err
 	}
@@ -82,6 +82,6 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 
 // concerns reports whether the objects that have given an answer include its client or its destination.
 func concerns(r explain.Result) bool {
-	return r.Code.Row().ChangedBy&model.MoreRoutes == 0 && (r.From.Pod != nil || r.Service != "" || r.HTTP != nil ||
+	return r.Code.Doc().ChangedBy&model.UnreadRoutes == 0 && (r.From.Pod != nil || r.Service != "" || r.HTTP != nil ||
 		r.Gateway != nil || r.NetworkPolicies != nil || len(r.Backends) > 0)
 }

@@ -29,11 +29,11 @@ func askFiles(t *testing.T, manifests string, q explain.Query) string {
 	}
 	var text strings.Builder
 	if q.To == "" {
-		_ = printer.Report(&text, all, layout.Layout{Verbose: true}) // a Builder takes everything
+		_ = printer.WriteReport(&text, all, layout.Layout{Verbose: true}) // a Builder takes everything
 	} else if r, _, err := ExplainFiles(t.Context(), stdin(manifests), q); err != nil {
 		return err.Error()
 	} else {
-		_ = printer.Result(&text, r, layout.Layout{})
+		_ = printer.WriteResult(&text, r, layout.Layout{})
 	}
 	return text.String()
 }

@@ -11,7 +11,7 @@ import (
 
 // IgnoreAnnotated sets aside the findings of a namespace that the objects of the cluster accept.
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
-	annotation := kube.Annotation(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
+	annotation := kube.NewAnnotationLookup(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
 	r.IgnoreAnnotated(func(o model.ObjectRef) string {
 		return cmp.Or(annotation(o), c.vendors.Annotation(o, model.IgnoreAnnotation))
 	})

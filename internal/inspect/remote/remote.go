@@ -36,17 +36,17 @@ type Target struct{ Kubeconfig, Context, Namespace string }
 type Cluster struct {
 	World     explain.World
 	Namespace string // for questions that name none
-	// Own says that minato is the proxy of the cluster.
-	Own bool
+	// IsServiceProxy says that minato is the proxy of the cluster.
+	IsServiceProxy bool
 
 	inventory *inventory.Inventory
-	agents    installed.Agents
+	agents    installed.AgentNotes
 	vendors   vendors.Input
 }
 
 // Open reads a cluster. An account that may not read all namespaces gets that of the target, and the others.
 func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
-	client, err := kube.UserClient(t.Kubeconfig, t.Context)
+	client, err := kube.NewUserClient(t.Kubeconfig, t.Context)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 func (c *Cluster) Attach(ctx context.Context, pods *installed.Cluster) {
 	if source.FindAgentService(c.World.Snapshot).Name != "" {
 		c.agents = pods.Attach(ctx, &c.World)
-		c.Own = c.agents.Proxy
+		c.IsServiceProxy = c.agents.IsServiceProxy
 	}
 }
 
@@ -77,7 +77,7 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 			namespaces = append(namespaces, other)
 		}
 	}
-	i, err := inventory.Read(ctx, client, namespaces)
+	i, err := inventory.FromCluster(ctx, client, namespaces)
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +85,11 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	if err != nil {
 		return nil, err
 	}
-	c.Namespace, c.World.Resolve, c.World.Outside = namespace, resolve(ctx), shell{}
+	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, resolve(ctx), shell{}
 	if w := &c.World; isInstance(w.Snapshot) {
-		c.Own, w.LocalDNS, w.Front = true, true, model.IngressService
-		w.SetEngine(i.Engine)
-	} else if w.Proxy == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
+		c.IsServiceProxy, w.LocalDNS, w.ProxyService = true, true, model.IngressService
+		w.SetPolicyEngine(i.PolicyEngine)
+	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
 	c.setVendors(vendors.List(ctx, client, namespaces))
@@ -98,7 +98,7 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 
 func (c *Cluster) setVendors(in vendors.Input) {
 	c.vendors = in
-	c.World.Vendors = vendors.Convert(in, vendors.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
+	c.World.ThirdParty = vendors.Convert(in, vendors.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
 }
 
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.
@@ -107,9 +107,9 @@ func isInstance(s *model.Snapshot) bool {
 	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (front == nil || front.Selector == "")
 }
 
-// Planned returns the cluster that consists of objects from manifests. unseen may be nil.
-func Planned(ctx context.Context, objects []inventory.Object, unseen inventory.Unseen) (*Cluster, error) {
-	i, err := inventory.Of(ctx, objects, unseen)
+// FromManifests returns the cluster that consists of objects from manifests. unseen may be nil.
+func FromManifests(ctx context.Context, objects []inventory.Object, unseen inventory.UnseenReasonFunc) (*Cluster, error) {
+	i, err := inventory.FromObjects(ctx, objects, unseen)
 	if err != nil {
 		return nil, err
 	}
@@ -117,28 +117,28 @@ func Planned(ctx context.Context, objects []inventory.Object, unseen inventory.U
 	if err != nil {
 		return nil, err
 	}
-	c.World.Planned = true
+	c.World.FromManifests = true
 	return c, nil
 }
 
 func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
-	s, zone := i.Snapshot, dns.Zone{Domain: i.Domain, Service: i.DNS}
+	s, zone := i.Snapshot, dns.Zone{Domain: i.Domain, Service: i.DNSService}
 	table, err := dns.NewTable(zone)
 	if err != nil {
 		return nil, err
 	}
-	w := explain.World{Snapshot: s, Zone: zone, DNS: i.DNS, Pods: i.Pods, ServiceCIDRs: i.ServiceCIDRs, Classes: i.Classes,
-		Workloads: i.Pods, Foreign: true, Enforced: true, Only: i.Only, NodesOutside: i.NodesOutside,
-		Assumed: i.Assumed, FlannelVXLAN: i.FlannelVXLAN, CalicoTunnels: i.CalicoTunnels,
-		NodesUnread: slices.Contains(i.Unread, "nodes"), Unread: i.Unseen}
-	if proxy, err := kubeproxy.ParseConfig(i.KubeProxy); err == nil { // many clusters have no such file
-		w.Proxy, w.IPTables = &proxy.Proxy, proxy.Mode == "iptables"
+	w := explain.World{Snapshot: s, Zone: zone, DNSService: i.DNSService, Pods: i.Pods, ServiceCIDRs: i.ServiceCIDRs, IngressClasses: i.Classes,
+		Workloads: i.Pods, APIOnly: true, PoliciesEnforced: true, VisibleNamespaces: i.LimitedToNamespaces, NodeAddrByExternalIP: i.NodesByExternalIP,
+		Assumptions: i.Assumptions, FlannelVXLAN: i.FlannelVXLAN, CalicoTunnels: i.CalicoTunnels,
+		NodesUnreadable: slices.Contains(i.ForbiddenResources, "nodes"), UnreadReason: i.UnseenReason}
+	if proxy, err := kubeproxy.ParseConfig(i.KubeProxyConfig); err == nil { // many clusters have no such file
+		w.ProxySettings, w.IPTables = &proxy.Proxy, proxy.Mode == "iptables"
 	}
 	if s.DNS != nil {
 		w.Corefile = readCorefile(s.DNS, table, i)
-		w.Zone.Options.Domains = table.View().Domains()
-	} else if len(i.Machine) > 0 {
-		blocks, err := directive.Settings{Machine: i.Machine, Forward: []forward.Rule{resolvers}}.Compile()
+		w.Zone.Options.ExtraDomains = table.View().ExtraDomains()
+	} else if len(i.MachineAddrs) > 0 {
+		blocks, err := directive.Settings{HostAddrs: i.MachineAddrs, Forward: []forward.Rule{resolvers}}.Compile()
 		if err != nil {
 			return nil, err
 		}
@@ -161,26 +161,26 @@ var resolvers = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
 // readCorefile applies a Corefile to a table, and returns the rest of it.
 func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) explain.Corefile {
-	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Host{Domain: i.Domain, Pod: true, Resolvers: resolvers,
-		CoreDNSHas: func(file string) bool { return file != corefile.DefaultHosts }}) // its volumes are not read
+	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{Domain: i.Domain, InPod: true, Resolvers: resolvers,
+		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile }}) // its volumes are not read
 	if err != nil {
-		return explain.Corefile{Unread: []string{err.Error()}}
+		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
-	config.Server.Machine = i.Machine
+	config.Server.HostAddrs = i.MachineAddrs
 	blocks, err := config.Server.Compile()
 	if err != nil {
-		return explain.Corefile{Unread: []string{err.Error()}}
+		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}
 	config.Cluster.PodExists = func(namespace, addr string) bool {
 		a, _ := netip.ParseAddr(addr)
-		p, ok := i.Pods.At(a)
+		p, ok := i.Pods.PodByIP(a)
 		return ok && p.Namespace == namespace
 	}
 	table.SetOptions(config.Cluster)
 	out := explain.Corefile{Resolve: blocks.Resolve}
 	for _, w := range config.Warnings {
-		if !corefile.Harmless(w) {
-			out.Unread = append(out.Unread, w.Text)
+		if !corefile.IsHarmless(w) {
+			out.Unsupported = append(out.Unsupported, w.Text)
 		}
 	}
 	return out

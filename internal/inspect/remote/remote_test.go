@@ -41,11 +41,11 @@ func cluster(t *testing.T) *fake.Clientset {
 
 // answer explains with a resolver that knows only shop.example.com.
 func answer(t *testing.T, client kube.API, q explain.Query) (explain.Result, error) {
-	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), question.Namespaces(q)...)
+	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), question.CandidateNamespaces(q)...)
 	if err != nil {
 		return explain.Result{}, err
 	}
-	c.World.Resolve = func(name string) ([]netip.Addr, error) {
+	c.World.ResolveUpstream = func(name string) ([]netip.Addr, error) {
 		return map[string][]netip.Addr{"shop.example.com": {netip.MustParseAddr("192.0.2.1")}}[name], nil
 	}
 	return c.Explain(q)
@@ -79,7 +79,7 @@ func TestExplainsAClusterWithoutMinato(t *testing.T) {
 				t.Fatal(err)
 			}
 			var text bytes.Buffer
-			if err := printer.Result(&text, r, layout.Layout{}); err != nil {
+			if err := printer.WriteResult(&text, r, layout.Layout{}); err != nil {
 				t.Fatal(err)
 			}
 			for _, want := range c.want {

@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	scripttest.Scripts{Folder: "testdata", Update: *update}.Run(t, func(t *testing.T) scripttest.Section {
+	scripttest.Scripts{Dir: "testdata", Update: *update}.Run(t, func(t *testing.T) scripttest.SectionFunc {
 		objects, rights := string(base), ""
 		return func(name string, text []byte) (string, bool) {
 			switch name {
@@ -70,11 +70,11 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	flags.StringVar(&q.From, "from", "", "")
 	flags.StringVar(&q.Namespace, "n", "shop", "")
 	_ = flags.Parse(args[1:]) // it panics
-	c, err := Read(t.Context(), client, q.Namespace, question.Namespaces(q)...)
+	c, err := Read(t.Context(), client, q.Namespace, question.CandidateNamespaces(q)...)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
-	c.World.Resolve = func(name string) ([]netip.Addr, error) {
+	c.World.ResolveUpstream = func(name string) ([]netip.Addr, error) {
 		return map[string][]netip.Addr{"shop.example.com": {netip.MustParseAddr("2001:db8::1"),
 			netip.MustParseAddr("10.0.0.200")}}[name], nil
 	}
@@ -82,18 +82,18 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	if q.To == "-A" || q.To == "--all" {
 		r := c.Check(map[string]string{"--all": q.Namespace}[q.To])
 		c.IgnoreAnnotated(t.Context(), &r, r.Namespace)
-		_ = printer.Report(&out, r, layout.Layout{}) // a buffer takes everything
+		_ = printer.WriteReport(&out, r, layout.Layout{}) // a buffer takes everything
 		return fmt.Sprintf("%sexit %d\n", &out, r.ExitCode(false))
 	}
 	r, err := c.Explain(q)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
-	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Cure != "") != wrong ||
-		(r.Code.Row().Meaning != "") != wrong {
-		t.Errorf("%s: the cause is %q, the cure %q, and the code %q", args, r.Cause, r.Cure, r.Code)
+	if wrong := r.Fails() || r.Doubt != ""; (r.Cause != "") != wrong || (r.Fix != "") != wrong ||
+		(r.Code.Doc().Meaning != "") != wrong {
+		t.Errorf("%s: the cause is %q, the cure %q, and the code %q", args, r.Cause, r.Fix, r.Code)
 	}
-	_ = printer.Result(&out, r, layout.Layout{})
+	_ = printer.WriteResult(&out, r, layout.Layout{})
 	return fmt.Sprintf("%sexit %d\n", &out, r.Verdict.ExitCode())
 }
 
@@ -146,7 +146,7 @@ func fakeAPI(t *testing.T, objects, rights string) kube.API {
 			continue
 		}
 		seen[key] = true
-		if gateway.Reads(u.GetAPIVersion(), u.GetKind()) {
+		if gateway.IsSupportedKind(u.GetAPIVersion(), u.GetKind()) {
 			text, _ := u.MarshalJSON() // as from the API, whole numbers must be no floats
 			if err := u.UnmarshalJSON(text); err != nil {
 				t.Fatal(err)
@@ -166,7 +166,7 @@ func fakeAPI(t *testing.T, objects, rights string) kube.API {
 		kube.MetalLBResource("bgpadvertisements"): "BGPAdvertisementList"}
 	for _, k := range source.BGPKinds() {
 		for _, version := range k.Versions {
-			lists[k.In(version)] = k.Name + "List"
+			lists[k.GroupVersionResource(version)] = k.Name + "List"
 		}
 	}
 	served := map[string]*metav1.APIResourceList{} // the cluster has only the CRDs and versions of its objects
@@ -198,7 +198,7 @@ func fakeAPI(t *testing.T, objects, rights string) kube.API {
 	}
 	client.PrependReactor("*", "*", authorizer(rights))
 	dynamic.PrependReactor("*", "*", authorizer(rights))
-	return kube.WithCustom(client, dynamic)
+	return kube.WithDynamicClient(client, dynamic)
 }
 
 func gatewayResource(u *unstructured.Unstructured) schema.GroupVersionResource {

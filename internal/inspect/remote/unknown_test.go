@@ -94,7 +94,7 @@ func TestAnAnswerIsCertainUnlessAnUnreadObjectCanChangeIt(t *testing.T) {
 			t.Fatal(c.name, err, unread)
 		}
 		var text strings.Builder
-		_ = printer.Result(&text, r, layout.Layout{}) // a Builder takes everything
+		_ = printer.WriteResult(&text, r, layout.Layout{}) // a Builder takes everything
 		strict := map[bool]int{true: c.exit, false: 6}[c.certain]
 		if r.Certain != c.certain || r.Certain != (r.Doubt == "") || r.ExitCode(false) != c.exit ||
 			r.ExitCode(true) != strict || !says(text.String(), c.says...) {

@@ -12,11 +12,11 @@ import (
 	"minato/internal/model"
 )
 
-// WithPlan adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
-func WithPlan(rows []Address, plan *announce.Plan) []Address {
+// MergePlannedAddresses adds all other addresses to the node's own, and the nodes that advertise each one by BGP.
+func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	own := map[netip.Addr]bool{}
 	for i, row := range rows {
-		own[row.Address], rows[i].BGP = true, routing(plan.Of(row.Address))
+		own[row.Address], rows[i].BGP = true, routing(plan.Lookup(row.Address))
 	}
 	for _, a := range plan.Announcements() {
 		if own[a.Addr] {
@@ -24,15 +24,15 @@ func WithPlan(rows []Address, plan *announce.Plan) []Address {
 		}
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: routing(a)}
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.Elsewhere == "" { // or it may do the rest
-			row.Needed, row.Unadvertised = a.Why == 0, a.Why == announce.Unadvertised && needsAnnouncer(s, a)
+			row.Needed, row.Unadvertised = a.Reason == 0, a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
 		switch {
-		case a.Why != 0:
-			row.Reason = a.Why.String()
-		case !a.Layer2(): // for older clients, which do not read row.BGP
+		case a.Reason != 0:
+			row.Reason = a.Reason.String()
+		case !a.UsesLayer2(): // for older clients, which do not read row.BGP
 			row.Announced, row.Reason = row.BGP.Reason == "", row.BGP.Reason
 		case a.Node == "":
-			row.Reason = whyNone(a.LeftOut())
+			row.Reason = whyNone(a.SkippedNodes())
 		}
 		rows = append(rows, row)
 	}
@@ -60,14 +60,14 @@ func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 const listedEntries = 6
 
 // routing returns nil unless an address is advertised by BGP. a may be nil.
-func routing(a *announce.Announcement) *Routing {
-	if a == nil || !a.Routed() {
+func routing(a *announce.Announcement) *BGPRouting {
+	if a == nil || !a.UsesBGP() {
 		return nil
 	}
-	entries, leftOut := a.Entries()
-	r := &Routing{Only: !a.Layer2(), More: max(0, len(entries)-listedEntries)}
-	for _, e := range entries[:len(entries)-r.More] {
-		r.Entries = append(r.Entries, Entry{Node: e.Node, Peers: e.Peers})
+	entries, leftOut := a.BGPAdvertisers()
+	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-listedEntries)}
+	for _, e := range entries[:len(entries)-r.OmittedEntries] {
+		r.Entries = append(r.Entries, EntryNode{Node: e.Node, Peers: e.Peers})
 	}
 	if len(entries) == 0 {
 		r.Reason = whyNone(leftOut)
@@ -76,7 +76,7 @@ func routing(a *announce.Announcement) *Routing {
 }
 
 // whyNone gives the reasons of the first nodes that do not announce an address.
-func whyNone(left []announce.LeftOut) string {
+func whyNone(left []announce.SkippedNode) string {
 	const named = 3
 	reasons := model.Strings(left[:min(len(left), named)])
 	if len(left) > named {
@@ -85,9 +85,9 @@ func whyNone(left []announce.LeftOut) string {
 	return strings.Join(reasons, "; ")
 }
 
-// AsPlanned lists all addresses as they are if every node does what is planned for it.
-func AsPlanned(plan *announce.Plan) []Address {
-	rows := WithPlan(nil, plan)
+// PlannedAddresses lists all addresses as they are if every node does what is planned for it.
+func PlannedAddresses(plan *announce.Plan) []Address {
+	rows := MergePlannedAddresses(nil, plan)
 	for i := range rows {
 		row := &rows[i]
 		if row.Announced = row.Announced || row.Node != ""; row.BGP != nil {
@@ -97,13 +97,14 @@ func AsPlanned(plan *announce.Plan) []Address {
 	return rows
 }
 
-// Unreachable reports whether the clients of an address find no node, although minato should lead them to one.
-func (a Address) Unreachable() bool {
+// IsUnreachable reports whether the clients of an address find no node, although minato should lead them to one.
+func (a Address) IsUnreachable() bool {
 	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
 }
 
-// Stranded reports whether the report of one pod shows that an address is not announced, whatever the others do.
-func (a Address) Stranded() bool {
+// IsCertainlyUnannounced reports whether the report of one pod shows that an address is not announced, whatever the
+// others do.
+func (a Address) IsCertainlyUnannounced() bool {
 	return a.Unadvertised || a.Needed && !a.Announced && a.Reason != "" && (a.BGP == nil || len(a.BGP.Entries) == 0)
 }
 
@@ -114,12 +115,12 @@ type Allocation struct {
 
 // Pool is the addresses of one IP family in a pool.
 type Pool struct {
-	Name    string `json:"name"`
-	IPv6    bool   `json:"ipv6,omitempty"`
-	Size    int64  `json:"size"`
-	Used    int64  `json:"used"`
-	Waiting int    `json:"waiting,omitempty"` // Services without an address that would get one of it
-	First   string `json:"first,omitempty"`   // of these
+	Name         string `json:"name"`
+	IPv6         bool   `json:"ipv6,omitempty"`
+	Size         int64  `json:"size"`
+	Used         int64  `json:"used"`
+	Waiting      int    `json:"waiting,omitempty"` // Services without an address that would get one of it
+	FirstWaiting string `json:"first,omitempty"`   // of these
 }
 
 // Family names the IP family.
@@ -130,8 +131,8 @@ func (p Pool) Family() string {
 	return "IPv4"
 }
 
-// AllocationOf counts the addresses of a snapshot with its plan. It is empty while minato gives none.
-func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
+// CountAllocation counts the addresses of a snapshot with its plan. It is empty while minato gives none.
+func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	l := s.LoadBalancing
 	if l == nil || l.Elsewhere != "" || len(l.Pools) == 0 {
 		return a
@@ -142,7 +143,7 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	}
 	var waiting []*model.Service
 	for svc := range s.Services() {
-		if l.Serves(svc) && !l.Foreign(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0 {
+		if l.Serves(svc) && !l.HasForeignStatus(svc) && len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0 {
 			waiting = append(waiting, svc)
 		}
 	}
@@ -151,8 +152,8 @@ func AllocationOf(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 			if row := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
 				row.Size, row.Used = p.Size(ipv6), used[row]
 				for _, svc := range waiting {
-					if ipam.Gives(&p, ipv6, svc) {
-						row.Waiting, row.First = row.Waiting+1, cmp.Or(row.First, svc.Name.String())
+					if ipam.CanAllocateFromPool(&p, ipv6, svc) {
+						row.Waiting, row.FirstWaiting = row.Waiting+1, cmp.Or(row.FirstWaiting, svc.Name.String())
 					}
 				}
 				a.Pools = append(a.Pools, row)

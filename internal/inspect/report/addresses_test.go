@@ -16,20 +16,20 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 	for name, tt := range map[string]struct {
 		nodes int
 		peers []model.BGPPeer
-		onLAN []model.Advertisement
+		onLAN []model.L2Advertisement
 		own   []Address
 		want  string
 	}{
 		"only BGP":   {nodes: 1, peers: peers, want: `"" true "", only true, 1+0 nodes ""`},
 		"many nodes": {nodes: 9, peers: peers, want: `"" true "", only true, 6+3 nodes ""`},
 		"no peer":    {nodes: 1, want: fmt.Sprintf(`"" false %q, only true, 0+0 nodes %[1]q`, noPeer)},
-		"both ways": {nodes: 1, peers: peers, onLAN: []model.Advertisement{{}},
+		"both ways": {nodes: 1, peers: peers, onLAN: []model.L2Advertisement{{}},
 			want: `"n0" false "", only false, 1+0 nodes ""`},
-		"both ways, by the leader": {nodes: 1, peers: peers, onLAN: []model.Advertisement{{}},
+		"both ways, by the leader": {nodes: 1, peers: peers, onLAN: []model.L2Advertisement{{}},
 			own:  []Address{{Address: addr, Node: "n0", Announced: true}},
 			want: `"n0" true "", only false, 1+0 nodes ""`},
 	} {
-		s := model.Empty().With(func(e *model.Edit) {
+		s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 			for i := range tt.nodes {
 				e.SetNode(&model.Node{Name: fmt.Sprint("n", i), Ready: true, Addrs: []netip.Addr{addr.Next()}})
 			}
@@ -38,13 +38,13 @@ func TestTheLeaderReportsTheNodesThatAdvertise(t *testing.T) {
 				Ranges: []model.AddrRange{{First: addr, Last: addr}}, Advertisements: tt.onLAN,
 				BGP: []model.BGPAdvertisement{{Length4: 32}}}}})
 		})
-		rows := WithPlan(tt.own, announce.New(s))
+		rows := MergePlannedAddresses(tt.own, announce.New(s))
 		if len(rows) != 1 || rows[0].BGP == nil {
 			t.Fatalf("%s: %+v", name, rows)
 		}
 		a := rows[0]
-		if got := fmt.Sprintf("%q %t %q, only %t, %d+%d nodes %q", a.Node, a.Announced, a.Reason, a.BGP.Only,
-			len(a.BGP.Entries), a.BGP.More, a.BGP.Reason); got != tt.want {
+		if got := fmt.Sprintf("%q %t %q, only %t, %d+%d nodes %q", a.Node, a.Announced, a.Reason, a.BGP.BGPOnly,
+			len(a.BGP.Entries), a.BGP.OmittedEntries, a.BGP.Reason); got != tt.want {
 			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
@@ -67,7 +67,7 @@ func TestAFullPoolIsAnOutageOnlyForServicesThatItWouldServe(t *testing.T) {
 		"a pool of other tenants": {model.Pool{AutoAssign: true, Namespaces: []string{"blog"}}, "", "10.96.0.2", false},
 		"nobody waits":            {model.Pool{AutoAssign: true}, "", "", false},
 	} {
-		s := model.Empty().With(func(e *model.Edit) {
+		s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 			tt.pool.Name, tt.pool.Ranges = "small", []model.AddrRange{{First: addr, Last: addr}}
 			e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{tt.pool}})
 			e.SetService(served(addr))
@@ -79,9 +79,10 @@ func TestAFullPoolIsAnOutageOnlyForServicesThatItWouldServe(t *testing.T) {
 			}
 		})
 		var o Overview
-		a := AllocationOf(s, announce.New(s))
-		if o.AddAddresses(nil, a); len(a.Pools) != 1 || a.Pools[0].Used != 1 || (o.Job(LoadBalancer) != nil) != tt.outage {
-			t.Errorf("%s: pools %+v, jobs %+v; want an outage: %t", name, a.Pools, o.Jobs, tt.outage)
+		a := CountAllocation(s, announce.New(s))
+		if o.AddAddressOutages(nil, a); len(a.Pools) != 1 || a.Pools[0].Used != 1 ||
+			(o.Component(ComponentLoadBalancer) != nil) != tt.outage {
+			t.Errorf("%s: pools %+v, jobs %+v; want an outage: %t", name, a.Pools, o.Components, tt.outage)
 		}
 	}
 }
@@ -89,13 +90,13 @@ func TestAFullPoolIsAnOutageOnlyForServicesThatItWouldServe(t *testing.T) {
 func TestAnAddressIsNotMissedWhileAnotherLoadBalancerRuns(t *testing.T) {
 	addr := netip.MustParseAddr("192.0.2.1")
 	for _, other := range []string{"", "MetalLB"} {
-		s := model.Empty().With(func(e *model.Edit) {
+		s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetNode(&model.Node{Name: "n0", Ready: true, Addrs: []netip.Addr{addr.Next()}})
 			e.SetService(served(addr))
 			e.SetLoadBalancing(&model.LoadBalancing{Elsewhere: other, TakenOver: []string{"n0"}, Pools: []model.Pool{{
 				Advertised: true, Ranges: []model.AddrRange{{First: addr, Last: addr}}, BGP: []model.BGPAdvertisement{{}}}}})
 		})
-		if rows := AsPlanned(announce.New(s)); len(rows) != 1 || rows[0].Unreachable() != (other == "") {
+		if rows := PlannedAddresses(announce.New(s)); len(rows) != 1 || rows[0].IsUnreachable() != (other == "") {
 			t.Errorf("beside %q: %+v", other, rows)
 		}
 	}

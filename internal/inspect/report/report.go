@@ -15,32 +15,32 @@ import (
 // lagPatience is for how long a component may be behind and still be healthy: every change has it behind for a moment.
 const lagPatience = 10 * time.Second
 
-// Component is what a component has reached of the newest revision.
-type Component struct {
+// ComponentStatus is what a component has reached of the newest revision.
+type ComponentStatus struct {
 	status.Entry
-	Behind uint64 `json:"behind"` // revisions
-	Frozen bool   `json:"frozen,omitempty"`
+	RevisionsBehind uint64 `json:"behind"` // revisions
+	Frozen          bool   `json:"frozen,omitempty"`
 }
 
-// Components lists what the components of a board have reached of a snapshot.
-func Components(b *status.Board, s *model.Snapshot) []Component {
-	all := []Component{}
+// ComponentStatuses lists what the components of a board have reached of a snapshot.
+func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
+	all := []ComponentStatus{}
 	for _, e := range b.Entries() {
-		all = append(all, Component{Entry: e, Behind: s.Revision - min(e.Applied, s.Revision)})
+		all = append(all, ComponentStatus{Entry: e, RevisionsBehind: s.Revision - min(e.Applied, s.Revision)})
 	}
 	return all
 }
 
 // Lag is for how long the component has been behind.
-func (c Component) Lag(now time.Time) time.Duration {
-	if c.Behind == 0 || c.BehindSince.IsZero() {
+func (c ComponentStatus) Lag(now time.Time) time.Duration {
+	if c.RevisionsBehind == 0 || c.BehindSince.IsZero() {
 		return 0
 	}
 	return now.Sub(c.BehindSince)
 }
 
 // Fault says why the component is not healthy; it is empty if it is.
-func (c Component) Fault(now time.Time) string {
+func (c ComponentStatus) Fault(now time.Time) string {
 	switch {
 	case c.Error != "":
 		return c.Error
@@ -52,20 +52,20 @@ func (c Component) Fault(now time.Time) string {
 	return ""
 }
 
-// Problem is one of a part that has no revisions.
-type Problem struct {
+// ComponentError is one of a part that has no revisions.
+type ComponentError struct {
 	Node  string `json:"node"`
 	Part  string `json:"part"`
 	Error string `json:"error"`
 }
 
 // Findings lists the objects that are set aside, and the findings of a board. Warnings leave a cluster healthy.
-func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Problem) {
-	for _, a := range s.SetAside {
-		problems = append(problems, Problem{Part: "set aside", Error: a.String()})
+func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []ComponentError) {
+	for _, a := range s.Quarantined {
+		problems = append(problems, ComponentError{Part: "set aside", Error: a.String()})
 	}
 	for _, f := range b.Findings() {
-		if p := (Problem{Part: f.Part, Error: f.Text}); f.Broken {
+		if p := (ComponentError{Part: f.Part, Error: f.Text}); f.Broken {
 			problems = append(problems, p)
 		} else {
 			warnings = append(warnings, p)
@@ -75,15 +75,15 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Problem)
 }
 
 // conflicts names the first Services that have lost an address. That is no fault of the cluster, so these are warnings.
-func conflicts(s *model.Snapshot) (warnings []Problem) {
+func conflicts(s *model.Snapshot) (warnings []ComponentError) {
 	const listed = 5
 
 	all := s.Conflicts()
 	for _, c := range all[:min(len(all), listed)] {
-		warnings = append(warnings, Problem{Part: "Service " + c.Loser.String(), Error: c.String()})
+		warnings = append(warnings, ComponentError{Part: "Service " + c.Loser.String(), Error: c.String()})
 	}
 	if len(all) > listed {
-		warnings = append(warnings, Problem{Part: "addresses",
+		warnings = append(warnings, ComponentError{Part: "addresses",
 			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(all)-listed)})
 	}
 	return warnings
@@ -97,7 +97,7 @@ type Difference struct {
 
 // WriteDifferences prints the rows in a format of controlsocket.
 func WriteDifferences(w io.Writer, output string, all []Difference) error {
-	if output != controlsocket.Text {
+	if output != controlsocket.OutputText {
 		return controlsocket.Encode(w, output, all)
 	}
 	for _, d := range all {

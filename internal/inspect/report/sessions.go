@@ -19,7 +19,7 @@ import (
 const manySessions = 50
 
 // problemOf says why a session is down, or what does not work in it; it is empty if all is well.
-func problemOf(s status.Session) string {
+func problemOf(s status.BGPSession) string {
 	switch {
 	case !s.Up:
 		return strings.TrimSuffix("down: "+s.Reason, ": ")
@@ -32,13 +32,13 @@ func problemOf(s status.Session) string {
 }
 
 // WriteSessions prints an empty line and a table of BGP sessions. It prints nothing if there is no session.
-func WriteSessions(w io.Writer, all []status.Session) error {
+func WriteSessions(w io.Writer, all []status.BGPSession) error {
 	if len(all) == 0 {
 		return nil
 	}
 	listed := all
 	if len(all) > manySessions {
-		listed = slices.DeleteFunc(slices.Clone(all), func(s status.Session) bool { return problemOf(s) == "" })
+		listed = slices.DeleteFunc(slices.Clone(all), func(s status.BGPSession) bool { return problemOf(s) == "" })
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t)
@@ -66,8 +66,8 @@ func WriteSessions(w io.Writer, all []status.Session) error {
 
 // SessionWarnings has a sentence for each peer with which a session has a problem. These are only warnings, because the
 // cause is often the router, and no restart of minato would help.
-func SessionWarnings(all []status.Session) (warnings []string) {
-	byPeer, total := map[string][]status.Session{}, map[string]int{}
+func SessionWarnings(all []status.BGPSession) (warnings []string) {
+	byPeer, total := map[string][]status.BGPSession{}, map[string]int{}
 	for _, s := range all {
 		if total[s.Peer]++; problemOf(s) != "" {
 			byPeer[s.Peer] = append(byPeer[s.Peer], s)
@@ -75,18 +75,18 @@ func SessionWarnings(all []status.Session) (warnings []string) {
 	}
 	for _, peer := range slices.Sorted(maps.Keys(byPeer)) {
 		bad := byPeer[peer]
-		worst := bad[max(0, slices.IndexFunc(bad, func(s status.Session) bool { return !s.Up }))]
+		worst := bad[max(0, slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up }))]
 		text := fmt.Sprintf("the BGP session of %s with peer %s is %s", worst.Node, peer, problemOf(worst))
 		if len(bad) > 1 {
-			text += fmt.Sprintf(" (%d of %s with this peer have a problem)", len(bad), plural.Of(total[peer], "session"))
+			text += fmt.Sprintf(" (%d of %s with this peer have a problem)", len(bad), plural.Count(total[peer], "session"))
 		}
 		warnings = append(warnings, text)
 	}
 	return warnings
 }
 
-// Explained converts sessions for explain, which is a plan and so cannot read the status board.
-func Explained(all []status.Session) (converted []explain.Session) {
+// ToExplainSessions converts sessions for explain, which is a plan and so cannot read the status board.
+func ToExplainSessions(all []status.BGPSession) (converted []explain.Session) {
 	for _, s := range all {
 		state := explain.SessionDown
 		if s.Up {

@@ -12,11 +12,11 @@ import (
 )
 
 func TestSessionsAsText(t *testing.T) {
-	up := status.Session{Node: "node1", Peer: "tor", Address: "192.0.2.1", Up: true, Routes: 7, Since: time.Unix(60, 0)}
-	down := status.Session{Node: "node2", Peer: "tor", Address: "192.0.2.1", Reason: "connection refused"}
+	up := status.BGPSession{Node: "node1", Peer: "tor", Address: "192.0.2.1", Up: true, Routes: 7, Since: time.Unix(60, 0)}
+	down := status.BGPSession{Node: "node2", Peer: "tor", Address: "192.0.2.1", Reason: "connection refused"}
 	noBFD := up
 	noBFD.BFD = "down"
-	var many []status.Session
+	var many []status.BGPSession
 	for i := range 60 {
 		many = append(many, up)
 		many[i].Node = fmt.Sprint("n", i)
@@ -25,12 +25,12 @@ func TestSessionsAsText(t *testing.T) {
 	const downRow = "node2 tor 192.0.2.1 0 - - warning: down: connection refused\n"
 	const downWarning = "the BGP session of node2 with peer tor is down: connection refused"
 	for name, tt := range map[string]struct {
-		all            []status.Session
+		all            []status.BGPSession
 		text, warnings string
 	}{
 		"none": {},
-		"up":   {[]status.Session{up}, header + "node1 tor 192.0.2.1 7 - 1970-01-01T00:01:00Z up\n", ""},
-		"down comes before BFD": {[]status.Session{noBFD, down},
+		"up":   {[]status.BGPSession{up}, header + "node1 tor 192.0.2.1 7 - 1970-01-01T00:01:00Z up\n", ""},
+		"down comes before BFD": {[]status.BGPSession{noBFD, down},
 			header + "node1 tor 192.0.2.1 7 down 1970-01-01T00:01:00Z warning: up, but BFD is down\n" + downRow,
 			downWarning + " (2 of 2 sessions with this peer have a problem)"},
 		"many": {many, "\n60 of 60 BGP sessions are up without a warning; -o json lists all\n", ""},

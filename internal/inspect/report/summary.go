@@ -15,14 +15,14 @@ type Summary struct {
 	Healthy            bool
 	Headline           string
 	Problems, Warnings Remarks
-	Parts              []Part
-	Sessions           []status.Session
+	Lines              []SummaryLine
+	Sessions           []status.BGPSession
 	API                string
 	NotChecked         []string
 }
 
-// Part is a line of a Summary.
-type Part struct{ Label, Text string }
+// SummaryLine is a line of a Summary.
+type SummaryLine struct{ Label, Text string }
 
 // Remarks are problems or warnings. The places with the same one share a line.
 type Remarks struct {
@@ -54,7 +54,7 @@ func (r Remarks) addTo(l *layout.Lines, label string) {
 		}
 		lines = append(lines, text)
 	}
-	for _, line := range plural.Few(lines, mostLines) {
+	for _, line := range plural.Truncate(lines, mostLines) {
 		l.Add(label, line)
 	}
 }
@@ -65,12 +65,12 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 	l.Add(map[bool]string{true: "healthy", false: "unhealthy"}[s.Healthy], s.Headline)
 	s.Problems.addTo(&l, "problem")
 	s.Warnings.addTo(&l, "warning")
-	for _, p := range s.Parts {
+	for _, p := range s.Lines {
 		l.Add(p.Label, p.Text)
 	}
 	if len(s.Sessions) > 0 {
-		up := slices.DeleteFunc(slices.Clone(s.Sessions), func(s status.Session) bool { return !s.Up })
-		l.Add("bgp", Share(len(up), len(s.Sessions), "session", "up"))
+		up := slices.DeleteFunc(slices.Clone(s.Sessions), func(s status.BGPSession) bool { return !s.Up })
+		l.Add("bgp", FormatCount(len(up), len(s.Sessions), "session", "up"))
 	}
 	l.Add("api", s.API)
 	l.Add("not checked", s.NotChecked...)
@@ -78,10 +78,10 @@ func (s Summary) Write(w io.Writer, to layout.Layout) error {
 	return l.Flush(w)
 }
 
-// Share is "3 pods ok", or "2 of 3 pods ok".
-func Share(n, all int, thing, state string) string {
+// FormatCount is "3 pods ok", or "2 of 3 pods ok".
+func FormatCount(n, all int, thing, state string) string {
 	if n == all {
-		return plural.Of(all, thing) + " " + state
+		return plural.Count(all, thing) + " " + state
 	}
-	return fmt.Sprintf("%d of %s %s", n, plural.Of(all, thing), state)
+	return fmt.Sprintf("%d of %s %s", n, plural.Count(all, thing), state)
 }

@@ -14,22 +14,22 @@ import (
 )
 
 func TestAnnouncementsShowNodesPeersAndSessions(t *testing.T) {
-	pool := func(name, addr string, onLAN ...model.Advertisement) model.Pool {
+	pool := func(name, addr string, onLAN ...model.L2Advertisement) model.Pool {
 		a := netip.MustParseAddr(addr)
 		return model.Pool{Name: name, Ranges: []model.AddrRange{{First: a, Last: a}}, Advertised: true,
 			Advertisements: onLAN, BGP: []model.BGPAdvertisement{{Length4: 32}}}
 	}
 	w := world(t)
-	w.Snapshot = w.Snapshot.With(func(e *model.Edit) {
+	w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node2", NoNetwork: true})
 		e.SetLoadBalancing(&model.LoadBalancing{
-			Pools: []model.Pool{pool("routed", "172.30.0.210"), pool("both", "172.30.0.211", model.Advertisement{})},
+			Pools: []model.Pool{pool("routed", "172.30.0.210"), pool("both", "172.30.0.211", model.L2Advertisement{})},
 			Peers: []model.BGPPeer{{Name: "tor", Session: model.BGPSession{Addr: netip.MustParseAddr("172.30.0.1")}}}})
 	})
-	w.Sessions = []status.Session{{Node: "node1", Peer: "tor", Address: "172.30.0.1", Reason: "connection refused"}}
-	v, err := show.Of("announcements", w, model.ServiceName{})
+	w.Sessions = []status.BGPSession{{Node: "node1", Peer: "tor", Address: "172.30.0.1", Reason: "connection refused"}}
+	v, err := show.NewView("announcements", w, model.ServiceName{})
 	var text strings.Builder
-	if err != nil || v.Text(&text) != nil {
+	if err != nil || v.WriteText(&text) != nil {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(`ADDRESS        NODE    POOL   SERVICES        NOT BY

@@ -13,20 +13,20 @@ import (
 	"minato/internal/model"
 )
 
-// DirectPort is what one node does for a TCP port with direct server return. Clients get the shares of the node that
+// DSRPort is what one node does for a TCP port with direct server return. Clients get the shares of the node that
 // announces the address.
-type DirectPort struct {
+type DSRPort struct {
 	Port    uint16 `json:"port"`
 	Service string `json:"service"`
 	Node    string `json:"node"`
-	explain.Direct
+	explain.DSR
 }
 
-func directPorts(a *announce.Announcement, w World) (all []DirectPort) {
-	for _, s := range a.Direct() {
+func directPorts(a *announce.Announcement, w World) (all []DSRPort) {
+	for _, s := range a.DSRServices() {
 		for _, f := range s.Frontends {
-			if f.Kind == model.LoadBalancer && f.Addr.Addr() == a.Addr && s.DirectPort(f) {
-				all = append(all, DirectPort{f.Addr.Port(), s.Name.String(), w.Snapshot.Node.Name, w.Direct(f.Addr)})
+			if f.Kind == model.LoadBalancer && f.Addr.Addr() == a.Addr && s.PortSupportsDSR(f) {
+				all = append(all, DSRPort{f.Addr.Port(), s.Name.String(), w.Snapshot.Node.Name, w.DSR(f.Addr)})
 			}
 		}
 	}
@@ -38,10 +38,10 @@ func writeDirect(w io.Writer, rows []Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	header := "\nDIRECT SERVER RETURN\tSERVICE\tIF IT ENTERS AT\tSHARES\tLEFT OUT\n"
 	for _, a := range rows {
-		for _, p := range a.Direct {
-			shares, why := strings.Join(model.Strings(p.Shares), ", "), strings.Join(model.Strings(p.NotBy), "; ")
+		for _, p := range a.DSR {
+			shares, why := strings.Join(model.Strings(p.Shares), ", "), strings.Join(model.Strings(p.Excluded), "; ")
 			if shares == "" {
-				shares, why = "plain Local", "all other nodes"+model.Prefixed(": ", p.Fallback)
+				shares, why = "plain Local", "all other nodes"+model.PrefixIfNotEmpty(": ", p.FallbackReason)
 			}
 			fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\t%s\n", header, netip.AddrPortFrom(a.Address, p.Port), p.Service, p.Node,
 				shares, cmp.Or(why, "-"))

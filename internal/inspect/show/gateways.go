@@ -23,31 +23,31 @@ type Gateway struct {
 
 // Listener holds its rules in the order in which they are tried.
 type Listener struct {
-	Name     string        `json:"name"`
-	Set      string        `json:"listenerSet,omitempty"`
-	Port     uint16        `json:"port"`
-	Protocol string        `json:"protocol"`
-	Hostname string        `json:"hostname,omitempty"`
-	Problem  string        `json:"problem,omitempty"` // why it serves nothing
-	Rules    []GatewayRule `json:"rules"`
+	Name        string        `json:"name"`
+	ListenerSet string        `json:"listenerSet,omitempty"`
+	Port        uint16        `json:"port"`
+	Protocol    string        `json:"protocol"`
+	Hostname    string        `json:"hostname,omitempty"`
+	Problem     string        `json:"problem,omitempty"` // why it serves nothing
+	Rules       []GatewayRule `json:"rules"`
 }
 
 // GatewayRule is one match of a route, for one hostname.
 type GatewayRule struct {
-	Host     string   `json:"host"`
-	Match    string   `json:"match"`
-	Kind     string   `json:"kind"`
-	Route    string   `json:"route"`
-	Rule     int      `json:"rule"` // the index in spec.rules
-	Filters  []string `json:"filters,omitempty"`
-	Problem  string   `json:"problem,omitempty"`
-	Backends []Share  `json:"backends"`
+	Host     string            `json:"host"`
+	Match    string            `json:"match"`
+	Kind     string            `json:"kind"`
+	Route    string            `json:"route"`
+	Rule     int               `json:"rule"` // the index in spec.rules
+	Filters  []string          `json:"filters,omitempty"`
+	Problem  string            `json:"problem,omitempty"`
+	Backends []WeightedBackend `json:"backends"`
 
 	target string
 }
 
-// Share is a backend of a rule.
-type Share struct {
+// WeightedBackend is a backend of a rule.
+type WeightedBackend struct {
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
 	Weight  int    `json:"weight"`
@@ -58,19 +58,19 @@ type Share struct {
 func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 	all := only == model.ServiceName{}
 	for g, listeners := range p.Gateways() {
-		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.Keys()}
+		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.ParameterKeys()}
 		for _, l := range listeners {
 			listener := Listener{Name: l.Ref.Name, Port: l.Port, Protocol: string(l.Protocol), Hostname: l.Hostname,
 				Rules: []GatewayRule{}}
 			if l.Ref.Owner != g.Ref {
-				listener.Set = l.Ref.Owner.ObjectName.String()
+				listener.ListenerSet = l.Ref.Owner.ObjectName.String()
 			}
 			if c, invalid := route.ListenerProblem(g, l.Listener); invalid {
 				listener.Problem = c.Message
 			}
 			for i, r := range l.Rules {
 				if rule := gatewayRule(r); all || leadsTo(r.Spec, only) {
-					if i > 0 && !l.Protocol.Proxied() {
+					if i > 0 && !l.Protocol.IsProxied() {
 						rule.Problem, rule.target = "an older route has the listener", "nothing"
 					}
 					listener.Rules = append(listener.Rules, rule)
@@ -88,10 +88,11 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 }
 
 func gatewayRule(r route.GatewayRule) GatewayRule {
-	rule := GatewayRule{r.Host, r.Requests(), r.Source.Kind, r.Source.ObjectName.String(), r.Index, route.Filters(r.Spec),
-		r.Spec.Problem, []Share{}, route.Target(r.Spec)}
+	rule := GatewayRule{r.Host, r.DescribeMatch(), r.Source.Kind, r.Source.ObjectName.String(),
+		r.Index, route.DescribeFilters(r.Spec),
+		r.Spec.Problem, []WeightedBackend{}, route.DescribeTarget(r.Spec)}
 	for _, b := range r.Spec.Backends {
-		rule.Backends = append(rule.Backends, Share{b.Service.String(), b.Port, b.Weight, b.Problem.OrZero().Text})
+		rule.Backends = append(rule.Backends, WeightedBackend{b.Service.String(), b.Port, b.Weight, b.Problem.OrZero().Text})
 	}
 	return rule
 }

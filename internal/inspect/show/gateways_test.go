@@ -35,15 +35,15 @@ func TestRoutesOfGateways(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := source.NewBuilder()
-	objects.Fill(b)
-	s := b.Current().On(&model.Node{Name: "node1"})
+	objects.Populate(b)
+	s := b.Current().ForNode(&model.Node{Name: "node1"})
 	view := func(only model.ServiceName) (text, rows string) {
-		v, err := show.Of("routes", show.World{Snapshot: s, Ingress: route.New(s)}, only)
+		v, err := show.NewView("routes", show.World{Snapshot: s, Ingress: route.New(s)}, only)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		_ = v.Text(&out)                                          // a Builder takes everything
+		_ = v.WriteText(&out)                                     // a Builder takes everything
 		encoded, _ := json.Marshal(v.Rows.(show.Routes).Gateways) // it has only strings and numbers
 		return out.String(), string(encoded)
 	}

@@ -11,27 +11,27 @@ import (
 	"minato/internal/model"
 )
 
-// Connection is one row of the view "connections": the kernel's counts of connections to a port of a Service, for one
-// address family and traffic policy.
-type Connection struct {
-	Service   string               `json:"service"`
-	Port      string               `json:"port,omitempty"`
-	Protocol  string               `json:"protocol"`
-	Family    string               `json:"family"`
-	Policy    string               `json:"policy"`
-	Forwarded uint64               `json:"forwarded"`
-	Refused   uint64               `json:"refused"`
-	Dropped   uint64               `json:"dropped"`
-	Endpoints []EndpointConnection `json:"endpoints,omitempty"` // only if a single Service was asked for
+// ConnectionCounters is one row of the view "connections": the kernel's counts of connections to a port of a Service,
+// for one address family and traffic policy.
+type ConnectionCounters struct {
+	Service   string            `json:"service"`
+	Port      string            `json:"port,omitempty"`
+	Protocol  string            `json:"protocol"`
+	Family    string            `json:"family"`
+	Policy    string            `json:"policy"`
+	Forwarded uint64            `json:"forwarded"`
+	Refused   uint64            `json:"refused"`
+	Dropped   uint64            `json:"dropped"`
+	Endpoints []EndpointCounter `json:"endpoints,omitempty"` // only if a single Service was asked for
 }
 
-// EndpointConnection is the number of connections forwarded to one endpoint.
-type EndpointConnection struct {
+// EndpointCounter is the number of connections forwarded to one endpoint.
+type EndpointCounter struct {
 	Address   netip.AddrPort `json:"address"`
 	Forwarded *uint64        `json:"forwarded"` // null if it is not counted
 }
 
-func writeConnections(rows []Connection, w io.Writer) error {
+func writeConnections(rows []ConnectionCounters, w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPORT\tPROTOCOL\tFAMILY\tPOLICY\tFORWARDED\tREFUSED\tDROPPED")
 	for _, r := range rows {
@@ -50,17 +50,17 @@ func writeConnections(rows []Connection, w io.Writer) error {
 
 // tables shows the nftables plan, and where the kernel differs from it.
 func tables(w World, only model.ServiceName) (View, error) {
-	p := nftables.New(w.Snapshot, w.Except)
+	p := nftables.NewPlan(w.Snapshot, w.NodeLocalServices)
 	if (only != model.ServiceName{}) {
 		p.Services = slices.DeleteFunc(slices.Clone(p.Services), func(s *nftables.ServicePlan) bool { return s.Name != only })
 	}
-	rows, err := rules(p, w.Held)
+	rows, err := rules(p, w.KernelState)
 	return View{rows, func(out io.Writer) error {
 		if err := p.WriteText(out); err != nil {
 			return err
 		}
 		for _, r := range rows {
-			for _, d := range r.Kernel {
+			for _, d := range r.KernelDifferences {
 				if _, err := fmt.Fprintf(out, "the kernel differs: for %s %s/%s of %s it %s\n", r.Scope, r.Address, r.Protocol,
 					r.Service, d); err != nil {
 					return err
@@ -71,7 +71,7 @@ func tables(w World, only model.ServiceName) (View, error) {
 	}}, err
 }
 
-func rules(p *nftables.Plan, held func(nftables.Key) (nftables.Held, error)) ([]Rule, error) {
+func rules(p *nftables.Plan, held func(nftables.Key) (nftables.ObservedFrontend, error)) ([]Rule, error) {
 	out := []Rule{}
 	for _, s := range p.Services {
 		for _, f := range s.Frontends {
@@ -79,15 +79,15 @@ func rules(p *nftables.Plan, held func(nftables.Key) (nftables.Held, error)) ([]
 			r := Rule{
 				Service: s.Name.String(), Address: netip.AddrPortFrom(f.Addr, f.Port), Protocol: f.Protocol.String(),
 				Scope: f.Scope.String(),
-				Kind:  f.Kind.String(), Verdict: pool.Class.Verdict.String(), Affinity: int(pool.Class.Affinity.Seconds()),
-				Masquerade: f.Masquerade, Sources: f.Sources, Endpoints: append([]netip.AddrPort{}, pool.Endpoints...),
+				Kind:  f.Kind.String(), Verdict: pool.Class.Verdict.String(), AffinitySeconds: int(pool.Class.Affinity.Seconds()),
+				Masquerade: f.Masquerade, Sources: f.SourceRanges, Endpoints: append([]netip.AddrPort{}, pool.Endpoints...),
 			}
 			if held != nil {
 				h, err := held(f.Key)
 				if err != nil {
 					return nil, fmt.Errorf("read what the kernel holds for %s of Service %s: %w", f.Key, s.Name, err)
 				}
-				r.Kernel = h.Differences(f, pool)
+				r.KernelDifferences = h.Diff(f, pool)
 			}
 			out = append(out, r)
 		}

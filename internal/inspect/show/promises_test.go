@@ -12,7 +12,7 @@ import (
 func TestPromisesOfJSON(t *testing.T) {
 	today := promises.Set{}
 	for _, name := range show.Views {
-		v, err := show.Of(name, world(t), model.ServiceName{})
+		v, err := show.NewView(name, world(t), model.ServiceName{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,9 +10,9 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Requested finds the Service of a selector: svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME. Without a selector
-// it returns the zero name, which means all Services.
-func Requested(s *model.Snapshot, q controlsocket.Query) (n model.ServiceName, err error) {
+// ResolveService finds the Service of a selector: svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME. Without a
+// selector it returns the zero name, which means all Services.
+func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceName, err error) {
 	if q.Selector == "" {
 		return n, nil
 	}
@@ -22,19 +22,19 @@ func Requested(s *model.Snapshot, q controlsocket.Query) (n model.ServiceName, e
 		n = model.ServiceName{Namespace: namespace, Name: rest}
 	}
 	if s.Service(n) == nil {
-		return n, NotFound(s, n)
+		return n, NotFoundError(s, n)
 	}
 	return n, nil
 }
 
-// NotFound is the error for a Service that does not exist. It suggests the one that may be meant.
-func NotFound(s *model.Snapshot, name model.ServiceName) error {
+// NotFoundError is the error for a Service that does not exist. It suggests the one that may be meant.
+func NotFoundError(s *model.Snapshot, name model.ServiceName) error {
 	hint := "`kubectl get services -A` lists all"
 	for svc := range s.Services() {
 		switch n := svc.Name; {
 		case n.Name == name.Name:
 			hint = fmt.Sprintf("there is one in namespace %s (add -n %[1]s)", n.Namespace)
-		case n.Namespace == name.Namespace && typo.Similar(n.Name, name.Name):
+		case n.Namespace == name.Namespace && typo.IsSimilar(n.Name, name.Name):
 			hint = fmt.Sprintf("did you mean %s?", n.Name)
 		default:
 			continue

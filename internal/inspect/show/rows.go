@@ -61,10 +61,10 @@ type Frontend struct {
 
 // Addresses is the view "addresses".
 type Addresses struct {
-	Origin   string    `json:"origin,omitempty"`  // where the pools are configured
-	Nothing  string    `json:"nothing,omitempty"` // why no addresses are allocated at all
-	Services []Address `json:"services"`
-	Warnings []string  `json:"warnings,omitempty"`
+	Origin             string    `json:"origin,omitempty"`  // where the pools are configured
+	NoAllocationReason string    `json:"nothing,omitempty"` // why no addresses are allocated at all
+	Services           []Address `json:"services"`
+	Warnings           []string  `json:"warnings,omitempty"`
 }
 
 // Address holds the load balancer addresses of one Service.
@@ -78,29 +78,29 @@ type Address struct {
 
 // Announcement is one row of the view "announcements".
 type Announcement struct {
-	Address    netip.Addr        `json:"address"`
-	Node       string            `json:"node,omitempty"`
-	Pool       string            `json:"pool,omitempty"`
-	Services   []string          `json:"services"`
-	Why        string            `json:"why,omitempty"` // why no node announces it
-	NotBy      map[string]string `json:"notBy,omitempty"`
-	Interfaces []string          `json:"interfaces,omitempty"`
-	BGP        *Routing          `json:"bgp,omitempty"` // Node, NotBy and Interfaces are only about the LAN
-	Direct     []DirectPort      `json:"directServerReturn,omitempty"`
+	Address       netip.Addr        `json:"address"`
+	Node          string            `json:"node,omitempty"`
+	Pool          string            `json:"pool,omitempty"`
+	Services      []string          `json:"services"`
+	Reason        string            `json:"why,omitempty"` // why no node announces it
+	ExcludedNodes map[string]string `json:"notBy,omitempty"`
+	Interfaces    []string          `json:"interfaces,omitempty"`
+	BGP           *BGPRouting       `json:"bgp,omitempty"` // Node, NotBy and Interfaces are only about the LAN
+	DSR           []DSRPort         `json:"directServerReturn,omitempty"`
 }
 
-// Routing has the nodes that advertise an address by BGP, and the reasons of the others.
-type Routing struct {
-	Entries []Entry           `json:"entries"`
-	NotBy   map[string]string `json:"notBy,omitempty"`
+// BGPRouting has the nodes that advertise an address by BGP, and the reasons of the others.
+type BGPRouting struct {
+	Entries       []EntryNode       `json:"entries"`
+	ExcludedNodes map[string]string `json:"notBy,omitempty"`
 }
 
-// Entry is a node that advertises an address to peers.
-type Entry struct {
-	Node     string           `json:"node"`
-	Peers    []string         `json:"peers"`
-	Draining bool             `json:"draining,omitempty"`
-	Sessions []status.Session `json:"sessions,omitempty"` // with these peers, as far as they are known
+// EntryNode is a node that advertises an address to peers.
+type EntryNode struct {
+	Node     string              `json:"node"`
+	Peers    []string            `json:"peers"`
+	Draining bool                `json:"draining,omitempty"`
+	Sessions []status.BGPSession `json:"sessions,omitempty"` // with these peers, as far as they are known
 }
 
 // Routes is the view "routes".
@@ -140,17 +140,17 @@ type Pool struct {
 
 // Rule is one row of the view "nftables": a frontend in one scope, and the verdict for connections to it.
 type Rule struct {
-	Service    string           `json:"service"`
-	Address    netip.AddrPort   `json:"address"`
-	Protocol   string           `json:"protocol"`
-	Scope      string           `json:"scope"`
-	Kind       string           `json:"kind"`
-	Verdict    string           `json:"verdict"`
-	Affinity   int              `json:"affinitySeconds,omitempty"`
-	Masquerade bool             `json:"masquerade,omitempty"`
-	Sources    []netip.Prefix   `json:"sources,omitempty"`
-	Endpoints  []netip.AddrPort `json:"endpoints"`
-	Kernel     []string         `json:"kernel,omitempty"` // differences in the node's kernel
+	Service           string           `json:"service"`
+	Address           netip.AddrPort   `json:"address"`
+	Protocol          string           `json:"protocol"`
+	Scope             string           `json:"scope"`
+	Kind              string           `json:"kind"`
+	Verdict           string           `json:"verdict"`
+	AffinitySeconds   int              `json:"affinitySeconds,omitempty"`
+	Masquerade        bool             `json:"masquerade,omitempty"`
+	Sources           []netip.Prefix   `json:"sources,omitempty"`
+	Endpoints         []netip.AddrPort `json:"endpoints"`
+	KernelDifferences []string         `json:"kernel,omitempty"` // differences in the node's kernel
 }
 
 func services(s *model.Snapshot) []Service {
@@ -167,7 +167,7 @@ func services(s *model.Snapshot) []Service {
 			r.Ports = append(r.Ports, Port{p.Name, p.Port, p.Protocol.String(), p.TargetPort, p.NodePort})
 		}
 		for b := range svc.AllBackends() {
-			r.Backends = append(r.Backends, Backend{b.Addr, b.PortName, b.Target, b.NodeName, b.Ready, b.Serving, b.Terminating})
+			r.Backends = append(r.Backends, Backend{b.Addr, b.PortName, b.Pod, b.NodeName, b.Ready, b.Serving, b.Terminating})
 		}
 		out = append(out, r)
 	}
@@ -199,14 +199,15 @@ func decisions(origin string, p *ipam.Plan) Addresses {
 		out.Warnings = append(out.Warnings, n.String())
 	}
 	for _, d := range p.Decisions {
-		out.Services = append(out.Services, Address{d.Service.String(), append([]netip.Addr{}, d.Addrs...), d.Pool, d.Dropped,
-			d.Problem.String()})
+		out.Services = append(out.Services,
+			Address{d.Service.String(), append([]netip.Addr{}, d.Addrs...), d.Pool, d.ReleaseReason,
+				d.Problem.String()})
 	}
 	return out
 }
 
 func announcements(list []*announce.Announcement, w World) []Announcement {
-	byNode := map[string][]status.Session{}
+	byNode := map[string][]status.BGPSession{}
 	for _, s := range w.Sessions {
 		byNode[s.Node] = append(byNode[s.Node], s)
 	}
@@ -216,11 +217,11 @@ func announcements(list []*announce.Announcement, w World) []Announcement {
 		for _, s := range a.Services {
 			r.Services = append(r.Services, s.String())
 		}
-		r.Direct = directPorts(a, w)
-		if a.Why != 0 {
-			r.Why = a.Why.String()
+		r.DSR = directPorts(a, w)
+		if a.Reason != 0 {
+			r.Reason = a.Reason.String()
 		}
-		if r.NotBy = notBy(a.LeftOut()); a.Routed() {
+		if r.ExcludedNodes = notBy(a.SkippedNodes()); a.UsesBGP() {
 			r.BGP = routing(a, byNode)
 		}
 		out = append(out, r)
@@ -228,18 +229,18 @@ func announcements(list []*announce.Announcement, w World) []Announcement {
 	return out
 }
 
-func routing(a *announce.Announcement, sessions map[string][]status.Session) *Routing {
-	entries, leftOut := a.Entries()
-	r := &Routing{[]Entry{}, notBy(leftOut)}
+func routing(a *announce.Announcement, sessions map[string][]status.BGPSession) *BGPRouting {
+	entries, leftOut := a.BGPAdvertisers()
+	r := &BGPRouting{[]EntryNode{}, notBy(leftOut)}
 	for _, e := range entries {
-		other := func(s status.Session) bool { return !slices.Contains(e.Peers, s.Peer) }
+		other := func(s status.BGPSession) bool { return !slices.Contains(e.Peers, s.Peer) }
 		r.Entries = append(r.Entries,
-			Entry{e.Node, e.Peers, e.Draining, slices.DeleteFunc(slices.Clone(sessions[e.Node]), other)})
+			EntryNode{e.Node, e.Peers, e.Draining, slices.DeleteFunc(slices.Clone(sessions[e.Node]), other)})
 	}
 	return r
 }
 
-func notBy(leftOut []announce.LeftOut) map[string]string {
+func notBy(leftOut []announce.SkippedNode) map[string]string {
 	reasons := map[string]string{}
 	for _, l := range leftOut {
 		reasons[l.Node] = l.Reason.String()
@@ -251,7 +252,7 @@ func routes(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gateways(p, only), Backends: []Pool{}}
 	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
 	for _, class := range append([]string{""}, p.Classes()...) {
-		out.Hosts = append(out.Hosts, hosts(p.At(class), class, wanted)...)
+		out.Hosts = append(out.Hosts, hosts(p.ClassView(class), class, wanted)...)
 	}
 	if wanted(table.PoolName{}) {
 		out.ClassProblems = p.AllClassProblems()
@@ -279,17 +280,17 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 		}
 		for _, r := range h.AllRules() {
 			uses := func(s table.PoolUse) bool { return wanted(s.Pool) }
-			if !wanted(r.Pool()) && !slices.ContainsFunc(r.Pools(), uses) {
+			if !wanted(r.FirstPool()) && !slices.ContainsFunc(r.Pools(), uses) {
 				continue
 			}
-			r = p.Effective(r)
-			main := r.Main()
+			r = p.EffectiveRule(r)
+			main := r.MainBackend()
 			row := Route{Path: r.Path, Type: r.Type.String(), Ingress: main.Source.ObjectName.String(),
-				Policies: route.Attributes(h, r)}
-			if r.Policy.Answer == nil {
+				Policies: route.RuleAttributes(h, r)}
+			if r.Policy.StaticResponse == nil {
 				row.Service, row.Port = main.Pool.Service.String(), main.Pool.ServicePort()
 			}
-			for _, c := range r.When {
+			for _, c := range r.Conditions {
 				row.Policies = append(row.Policies, "with "+c.Redacted())
 			}
 			if r.Path == "" {

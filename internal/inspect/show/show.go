@@ -32,30 +32,30 @@ var Views = []string{"services", "frontends", "addresses", "announcements", "rou
 
 // World is the input of all views.
 type World struct {
-	Snapshot *model.Snapshot // as the node sees it
-	Except   map[model.ServiceName]bool
-	Ingress  *route.Plan
-	Names    dns.View
-	Sessions []status.Session // of BGP: those of the node, or in `minato up` of all nodes
-	// Held reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
-	Held func(nftables.Key) (nftables.Held, error)
-	// Direct asks the node about a TCP port with direct server return.
-	Direct func(netip.AddrPort) explain.Direct
+	Snapshot          *model.Snapshot // as the node sees it
+	NodeLocalServices map[model.ServiceName]bool
+	Ingress           *route.Plan
+	Names             dns.View
+	Sessions          []status.BGPSession // of BGP: those of the node, or in `minato up` of all nodes
+	// KernelState reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
+	KernelState func(nftables.Key) (nftables.ObservedFrontend, error)
+	// DSR asks the node about a TCP port with direct server return.
+	DSR func(netip.AddrPort) explain.DSR
 	// Connections reads the kernel's connection counters: of all Services, or of one Service with its endpoints.
-	Connections func(only model.ServiceName) ([]Connection, error)
+	Connections func(only model.ServiceName) ([]ConnectionCounters, error)
 }
 
 // View is one view. Rows marshal to JSON with the field names that docs/reference/cli.md lists.
 type View struct {
-	Rows any
-	Text func(io.Writer) error
+	Rows      any
+	WriteText func(io.Writer) error
 }
 
-// ErrNoView means that no view has the requested name.
-var ErrNoView = errors.New("no such view")
+// ErrUnknownView means that no view has the requested name.
+var ErrUnknownView = errors.New("no such view")
 
-// Of makes a view of all Services, or only of the given one if that is not the zero name.
-func Of(name string, w World, only model.ServiceName) (View, error) {
+// NewView makes a view of all Services, or only of the given one if that is not the zero name.
+func NewView(name string, w World, only model.ServiceName) (View, error) {
 	switch name {
 	case "nftables":
 		return tables(w, only)
@@ -65,7 +65,7 @@ func Of(name string, w World, only model.ServiceName) (View, error) {
 	}
 	v, ok := planned(name, w, only)
 	if !ok {
-		return v, ErrNoView
+		return v, ErrUnknownView
 	}
 	return v, nil
 }
@@ -115,7 +115,7 @@ func planned(name string, w World, only model.ServiceName) (View, bool) {
 
 // alone reduces a snapshot to one Service, the nodes, and the conflicts of that Service.
 func alone(s *model.Snapshot, only model.ServiceName) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for n := range s.Nodes() {
 			e.SetNode(n)
 		}
@@ -134,7 +134,7 @@ func addresses(s *model.Snapshot, only model.ServiceName) View {
 		if l != nil {
 			reason = l.Elsewhere + " serves load balancers"
 		}
-		return View{Addresses{Nothing: reason, Services: []Address{}}, func(w io.Writer) error {
+		return View{Addresses{NoAllocationReason: reason, Services: []Address{}}, func(w io.Writer) error {
 			_, err := fmt.Fprintln(w, "no addresses are allocated: "+reason)
 			return err
 		}}

@@ -29,7 +29,7 @@ func service(n, ip, pod string) *model.Service {
 		},
 		LoadBalancerAddrs: []netip.Addr{netip.MustParseAddr("172.30.0.2" + ip[len(ip)-2:])},
 		Slices: []*model.BackendSlice{{Name: n, Backends: []model.Backend{
-			{Addr: netip.MustParseAddrPort(pod + ":8080"), Protocol: model.TCP, Target: "default/" + n, NodeName: "node1",
+			{Addr: netip.MustParseAddrPort(pod + ":8080"), Protocol: model.TCP, Pod: "default/" + n, NodeName: "node1",
 				Ready: true, Serving: true},
 		}}},
 	}
@@ -39,7 +39,7 @@ func service(n, ip, pod string) *model.Service {
 func world(t *testing.T) show.World {
 	t.Helper()
 	node := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}, Ready: true}
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetNode(node)
 		e.SetService(service("web", "10.96.0.10", "10.244.1.2"))
@@ -51,11 +51,11 @@ func world(t *testing.T) show.World {
 					Paths: []model.IngressPath{{Path: "/", Type: model.PathPrefix,
 						Backend: model.IngressBackend{Service: n, Port: 80}}}}}})
 		}
-	}).On(node)
+	}).ForNode(node)
 	table, err := dns.NewTable(dns.Zone{Domain: "cluster.local",
-		Reverse: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		Addrs:   []netip.Addr{netip.MustParseAddr("10.96.0.53")},
-		Service: model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}})
+		ReverseCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
+		Addrs:        []netip.Addr{netip.MustParseAddr("10.96.0.53")},
+		Service:      model.ServiceName{Namespace: "kube-system", Name: "kube-dns"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,10 +66,11 @@ func world(t *testing.T) show.World {
 }
 
 // counted returns made-up kernel counters.
-func counted(only model.ServiceName) (rows []show.Connection, err error) {
+func counted(only model.ServiceName) (rows []show.ConnectionCounters, err error) {
 	for _, n := range []string{"other", "web"} {
 		if (only == model.ServiceName{} || only == name(n)) {
-			rows = append(rows, show.Connection{Service: name(n).String(), Protocol: "tcp", Family: "IPv4", Policy: "Cluster",
+			rows = append(rows, show.ConnectionCounters{Service: name(n).String(), Protocol: "tcp",
+				Family: "IPv4", Policy: "Cluster",
 				Forwarded: 3})
 		}
 	}
@@ -78,17 +79,19 @@ func counted(only model.ServiceName) (rows []show.Connection, err error) {
 
 func TestConnectionsAreShownByEndpoint(t *testing.T) {
 	two := uint64(2)
-	v, err := show.Of("connections", show.World{Connections: func(model.ServiceName) ([]show.Connection, error) {
-		return []show.Connection{{Service: "default/web", Port: "http", Protocol: "tcp", Family: "IPv4", Policy: "Cluster",
-			Forwarded: 5, Refused: 1,
-			Endpoints: []show.EndpointConnection{{Address: netip.MustParseAddrPort("10.244.1.2:8080"), Forwarded: &two},
-				{Address: netip.MustParseAddrPort("10.244.1.3:8080")}}}}, nil
-	}}, name("web"))
+	v, err := show.NewView("connections",
+		show.World{Connections: func(model.ServiceName) ([]show.ConnectionCounters, error) {
+			return []show.ConnectionCounters{{Service: "default/web", Port: "http", Protocol: "tcp",
+				Family: "IPv4", Policy: "Cluster",
+				Forwarded: 5, Refused: 1,
+				Endpoints: []show.EndpointCounter{{Address: netip.MustParseAddrPort("10.244.1.2:8080"), Forwarded: &two},
+					{Address: netip.MustParseAddrPort("10.244.1.3:8080")}}}}, nil
+		}}, name("web"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	if err := v.Text(&text); err != nil {
+	if err := v.WriteText(&text); err != nil {
 		t.Fatal(err)
 	}
 	want := `SERVICE             PORT   PROTOCOL   FAMILY   POLICY    FORWARDED     REFUSED   DROPPED
@@ -104,22 +107,23 @@ default/web         http   tcp        IPv4     Cluster   5             1        
 // If the kernel differs from the plan, the plan alone would mislead.
 func TestTablesTellInWhatTheKernelDiffers(t *testing.T) {
 	w := world(t)
-	w.Held = func(k nftables.Key) (nftables.Held, error) {
-		h := nftables.Held{Found: true, Masquerade: k.Scope == model.Outside || k.Port != 80 || k.Addr.String()[:3] == "172",
+	w.KernelState = func(k nftables.Key) (nftables.ObservedFrontend, error) {
+		h := nftables.ObservedFrontend{Found: true, Masquerade: k.Scope == model.Outside ||
+			k.Port != 80 || k.Addr.String()[:3] == "172",
 			Endpoints: []netip.AddrPort{netip.MustParseAddrPort("10.244.1.2:8080")}}
 		if k.Addr.String() == "10.96.0.11" { // of Service other: as if its element had been deleted
-			h = nftables.Held{}
+			h = nftables.ObservedFrontend{}
 		}
 		return h, nil
 	}
 	for only, want := range map[string]string{"web": "",
 		"other": "the kernel differs: for outside 10.96.0.11:80/tcp of default/other it does not have this address\n"} {
-		v, err := show.Of("nftables", w, name(only))
+		v, err := show.NewView("nftables", w, name(only))
 		if err != nil {
 			t.Fatal(err)
 		}
 		var text strings.Builder
-		if err := v.Text(&text); err != nil {
+		if err := v.WriteText(&text); err != nil {
 			t.Fatal(err)
 		}
 		if differs := strings.Contains(text.String(), "the kernel differs"); differs != (want != "") ||
@@ -142,7 +146,7 @@ func TestEveryViewHasTextAndRowsOfAllOrOfOneService(t *testing.T) {
 		t.Run(view, func(t *testing.T) {
 			for only, want := range map[model.ServiceName][2]bool{{}: {true, true}, name("web"): {true, false},
 				name("other"): {false, true}} {
-				v, err := show.Of(view, w, only)
+				v, err := show.NewView(view, w, only)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -151,7 +155,7 @@ func TestEveryViewHasTextAndRowsOfAllOrOfOneService(t *testing.T) {
 					t.Fatal(err)
 				}
 				var text strings.Builder
-				if err := v.Text(&text); err != nil || text.Len() == 0 || !strings.HasPrefix(string(rows), "[{") &&
+				if err := v.WriteText(&text); err != nil || text.Len() == 0 || !strings.HasPrefix(string(rows), "[{") &&
 					!strings.HasPrefix(string(rows), "{") {
 					t.Fatalf("%v\n%s\n%s", err, &text, rows)
 				}
@@ -167,7 +171,7 @@ func TestEveryViewHasTextAndRowsOfAllOrOfOneService(t *testing.T) {
 			}
 		})
 	}
-	if _, err := show.Of("nothing", w, model.ServiceName{}); !errors.Is(err, show.ErrNoView) {
+	if _, err := show.NewView("nothing", w, model.ServiceName{}); !errors.Is(err, show.ErrUnknownView) {
 		t.Errorf("a view that there is not: %v", err)
 	}
 	if len(show.Views) != 8 {

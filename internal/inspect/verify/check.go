@@ -58,7 +58,7 @@ func (c *check) record(o probe.Observation, l *layout) {
 	}
 	switch {
 	case o.Failure != "":
-		if c.Outcome = Outcome(o.Failure); c.Outcome == Broken {
+		if c.Outcome = Outcome(o.Failure); c.Outcome == Errored {
 			c.detail = o.Error
 		}
 	case !right:
@@ -85,18 +85,18 @@ func (c *check) result() Result {
 func (c *check) judge() (Verdict, string) {
 	lost := c.Outcome == TimedOut || c.Outcome == Refused || c.Outcome == Unreachable
 	switch {
-	case c.Outcome == Broken && c.open == "":
+	case c.Outcome == Errored && c.open == "":
 		return Failed, c.detail
 	case c.open != "":
-		return Noted, c.open
+		return Inconclusive, c.open
 	case slices.Contains(c.failures, c.Outcome):
 		return Passed, ""
 	case c.invented && c.Outcome == Unreachable:
-		return Noted, "the node has no route to the address"
+		return Inconclusive, "the node has no route to the address"
 	case len(c.failures) > 0:
 		return Failed, "expected: " + string(c.failures[0])
 	case lost && c.direct != nil && c.direct.open != "" && c.direct.Outcome != Answered && c.source == anySource:
-		return Noted, "the endpoint cannot be reached without a Service either; is there a firewall?"
+		return Inconclusive, "the endpoint cannot be reached without a Service either; is there a firewall?"
 	case lost:
 		return Failed, "expected an answer"
 	case c.Outcome == WrongAnswer && c.oneOf:
@@ -114,7 +114,7 @@ func (c *check) judgeSource() (Verdict, string) {
 	case c.source != keptSource || c.Source == SourceClient:
 	case c.direct != nil && c.direct.SourceAddress == c.SourceAddress: // a router on the way translates it
 	case c.pod == "" && c.Source == SourceOther && (c.direct == nil || c.direct.Outcome != Answered):
-		return Noted, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
+		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
 	default:
 		return Failed, "the backend saw " + c.SourceAddress + "; expected the client's address"
 	}
@@ -124,7 +124,7 @@ func (c *check) judgeSource() (Verdict, string) {
 // split separates the probes whose answers show that the proxies know all Services and endpoints.
 func split(all []*check) (first, later []*check) {
 	for _, c := range all {
-		if c.Kind == kindNetwork || c.probe.Kind == probe.Backend && len(c.failures) == 0 && c.open == "" {
+		if c.Kind == kindNetwork || c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.open == "" {
 			first = append(first, c)
 		} else {
 			later = append(later, c)
@@ -159,7 +159,7 @@ func (r *runner) settleAll(ctx context.Context, checks []*check) {
 		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.repeats(c) })
 		if len(pending) > 0 && !said && pending[0].Attempts > 1 {
 			said = true
-			r.say("repeating %s, such as: %s", plural.Of(len(pending), "probe"), pending[0].result())
+			r.say("repeating %s, such as: %s", plural.Count(len(pending), "probe"), pending[0].result())
 		}
 		if len(pending) > 0 && wake.Sleep(ctx, 2*pollEvery) != nil {
 			return
@@ -174,7 +174,7 @@ func (r *runner) repeats(c *check) bool {
 	}
 	verdict, _ := c.judge()
 	return verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.end)) ||
-		verdict == Noted && c.Outcome != Answered && c.Attempts < 2
+		verdict == Inconclusive && c.Outcome != Answered && c.Attempts < 2
 }
 
 // attempt runs the probes of all clients at the same time.
@@ -193,7 +193,7 @@ func (r *runner) attempt(ctx context.Context, checks []*check) {
 			seen, err := r.observe(ctx, pod, q)
 			for i, c := range own {
 				if err != nil {
-					c.record(probe.Observation{Failure: probe.Broken, Error: err.Error()}, r.layout)
+					c.record(probe.Observation{Failure: probe.Errored, Error: err.Error()}, r.layout)
 				} else {
 					c.record(seen[i], r.layout)
 				}

@@ -16,7 +16,8 @@ var (
 	tunnelAddr = netip.MustParseAddr("10.244.0.0")
 	routerAddr = netip.MustParseAddr("192.168.50.1")
 
-	oneSite = &site{name: "n1", status: []netip.Addr{nodeAddr}, links: []probe.Link{{Name: "vxlan", Address: tunnelAddr}}}
+	oneSite = &site{name: "n1", status: []netip.Addr{nodeAddr},
+		links: []probe.InterfaceAddr{{Name: "vxlan", Address: tunnelAddr}}}
 	oneNode = &layout{sites: []*site{oneSite}}
 )
 
@@ -56,7 +57,7 @@ func TestVerdicts(t *testing.T) {
 		"not masqueraded":     {masqueraded, direct, Failed, "answered, source: client"},
 		"another backend":     {kept, answered(podAddr, "backend-1"), Failed, "wrong answer"},
 		"lost":                {beside(from(oneSite, backendPod, anySource), direct), timedOut, Failed, "timed out"},
-		"behind a firewall":   {beside(from(oneSite, backendPod, anySource), timedOut), timedOut, Noted, "timed out"},
+		"behind a firewall":   {beside(from(oneSite, backendPod, anySource), timedOut), timedOut, Inconclusive, "timed out"},
 		"lost after a while":  {two, probe.Observation{Answers: two.answers, Failure: probe.TimedOut}, Failed, "timed out"},
 		"direct return":       {spread, answered(podAddr, "a", "b"), Passed, "answered, source: client"},
 		"plain Local":         {spread, answered(podAddr, "a"), Skipped, "skipped"},
@@ -65,13 +66,13 @@ func TestVerdicts(t *testing.T) {
 		"dropped, not reject": {rejected(), timedOut, Failed, "timed out"},
 		"dropped":             {dropped(), timedOut, Passed, "timed out"},
 		"not dropped":         {dropped(), direct, Failed, "wrong answer"},
-		"could not start":     {dropped(), probe.Observation{Failure: probe.Broken}, Failed, "error"},
+		"could not start":     {dropped(), probe.Observation{Failure: probe.Errored}, Failed, "error"},
 		"spread":              {two, answered(podAddr, "a", "b"), Passed, "answered"},
 		"not spread":          {two, answered(podAddr, "a"), Failed, "wrong answer"},
 		"sticky":              {sticky, answered(podAddr, "b"), Passed, "answered"},
 		"not sticky":          {sticky, answered(podAddr, "a", "b"), Failed, "wrong answer"},
 	} {
-		if r := recorded(c.expectation, c.seen).result(); r.Verdict != c.verdict || r.Seen() != c.words {
+		if r := recorded(c.expectation, c.seen).result(); r.Verdict != c.verdict || r.OutcomeText() != c.words {
 			t.Errorf("%s: %s, %s; want %s, %s", name, r.Verdict, r, c.verdict, c.words)
 		}
 	}
@@ -100,19 +101,19 @@ func TestCompare(t *testing.T) {
 		return Result{From: fromOutside, To: to, Verdict: v, Outcome: o, Source: s}
 	}
 	before := Report{Results: []Result{
-		result("same", Passed, Answered, SourceClient), result("source", Passed, Answered, SourceNodeLink),
-		result("lost", Noted, Answered, SourceNode), result("gone", Passed, Answered, SourceNode),
+		result("same", Passed, Answered, SourceClient), result("source", Passed, Answered, SourceNodeInterface),
+		result("lost", Inconclusive, Answered, SourceNode), result("gone", Passed, Answered, SourceNode),
 		result("fixed", Failed, TimedOut, ""), result("new", Skipped, "", ""),
 	}}
 	after := Report{Results: []Result{
 		result("same", Passed, Answered, SourceClient), result("source", Passed, Answered, SourceNode),
-		result("lost", Noted, Refused, ""), result("fixed", Passed, Answered, SourceNode),
+		result("lost", Inconclusive, Refused, ""), result("fixed", Passed, Answered, SourceNode),
 		result("new", Passed, Answered, SourceNode),
 	}}
 	after.Results[0].SourceAddress, after.Results[0].Attempts = "10.244.0.9", 2
 	var got []string
 	for _, d := range Compare(before, after) {
-		got = append(got, d.After.To+map[bool]string{true: " (worse)"}[d.Worse()])
+		got = append(got, d.After.To+map[bool]string{true: " (worse)"}[d.IsRegression()])
 	}
 	if text, want := strings.Join(got, ", "), "source, lost (worse), gone (worse), fixed"; text != want {
 		t.Errorf("got %q, want %q", text, want)

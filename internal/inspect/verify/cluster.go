@@ -23,8 +23,8 @@ import (
 // This file reads what the probes must know about the cluster.
 
 const (
-	// MostNodes bounds the nodes of a run. Each takes three pods and four node ports.
-	MostNodes = 16
+	// MaxNodes bounds the nodes of a run. Each takes three pods and four node ports.
+	MaxNodes = 16
 	// The sample is taken from the first pages of Nodes, so a large cluster costs no more than a small one.
 	nodesPerPage, mostPages = 50, 10
 )
@@ -32,8 +32,8 @@ const (
 // chooseNodes returns the named nodes, and adds others until there are two. It prefers nodes for ordinary pods.
 func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) (chosen []corev1.Node, err error) {
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if len(names) > MostNodes {
-		return nil, fmt.Errorf("%d nodes are too many for one run; name at most %d", len(names), MostNodes)
+	if len(names) > MaxNodes {
+		return nil, fmt.Errorf("%d nodes are too many for one run; name at most %d", len(names), MaxNodes)
 	}
 	for _, name := range names {
 		n, err := api.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})

@@ -108,7 +108,7 @@ func TestOnlyAnAgentThatRunsChoosesTheImage(t *testing.T) {
 
 func TestNoLoadBalancerOfACloudUnasked(t *testing.T) {
 	for _, c := range []struct {
-		choice   LoadBalancers
+		choice   LoadBalancerMode
 		provider string
 		pools    int
 		want     bool

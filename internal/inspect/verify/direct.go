@@ -11,7 +11,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// directAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.Settle.
+// directAttempts leaves the nodes time to program a new Service. A fallback must not cost all of Config.SettleTimeout.
 const directAttempts = 4
 
 // createDirect adds a load balancer with direct server return, if minato has served the others. So it never costs
@@ -19,12 +19,12 @@ const directAttempts = 4
 func (s *Session) createDirect(ctx context.Context) error {
 	l := &s.layout
 	local := l.services[localBalancerService]
-	if !s.cfg.DirectReturn || len(l.sites) < 2 || local == nil ||
-		source.Service(local).LoadBalancer.Author != model.ByMinato {
+	if !s.cfg.DSR || len(l.sites) < 2 || local == nil ||
+		source.ConvertService(local).LoadBalancer.StatusAuthor != model.AuthorMinato {
 		return nil
 	}
 	svc := newService(directService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
-	svc.Annotations = map[string]string{model.DirectAnnotation: "true"}
+	svc.Annotations = map[string]string{model.DSRAnnotation: "true"}
 	svc.Spec.Ports, svc.Spec.LoadBalancerClass = svc.Spec.Ports[:1], local.Spec.LoadBalancerClass
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	if err := s.create(ctx, svc); err != nil {

@@ -21,7 +21,7 @@ func (s *Session) observe(ctx context.Context, pod string, q probe.Request) ([]p
 		r, err := s.exec(ctx, pod, q)
 		return r.Observations, err
 	}
-	dial := s.cfg.Outside
+	dial := s.cfg.DialExternal
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}

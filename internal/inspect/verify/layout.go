@@ -30,8 +30,8 @@ type site struct {
 	name                  string
 	client, backend, host []netip.Addr // of the pods
 	status                []netip.Addr // of the Node, the internal ones first
-	links                 []probe.Link
-	extra                 []netip.Addr // from Config.Addresses
+	links                 []probe.InterfaceAddr
+	extra                 []netip.Addr // from Config.ExtraNodeAddresses
 }
 
 // The pods of a site.
@@ -128,9 +128,9 @@ func (l *layout) classify(o probe.Observation) Source {
 	case slices.ContainsFunc(l.sites, func(s *site) bool { return slices.Contains(s.status, o.Source) }):
 		return SourceNode
 	case slices.ContainsFunc(l.sites, func(s *site) bool {
-		return slices.ContainsFunc(s.links, func(link probe.Link) bool { return link.Address == o.Source })
+		return slices.ContainsFunc(s.links, func(link probe.InterfaceAddr) bool { return link.Address == o.Source })
 	}):
-		return SourceNodeLink
+		return SourceNodeInterface
 	}
 	return SourceOther
 }

@@ -72,7 +72,7 @@ func (p *planner) add(kind, to, network string, t target, e expectation) *check 
 		c.Verdict, c.Reason = Skipped, t.missing
 	} else {
 		c.Address = net.JoinHostPort(t.host, strconv.Itoa(int(t.port)))
-		c.probe = probe.Probe{Kind: probe.Backend, Network: network, Address: c.Address}
+		c.probe = probe.Probe{Kind: probe.KindBackend, Network: network, Address: c.Address}
 	}
 	p.checks = append(p.checks, c)
 	return c
@@ -193,7 +193,7 @@ func (p *planner) healthChecks(node *site, at []netip.Addr) {
 			e.direct = p.find(kindNetwork, "node "+node.name)
 		}
 		p.add(kindHealth, fmt.Sprintf("health check at %s, endpoint on %s", node.name, s.name), tcp, t, e).
-			probe.Kind = probe.Status
+			probe.Kind = probe.KindStatus
 	}
 }
 
@@ -218,7 +218,7 @@ func (p *planner) frontDoors(local expectation) {
 		}
 		c := p.add(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.balancer(name), e)
 		if svc := p.services[name]; p.balancersAsked && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
-			c.Verdict, c.Outcome, c.Reason = Failed, Broken, "no controller has given the Service an address"
+			c.Verdict, c.Outcome, c.Reason = Failed, Errored, "no controller has given the Service an address"
 		}
 	}
 	if p.ingressClass != "" {
@@ -226,7 +226,7 @@ func (p *planner) frontDoors(local expectation) {
 			from(s, backendPod, changingSource))
 		c.probe.Name = p.ingressHost()
 		if len(p.ingressAddresses) == 0 {
-			c.Verdict, c.Outcome, c.Reason = Failed, Broken, "no controller has given the Ingress an address"
+			c.Verdict, c.Outcome, c.Reason = Failed, Errored, "no controller has given the Ingress an address"
 		}
 	}
 }

@@ -46,10 +46,10 @@ func (p *insider) query(what, network, name string, recordType uint16, want ...s
 	}
 	c := p.add(kindDNS, "DNS, "+what, network, target{}, expectation{answers: []string{probe.RecordsAnswer(want...)}})
 	c.Address = p.nameserver
-	c.probe = probe.Probe{Kind: probe.Records, Network: network, Address: p.nameserver, Name: name, Type: recordType,
+	c.probe = probe.Probe{Kind: probe.KindRecords, Network: network, Address: p.nameserver, Name: name, Type: recordType,
 		Count: dnsQueries}
 	if p.domain == "" {
-		c.Verdict, c.Outcome = Failed, Broken
+		c.Verdict, c.Outcome = Failed, Errored
 		c.Reason = "the resolv.conf of pods names no DNS of the cluster; check clusterDNS and clusterDomain of the kubelet"
 	}
 }

@@ -18,7 +18,7 @@ type entrances struct {
 // the pods counts, because the private address of a node may belong to another machine on this one's network.
 func (s *Session) findEntrances(ctx context.Context) entrances {
 	l := &s.layout
-	if s.cfg.Outside == nil {
+	if s.cfg.DialExternal == nil {
 		if why := l.whyInside(); why != "" {
 			return entrances{why: why}
 		}
@@ -28,7 +28,7 @@ func (s *Session) findEntrances(ctx context.Context) entrances {
 		for _, node := range l.sites {
 			for _, a := range l.entrances(node, f) {
 				// An address stays open once it has answered, so that a later round fails and is not skipped.
-				if s.reached[a] = s.reached[a] || s.cfg.Outside != nil; !s.reached[a] {
+				if s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil; !s.reached[a] {
 					p, at := planner{layout: l, family: f}, []netip.Addr{a}
 					p.direct(node, at)
 					p.add(kindNodePort, "", tcp, p.nodePort(node.object(clusterService), tcp, at), from(node, backendPod, anySource))
@@ -49,9 +49,9 @@ func (s *Session) findEntrances(ctx context.Context) entrances {
 
 // whyInside says why this machine is not outside the cluster, or nothing.
 func (l *layout) whyInside() string {
-	own, _ := probe.Links() // without them, it is taken for a machine outside
+	own, _ := probe.InterfaceAddrs() // without them, it is taken for a machine outside
 	for _, s := range l.sites {
-		if slices.ContainsFunc(own, func(link probe.Link) bool { return slices.Contains(s.status, link.Address) }) {
+		if slices.ContainsFunc(own, func(link probe.InterfaceAddr) bool { return slices.Contains(s.status, link.Address) }) {
 			return "this machine is the node " + s.name + "; run the command on another machine"
 		}
 	}

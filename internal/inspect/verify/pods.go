@@ -165,11 +165,11 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 
 // whyStuck says why a pod will not become ready by itself, or nothing.
 func whyStuck(pod *corev1.Pod) string {
-	switch t := kube.TroubleOf(pod); {
+	switch t := kube.DiagnosePod(pod); {
 	case t.ExitCode == 2: // of an unknown flag
 		return "the image " + pod.Spec.Containers[0].Image + " is too old for probes; name a newer one with --image"
 	case t.Stuck:
-		return t.Text
+		return t.Message
 	}
 	return ""
 }
@@ -207,7 +207,7 @@ func (s *Session) readNetworks(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			site.links = host.Links
+			site.links = host.InterfaceAddrs
 		}
 	}
 	_, _, err = s.readAddresses(ctx)

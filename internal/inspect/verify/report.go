@@ -31,10 +31,10 @@ type Result struct {
 type Verdict string
 
 const (
-	Passed  Verdict = "passed"
-	Failed  Verdict = "failed"
-	Noted   Verdict = "noted" // the probe ran, but the right result depends on the cluster's settings
-	Skipped Verdict = "skipped"
+	Passed       Verdict = "passed"
+	Failed       Verdict = "failed"
+	Inconclusive Verdict = "noted" // the probe ran, but the right result depends on the cluster's settings
+	Skipped      Verdict = "skipped"
 )
 
 // Outcome is what happened to a connection or a query.
@@ -46,21 +46,21 @@ const (
 	Refused     Outcome = "refused"
 	TimedOut    Outcome = "timed out"
 	Unreachable Outcome = "unreachable" // there is no route
-	Broken      Outcome = "error"       // anything else, also that the probe could not be started
+	Errored     Outcome = "error"       // anything else, also that the probe could not be started
 )
 
 // Source is the class of the address that a backend saw.
 type Source string
 
 const (
-	SourceClient   Source = "client"    // the client's own address
-	SourceNode     Source = "node"      // an address in the status of a Node
-	SourceNodeLink Source = "node link" // another address of a node, such as that of its bridge or tunnel
-	SourceOther    Source = "other"
+	SourceClient        Source = "client"    // the client's own address
+	SourceNode          Source = "node"      // an address in the status of a Node
+	SourceNodeInterface Source = "node link" // another address of a node, such as that of its bridge or tunnel
+	SourceOther         Source = "other"
 )
 
-// Seen returns the outcome and the source in words.
-func (r Result) Seen() string {
+// OutcomeText returns the outcome and the source in words.
+func (r Result) OutcomeText() string {
 	switch {
 	case r.Verdict == Skipped:
 		return string(Skipped)
@@ -71,28 +71,30 @@ func (r Result) Seen() string {
 }
 
 func (r Result) String() string {
-	text := fmt.Sprintf("from %s to %s: %s", r.From, r.To, r.Seen())
+	text := fmt.Sprintf("from %s to %s: %s", r.From, r.To, r.OutcomeText())
 	if r.Reason != "" {
 		text += " (" + r.Reason + ")"
 	}
 	return text
 }
 
-// With returns the results that have a verdict.
-func (r Report) With(v Verdict) []Result {
+// WithVerdict returns the results that have a verdict.
+func (r Report) WithVerdict(v Verdict) []Result {
 	return slices.DeleteFunc(slices.Clone(r.Results), func(r Result) bool { return r.Verdict != v })
 }
 
 // OK reports whether no probe has failed.
-func (r Report) OK() bool { return len(r.With(Failed)) == 0 }
+func (r Report) OK() bool { return len(r.WithVerdict(Failed)) == 0 }
 
 // Difference is a probe with two different results.
 type Difference struct{ Before, After Result }
 
-func (d Difference) String() string { return fmt.Sprintf("%s; before: %s", d.After, d.Before.Seen()) }
+func (d Difference) String() string {
+	return fmt.Sprintf("%s; before: %s", d.After, d.Before.OutcomeText())
+}
 
-// Worse reports whether a probe fails that did not, or is no longer answered.
-func (d Difference) Worse() bool {
+// IsRegression reports whether a probe fails that did not, or is no longer answered.
+func (d Difference) IsRegression() bool {
 	return d.Before.Verdict != Failed &&
 		(d.After.Verdict == Failed || d.Before.Outcome == Answered && d.After.Outcome != Answered)
 }
@@ -109,7 +111,7 @@ func Compare(before, after Report) (all []Difference) {
 		if !ok {
 			a = Result{From: b.From, To: b.To, Verdict: Skipped}
 		}
-		if b.Verdict != Skipped && a.Seen() != b.Seen() {
+		if b.Verdict != Skipped && a.OutcomeText() != b.OutcomeText() {
 			all = append(all, Difference{b, a})
 		}
 	}

@@ -14,7 +14,7 @@ func (s *Session) ProbeDNS(ctx context.Context, server netip.Addr) (Report, erro
 	direct := s.layout
 	direct.nameserver = netip.AddrPortFrom(server, 53).String()
 	checks := slices.DeleteFunc(planInside(&direct), func(c *check) bool { return c.Address != direct.nameserver })
-	run := runner{observe: s.observe, layout: &direct, settle: s.cfg.Settle, say: s.say}
+	run := runner{observe: s.observe, layout: &direct, settle: s.cfg.SettleTimeout, say: s.say}
 	run.settleAll(ctx, checks)
 	r := Report{Nodes: direct.nodes()}
 	for _, c := range checks {

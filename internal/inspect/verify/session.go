@@ -29,14 +29,14 @@ type Session struct {
 
 // Start creates the namespace, the Services and the pods, and waits until they run. After an error nothing is left.
 func Start(ctx context.Context, cfg Config) (*Session, error) {
-	cfg.Settle = cmp.Or(cfg.Settle, 20*time.Second)
+	cfg.SettleTimeout = cmp.Or(cfg.SettleTimeout, 20*time.Second)
 	if cfg.Progress == nil {
 		cfg.Progress = io.Discard
 	}
 	config := rest.CopyConfig(cfg.REST)
 	config.QPS, config.Burst, config.RateLimiter, config.Timeout = 100, 200, nil, 20*time.Second
 	config.WarningHandler = rest.NoWarnings{}
-	api, err := kube.CommandClient(config)
+	api, err := kube.NewCommandClient(config)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the API: %w", err)
 	}
@@ -70,7 +70,7 @@ func (s *Session) start(ctx context.Context) error {
 		s.layout.proxy.readAgent(ctx, s.api, image.namespace)
 	}
 	for i, n := range nodes {
-		s.layout.sites = append(s.layout.sites, &site{index: i, name: n.Name, extra: s.cfg.Addresses[n.Name]})
+		s.layout.sites = append(s.layout.sites, &site{index: i, name: n.Name, extra: s.cfg.ExtraNodeAddresses[n.Name]})
 	}
 	s.say("starting pods of %s on %s, in the namespace %s", image.name, strings.Join(s.layout.nodes(), ", "),
 		s.namespace.name)
@@ -123,16 +123,16 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 }
 
 func (s *Session) probe(ctx context.Context) Report {
-	run := runner{observe: s.observe, layout: &s.layout, settle: s.cfg.Settle, say: s.say}
+	run := runner{observe: s.observe, layout: &s.layout, settle: s.cfg.SettleTimeout, say: s.say}
 	checks := planInside(&s.layout)
-	s.say("running %s from pods and nodes", plural.Of(len(checks), "probe"))
+	s.say("running %s from pods and nodes", plural.Count(len(checks), "probe"))
 	// A connection to a Service that is not programmed yet is lost, just like one that has to be dropped. So the probes
 	// that need an answer come first.
 	first, later := split(checks)
 	run.settleAll(ctx, first)
 	outside := planOutside(&s.layout, s.findEntrances(ctx))
 	if len(outside) > 1 {
-		s.say("running %s from outside", plural.Of(len(outside), "probe"))
+		s.say("running %s from outside", plural.Count(len(outside), "probe"))
 	}
 	run.settleAll(ctx, append(later, outside...))
 	r := Report{Nodes: s.layout.nodes()}

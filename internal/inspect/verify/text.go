@@ -25,7 +25,7 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 	if all {
 		fmt.Fprintln(table, "FROM\tTO\tRESULT\tVERDICT")
 		for _, p := range r.Results {
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", p.From, p.To, p.Seen(), p.Verdict)
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", p.From, p.To, p.OutcomeText(), p.Verdict)
 		}
 	} else {
 		fmt.Fprintln(table, "TO\tFROM A POD\tFROM A NODE\tFROM OUTSIDE")
@@ -40,8 +40,9 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 	table.Flush()
 	r.writeFailures(&b)
 	r.writeSkipped(&b)
-	fmt.Fprintf(&b, "\n%s on %s: %d passed, %d failed, %d noted, %d skipped\n", plural.Of(len(r.Results), "probe"),
-		strings.Join(r.Nodes, ", "), len(r.With(Passed)), len(r.With(Failed)), len(r.With(Noted)), len(r.With(Skipped)))
+	fmt.Fprintf(&b, "\n%s on %s: %d passed, %d failed, %d noted, %d skipped\n", plural.Count(len(r.Results), "probe"),
+		strings.Join(r.Nodes, ", "), len(r.WithVerdict(Passed)), len(r.WithVerdict(Failed)),
+		len(r.WithVerdict(Inconclusive)), len(r.WithVerdict(Skipped)))
 	_, err := io.WriteString(out, b.String())
 	return err
 }
@@ -58,8 +59,8 @@ func (r Report) cell(kind, from string) string {
 		return fmt.Sprintf("%d of %d FAILED", count[Failed], count[Failed]+count[Passed])
 	case count[Passed] > 0:
 		return fmt.Sprintf("%d passed", count[Passed])
-	case count[Noted] > 0:
-		return fmt.Sprintf("%d noted", count[Noted])
+	case count[Inconclusive] > 0:
+		return fmt.Sprintf("%d noted", count[Inconclusive])
 	case count[Skipped] > 0:
 		return string(Skipped)
 	}
@@ -67,7 +68,7 @@ func (r Report) cell(kind, from string) string {
 }
 
 func (r Report) writeFailures(b *strings.Builder) {
-	for i, p := range r.With(Failed) {
+	for i, p := range r.WithVerdict(Failed) {
 		if i == 0 {
 			b.WriteString("\nFailed:\n")
 		}
@@ -81,7 +82,7 @@ func (r Report) writeFailures(b *strings.Builder) {
 
 // writeSkipped prints each reason once, with the first probe that has it.
 func (r Report) writeSkipped(b *strings.Builder) {
-	skipped := r.With(Skipped)
+	skipped := r.WithVerdict(Skipped)
 	if len(skipped) > 0 {
 		b.WriteString("\nSkipped:\n")
 	}

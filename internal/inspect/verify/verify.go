@@ -22,35 +22,35 @@ type Config struct {
 	Image string
 	// Nodes get the pods. Other nodes are added until there are two, always the same ones.
 	Nodes []string
-	// Addresses are more addresses of the nodes, by node name, at which NodePorts must answer from outside.
-	Addresses map[string][]netip.Addr
-	// Outside opens the connections from outside, over "tcp" and "udp". Without it they start on this machine, and are
-	// skipped if it does not reach the nodes.
-	Outside func(ctx context.Context, network, address string) (net.Conn, error)
+	// ExtraNodeAddresses are more addresses of the nodes, by node name, at which NodePorts must answer from outside.
+	ExtraNodeAddresses map[string][]netip.Addr
+	// DialExternal opens the connections from outside, over "tcp" and "udp". Without it they start on this machine, and
+	// are skipped if it does not reach the nodes.
+	DialExternal func(ctx context.Context, network, address string) (net.Conn, error)
 	// LoadBalancers says whether the cluster is asked for two real load balancers.
-	LoadBalancers LoadBalancers
+	LoadBalancers LoadBalancerMode
 	// LoadBalancerClass is the class of those load balancers.
 	LoadBalancerClass string
-	// DirectReturn adds a third one with direct server return, if minato serves them.
-	DirectReturn bool
+	// DSR adds a third one with direct server return, if minato serves them.
+	DSR bool
 	// IngressClass adds an Ingress of this class.
 	IngressClass string
 	// MasqueradeAll says that the proxy runs with --masquerade-all, where no ConfigMap says so.
 	MasqueradeAll bool
-	// Settle is how long a probe is repeated until it gives the expected result. The default is 20 s.
-	Settle time.Duration
+	// SettleTimeout is how long a probe is repeated until it gives the expected result. The default is 20 s.
+	SettleTimeout time.Duration
 	// Progress gets a line for each step.
 	Progress io.Writer
 }
 
-// LoadBalancers says when real load balancers are created. In a cloud they cost money.
-type LoadBalancers string
+// LoadBalancerMode says when real load balancers are created. In a cloud they cost money.
+type LoadBalancerMode string
 
 const (
 	// LoadBalancersAuto creates them if the cluster has an address pool and no cloud provider. It is the default.
-	LoadBalancersAuto LoadBalancers = "auto"
-	LoadBalancersYes  LoadBalancers = "yes"
-	LoadBalancersNo   LoadBalancers = "no"
+	LoadBalancersAuto LoadBalancerMode = "auto"
+	LoadBalancersYes  LoadBalancerMode = "yes"
+	LoadBalancersNo   LoadBalancerMode = "no"
 )
 
 // Run starts the pods, probes once and cleans up. Probes that fail are in the Report, and are no error.

@@ -8,9 +8,9 @@ import (
 
 // advertisements returns those that allow nodes to announce an address of the pool for one of its Services. A pool that
 // needs none, and an address that is in no pool, have one that allows everything.
-func advertisements(pool *model.Pool, services []*model.Service) (all []model.Advertisement) {
+func advertisements(pool *model.Pool, services []*model.Service) (all []model.L2Advertisement) {
 	if pool == nil || !pool.Advertised {
-		return []model.Advertisement{{}}
+		return []model.L2Advertisement{{}}
 	}
 	for _, a := range pool.Advertisements {
 		if selectsAny(a.Services, services) {
@@ -31,7 +31,7 @@ type permission struct {
 	preference int
 }
 
-func permit(n *model.Node, all []model.Advertisement) (p permission) {
+func permit(n *model.Node, all []model.L2Advertisement) (p permission) {
 	everywhere := false
 	for _, a := range all {
 		if !a.Nodes.Match(n.Labels) {

@@ -14,7 +14,7 @@ import (
 )
 
 func withAgents(s *model.Snapshot, nodes ...string) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		for _, n := range nodes {
 			e.SetAgent(n, true)
 		}
@@ -41,14 +41,14 @@ func TestOnlyNodesWithAnAgentAnnounce(t *testing.T) {
 		live := names[:size/2]
 		before, moved := announce.New(s), 0
 		for _, a := range before.Next(withAgents(s, live...)).Announcements() {
-			old := before.Of(a.Addr).Node
+			old := before.Lookup(a.Addr).Node
 			if !slices.Contains(live, a.Node) || slices.Contains(live, old) && a.Node != old {
 				t.Errorf("%s is announced by %q, and was by %s", a.Addr, a.Node, old)
 			}
 			if a.Node == old {
 				continue
 			}
-			if moved++; !slices.Contains(reasons(a), old+": no ready minato-agent runs on the node") || a.Able(old) {
+			if moved++; !slices.Contains(reasons(a), old+": no ready minato-agent runs on the node") || a.CanForward(old) {
 				t.Errorf("%s has no reason for %s in %q", a.Addr, old, reasons(a))
 			}
 		}
@@ -69,7 +69,7 @@ func TestHeartbeatsGoBeforeTheAgentsService(t *testing.T) {
 		"heard by nobody but itself":  {[]model.Peer{{NodeName: "b"}}, ""},
 		"heard before, and then gone": {[]model.Peer{{NodeName: "a"}, {NodeName: "b", State: model.PeerStopped}}, ""},
 	} {
-		if a := announce.New(s.WithPeers(c.peers)).Of(vip); a.Node != c.want {
+		if a := announce.New(s.WithPeers(c.peers)).Lookup(vip); a.Node != c.want {
 			t.Errorf("%s: announced by %q, want %q", name, a.Node, c.want)
 		}
 	}
@@ -83,7 +83,7 @@ func TestChangesOfNodesGiveTheSamePlanAsPlanningAnew(t *testing.T) {
 		for range rapid.IntRange(1, 40).Draw(t, "rounds") {
 			for range rapid.IntRange(1, 3).Draw(t, "changes") {
 				name := rapid.SampledFrom(names).Draw(t, "node")
-				if a := p.Of(vip); a != nil && a.Node != "" && rapid.Bool().Draw(t, "announcer") {
+				if a := p.Lookup(vip); a != nil && a.Node != "" && rapid.Bool().Draw(t, "announcer") {
 					name = a.Node
 				}
 				s = anyChange(t, s, name, names)
@@ -104,7 +104,7 @@ func anyChange(t *rapid.T, s *model.Snapshot, name string, names []string) *mode
 		peers := []model.Peer{{NodeName: name, State: state}, {NodeName: "z"}}
 		return s.WithPeers(peers[:rapid.IntRange(0, 2).Draw(t, "")])
 	}
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		switch kind {
 		case "delete":
 			e.DeleteNode(name)
@@ -118,8 +118,8 @@ func anyChange(t *rapid.T, s *model.Snapshot, name string, names []string) *mode
 		case "pools":
 			l, rack := pools(), model.Selector{{Key: "rack"}}
 			l.Pools[0].Advertised = true
-			l.Pools[0].Advertisements = []model.Advertisement{rapid.SampledFrom([]model.Advertisement{{},
-				{Nodes: model.Selectors{rack}}, {Preferred: []model.Preference{{Weight: 1, Nodes: rack}}}}).Draw(t, "")}
+			l.Pools[0].Advertisements = []model.L2Advertisement{rapid.SampledFrom([]model.L2Advertisement{{},
+				{Nodes: model.Selectors{rack}}, {Preferred: []model.NodePreference{{Weight: 1, Nodes: rack}}}}).Draw(t, "")}
 			e.SetLoadBalancing(l)
 		}
 	})
@@ -128,10 +128,10 @@ func anyChange(t *rapid.T, s *model.Snapshot, name string, names []string) *mode
 func TestANodeThatChangesConcernsOnlyAddressesForWhichItIsAmongTheBest(t *testing.T) {
 	s, _ := large(1000, 50)
 	p := announce.New(s)
-	name := p.Of(vip).Node
-	next, planned := p.Next(s.With(func(e *model.Edit) { e.SetNode(node(name, unready)) })), 0
+	name := p.Lookup(vip).Node
+	next, planned := p.Next(s.Edit(func(e *model.Editor) { e.SetNode(node(name, unready)) })), 0
 	next.Diff(p, func(netip.Addr, *announce.Announcement, *announce.Announcement) { planned++ })
-	if next.Of(vip).Node == name || planned > 5 {
-		t.Errorf("%d of 50 addresses were planned anew, and %s is on %s", planned, vip, next.Of(vip).Node)
+	if next.Lookup(vip).Node == name || planned > 5 {
+		t.Errorf("%d of 50 addresses were planned anew, and %s is on %s", planned, vip, next.Lookup(vip).Node)
 	}
 }

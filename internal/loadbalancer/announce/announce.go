@@ -28,73 +28,73 @@ type Reason uint8
 
 // The reasons. The first ones are about the address, and the others about a node.
 const (
-	Elsewhere         Reason = iota + 1 // another load balancer runs, and both would answer
-	NoPool                              // no pool has the address
-	Unserved                            // no Service in force has a frontend there
-	NoEndpoint                          // none of its Services has a ready endpoint
-	Unadvertised                        // no advertisement selects its pool and one of its Services
-	Excluded                            // by a label of the node
-	NotSelected                         // no L2Advertisement of the address selects the node
-	NodeUnready                         // the node is not Ready
-	NoFamily                            // the node has no address of the IP family
-	NodeSilent                          // its agent no longer sends heartbeats
-	NodeCutOff                          // its agent hears fewer than half of the other agents
-	NodeNew                             // its agent has only just come back
-	NodeLeaving                         // it is being removed from the cluster
-	NoLocal                             // externalTrafficPolicy is Local, and no endpoint on the node can serve
-	OnlyTerminating                     // externalTrafficPolicy is Local, and the node's endpoints are terminating
-	NotChosen                           // another node announces it
-	NoAgent                             // the API knows no live agent on the node, and none is heard
-	Foreign                             // its Services belong to another load balancer
-	NotRouted                           // no BGPAdvertisement of the address selects the node
-	NoPeer                              // the node has no session with a peer that should get the address
-	NoNetwork                           // the node has the condition NetworkUnavailable
-	NoCarrier                           // the links on which the node would announce the address are down
-	NoSpreading                         // its heartbeats do not say that it takes part in direct server return
-	OtherSubnet                         // packets cannot be passed to it by MAC address
-	OtherServiceFirst                   // it lacks the pods of a Service that has precedence at a shared address
-	OlderAgents                         // it has no pod, and not all agents are known to allow that
+	OtherLoadBalancerActive   Reason = iota + 1 // another load balancer runs, and both would answer
+	NoPool                                      // no pool has the address
+	NoFrontend                                  // no Service in force has a frontend there
+	NoEndpoint                                  // none of its Services has a ready endpoint
+	NoAdvertisement                             // no advertisement selects its pool and one of its Services
+	ExcludedByLabel                             // by a label of the node
+	NotSelectedForL2                            // no L2Advertisement of the address selects the node
+	NodeNotReady                                // the node is not Ready
+	NoAddressInFamily                           // the node has no address of the IP family
+	NodeDead                                    // its agent no longer sends heartbeats
+	NodePartitioned                             // its agent hears fewer than half of the other agents
+	NodeRecovering                              // its agent has only just come back
+	NodeLeaving                                 // it is being removed from the cluster
+	NoLocalEndpoint                             // externalTrafficPolicy is Local, and no endpoint on the node can serve
+	OnlyTerminating                             // externalTrafficPolicy is Local, and the node's endpoints are terminating
+	NotElected                                  // another node announces it
+	NoAgent                                     // the API knows no live agent on the node, and none is heard
+	OwnedByOtherLoadBalancer                    // its Services belong to another load balancer
+	NotSelectedForBGP                           // no BGPAdvertisement of the address selects the node
+	NoBGPPeer                                   // the node has no session with a peer that should get the address
+	NetworkUnavailable                          // the node has the condition NetworkUnavailable
+	NoCarrier                                   // the links on which the node would announce the address are down
+	NoDSRSupport                                // its heartbeats do not say that it takes part in direct server return
+	OtherSubnet                                 // packets cannot be passed to it by MAC address
+	OtherServiceHasPrecedence                   // it lacks the pods of a Service that has precedence at a shared address
+	AgentsTooOld                                // it has no pod, and not all agents are known to allow that
 )
 
 var reasons = [...]string{
-	0:                 "announced",
-	Elsewhere:         "another load balancer runs in the cluster (minato status names it)",
-	NoPool:            "no pool has this address",
-	Unserved:          "no node answers there: another Service has its ports, or another proxy serves its Service",
-	NoEndpoint:        "no endpoint is ready",
-	Unadvertised:      "no L2Advertisement or BGPAdvertisement selects its pool and its Service",
-	NotSelected:       "no L2Advertisement selects the node",
-	Excluded:          "label node.kubernetes.io/exclude-from-external-load-balancers",
-	NodeUnready:       "node not Ready",
-	NoFamily:          "node without an address of this IP family",
-	NodeSilent:        "no heartbeat from the node",
-	NodeCutOff:        "the node hears fewer than half of the other nodes",
-	NodeNew:           "the node has only just come back",
-	NodeLeaving:       "the node is being removed from the cluster",
-	NoLocal:           "externalTrafficPolicy is Local, and no endpoint here is ready",
-	OnlyTerminating:   "externalTrafficPolicy is Local, and the endpoints here are terminating",
-	NotChosen:         "another node is chosen",
-	NoAgent:           "no ready minato-agent runs on the node",
-	Foreign:           "another load balancer serves its Service",
-	NotRouted:         "no BGPAdvertisement selects the node",
-	NoPeer:            "the node has no BGPPeer for this address and its IP family",
-	NoNetwork:         "node condition NetworkUnavailable",
-	NoCarrier:         "its link for this address has no carrier",
-	NoSpreading:       "its agent is too old or still starting, or the node cannot pass packets on",
-	OtherSubnet:       "the node is on another subnet",
-	OtherServiceFirst: "the address is shared, and an older Service has no ready endpoint here",
-	OlderAgents:       "it has no pod, and may announce without one only if all agents are up to date and heard",
+	0:                         "announced",
+	OtherLoadBalancerActive:   "another load balancer runs in the cluster (minato status names it)",
+	NoPool:                    "no pool has this address",
+	NoFrontend:                "no node answers there: another Service has its ports, or another proxy serves its Service",
+	NoEndpoint:                "no endpoint is ready",
+	NoAdvertisement:           "no L2Advertisement or BGPAdvertisement selects its pool and its Service",
+	NotSelectedForL2:          "no L2Advertisement selects the node",
+	ExcludedByLabel:           "label node.kubernetes.io/exclude-from-external-load-balancers",
+	NodeNotReady:              "node not Ready",
+	NoAddressInFamily:         "node without an address of this IP family",
+	NodeDead:                  "no heartbeat from the node",
+	NodePartitioned:           "the node hears fewer than half of the other nodes",
+	NodeRecovering:            "the node has only just come back",
+	NodeLeaving:               "the node is being removed from the cluster",
+	NoLocalEndpoint:           "externalTrafficPolicy is Local, and no endpoint here is ready",
+	OnlyTerminating:           "externalTrafficPolicy is Local, and the endpoints here are terminating",
+	NotElected:                "another node is chosen",
+	NoAgent:                   "no ready minato-agent runs on the node",
+	OwnedByOtherLoadBalancer:  "another load balancer serves its Service",
+	NotSelectedForBGP:         "no BGPAdvertisement selects the node",
+	NoBGPPeer:                 "the node has no BGPPeer for this address and its IP family",
+	NetworkUnavailable:        "node condition NetworkUnavailable",
+	NoCarrier:                 "its link for this address has no carrier",
+	NoDSRSupport:              "its agent is too old or still starting, or the node cannot pass packets on",
+	OtherSubnet:               "the node is on another subnet",
+	OtherServiceHasPrecedence: "the address is shared, and an older Service has no ready endpoint here",
+	AgentsTooOld:              "it has no pod, and may announce without one only if all agents are up to date and heard",
 }
 
 func (r Reason) String() string { return reasons[r] }
 
-// LeftOut is a node that does not announce an address.
-type LeftOut struct {
+// SkippedNode is a node that does not announce an address.
+type SkippedNode struct {
 	Node   string
 	Reason Reason
 }
 
-func (l LeftOut) String() string { return l.Node + ": " + l.Reason.String() }
+func (l SkippedNode) String() string { return l.Node + ": " + l.Reason.String() }
 
 // Announcement is what happens to one address.
 type Announcement struct {
@@ -104,7 +104,7 @@ type Announcement struct {
 	Node     string // that announces it on the LAN; empty: none
 	// Interfaces of the node, of which the announcement may use only these; nil: all.
 	Interfaces []string
-	Why        Reason // why no node announces it in any way; if it is 0, see LeftOut and Entries
+	Reason     Reason // why no node announces it in any way; if it is 0, see LeftOut and Entries
 
 	reach   *reach                    // nil if no node may forward to it
 	choice  *choice                   // nil unless it is announced on the LAN
@@ -112,19 +112,19 @@ type Announcement struct {
 	cluster cluster                   // of the Plan that has returned the Announcement
 }
 
-// LeftOut gives the reason for every node that does not announce the address on the LAN. It is not stored, because
+// SkippedNodes gives the reason for every node that does not announce the address on the LAN. It is not stored, because
 // every change of a node would then change every address.
-func (a *Announcement) LeftOut() (all []LeftOut) {
+func (a *Announcement) SkippedNodes() (all []SkippedNode) {
 	if a.choice == nil {
 		return nil
 	}
-	var able [ranks][]LeftOut
+	var able [ranks][]SkippedNode
 	for n := range a.cluster.Nodes() {
 		switch r, reason, can := a.choice.reason(a.cluster, n); {
 		case !can:
-			all = append(all, LeftOut{n.Name, reason})
+			all = append(all, SkippedNode{n.Name, reason})
 		case n.Name != a.Node:
-			able[r] = append(able[r], LeftOut{n.Name, reason})
+			able[r] = append(able[r], SkippedNode{n.Name, reason})
 		}
 	}
 	return append(all, slices.Concat(able[:]...)...)
@@ -149,9 +149,9 @@ func (a *Announcement) RunnerUp() string {
 	return best.node
 }
 
-// Forwards reports whether a node has an endpoint for the address, whatever its own condition is.
-func (a *Announcement) Forwards(node string) bool {
-	n := a.cluster.NodeNamed(node)
+// HasEndpointForNode reports whether a node has an endpoint for the address, whatever its own condition is.
+func (a *Announcement) HasEndpointForNode(node string) bool {
+	n := a.cluster.NodeByName(node)
 	if a.reach == nil || n == nil {
 		return false
 	}
@@ -168,19 +168,19 @@ func (a *Announcement) Frontends() iter.Seq2[*model.Service, model.Frontend] {
 	return frontends(a.Addr, services)
 }
 
-// Able reports whether a node can forward connections to the address, although another node announces it.
-func (a *Announcement) Able(node string) bool {
-	if a.choice == nil || node == a.Node || a.cluster.NodeNamed(node) == nil {
+// CanForward reports whether a node can forward connections to the address, although another node announces it.
+func (a *Announcement) CanForward(node string) bool {
+	if a.choice == nil || node == a.Node || a.cluster.NodeByName(node) == nil {
 		return false
 	}
-	_, reason, _ := a.choice.reason(a.cluster, a.cluster.NodeNamed(node))
-	return reason == NotChosen || reason == OnlyTerminating
+	_, reason, _ := a.choice.reason(a.cluster, a.cluster.NodeByName(node))
+	return reason == NotElected || reason == OnlyTerminating
 }
 
 // Plan is the announcements of all addresses. It is immutable.
 type Plan struct {
 	of  cluster
-	all model.Ordered[netip.Addr, *Announcement]
+	all model.OrderedMap[netip.Addr, *Announcement]
 
 	nodesChanged bool
 }
@@ -211,8 +211,8 @@ func (p *Plan) Announcements() (all []*Announcement) {
 	return all
 }
 
-// Of is what happens to one address, nil when no Service has it.
-func (p *Plan) Of(addr netip.Addr) *Announcement {
+// Lookup is what happens to one address, nil when no Service has it.
+func (p *Plan) Lookup(addr netip.Addr) *Announcement {
 	a, _ := p.all.Get(addr)
 	return p.bind(a)
 }
@@ -239,7 +239,7 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	for _, s := range services {
 		a.Services = append(a.Services, s.Name)
 	}
-	pool := l.Pool(addr)
+	pool := l.PoolByAddr(addr)
 	if pool != nil {
 		a.Pool = pool.Name
 	}
@@ -248,31 +248,31 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	served, ready := state(addr, services)
 	switch {
 	case elsewhere && len(l.TakenOver) == 0:
-		a.Why = Elsewhere
+		a.Reason = OtherLoadBalancerActive
 	case l != nil && (pool != nil || l.Problem != "") &&
-		!slices.ContainsFunc(services, func(s *model.Service) bool { return l.Serves(s) && !l.Foreign(s) }):
-		a.Why = Foreign
+		!slices.ContainsFunc(services, func(s *model.Service) bool { return l.Serves(s) && !l.HasForeignStatus(s) }):
+		a.Reason = OwnedByOtherLoadBalancer
 	case l != nil && l.Problem != "" && pool == nil:
 		// Its pool may be the one with the error, so the address stays announced.
 	case pool == nil:
-		a.Why = NoPool
+		a.Reason = NoPool
 	case len(allowed)+len(routed) == 0:
-		a.Why, a.reach = Unadvertised, newReach(addr, services)
+		a.Reason, a.reach = NoAdvertisement, newReach(addr, services)
 	}
 	switch {
-	case a.Why != 0:
+	case a.Reason != 0:
 		return a
 	case !served:
-		a.Why = Unserved
+		a.Reason = NoFrontend
 	case !ready:
-		a.Why = NoEndpoint
+		a.Reason = NoEndpoint
 	default:
 		a.reach, a.routed = newReach(addr, services), routed
 		if len(allowed) > 0 {
 			if c := r.choose(a.reach, allowed, before); !elsewhere || !r.staysElsewhere(c) {
 				a.take(c)
 			} else if len(routed) == 0 {
-				a.Why, a.reach = Elsewhere, nil
+				a.Reason, a.reach = OtherLoadBalancerActive, nil
 			}
 		}
 	}
@@ -283,7 +283,7 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 // remain choose one of themselves, so minato answers only for the addresses that none of them can have.
 func (r *round) staysElsewhere(c *choice) bool {
 	return slices.ContainsFunc(r.candidates(), func(n candidate) bool {
-		if r.LoadBalancing.Speaks(n.Name) {
+		if r.LoadBalancing.OwnsBGPSessions(n.Name) {
 			return false
 		}
 		_, _, can := c.reason(r.cluster, n.Node)

@@ -76,7 +76,7 @@ func local(s *model.Service) *model.Service {
 }
 
 func snapshot(l *model.LoadBalancing, nodes []*model.Node, services ...*model.Service) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetLoadBalancing(l)
 		for _, n := range nodes {
@@ -96,7 +96,7 @@ func nodes(names ...string) (all []*model.Node) {
 }
 
 func reasons(a *announce.Announcement) (all []string) {
-	for _, l := range a.LeftOut() {
+	for _, l := range a.SkippedNodes() {
 		all = append(all, l.Node+": "+l.Reason.String())
 	}
 	return all
@@ -168,9 +168,9 @@ func TestWhoMayAnnounce(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := announce.New(snapshot(pools(), tt.nodes, tt.svc)).Of(vip)
-			if a.Node != tt.node || a.Why != 0 {
-				t.Errorf("announced by %q (%s), want %q", a.Node, a.Why, tt.node)
+			a := announce.New(snapshot(pools(), tt.nodes, tt.svc)).Lookup(vip)
+			if a.Node != tt.node || a.Reason != 0 {
+				t.Errorf("announced by %q (%s), want %q", a.Node, a.Reason, tt.node)
 			}
 			if d := cmp.Diff(tt.leftOut, reasons(a)); d != "" {
 				t.Errorf("left out (-want +got):\n%s", d)
@@ -182,7 +182,7 @@ func TestWhoMayAnnounce(t *testing.T) {
 func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 	peer := func(name string, s model.PeerState) model.Peer { return model.Peer{NodeName: name, State: s} }
 	web := balancer("web", vip, "a", "b", "c")
-	first := announce.New(snapshot(pools(), nodes("a", "b", "c"), web)).Of(vip).Node
+	first := announce.New(snapshot(pools(), nodes("a", "b", "c"), web)).Lookup(vip).Node
 	others := slices.DeleteFunc([]string{"a", "b", "c"}, func(n string) bool { return n == first })
 	for _, tt := range []struct {
 		name  string
@@ -192,9 +192,9 @@ func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 		why   string
 	}{
 		{"one that was never heard counts by its Node", nil, web, true, ""},
-		{"one that is heard", []model.Peer{peer(first, model.PeerFit)}, web, true, ""},
-		{"one that is silent", []model.Peer{peer(first, model.PeerSilent)}, web, false, "no heartbeat from the node"},
-		{"one that is cut off", []model.Peer{peer(first, model.PeerCutOff)}, web, false,
+		{"one that is heard", []model.Peer{peer(first, model.PeerHealthy)}, web, true, ""},
+		{"one that is silent", []model.Peer{peer(first, model.PeerDead)}, web, false, "no heartbeat from the node"},
+		{"one that is cut off", []model.Peer{peer(first, model.PeerPartitioned)}, web, false,
 			"the node hears fewer than half of the other nodes"},
 		{"one that is back for a moment", []model.Peer{peer(first, model.PeerNew)}, web, false,
 			"the node has only just come back"},
@@ -204,7 +204,7 @@ func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 			local(balancer("web", vip, first)), true, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := announce.New(snapshot(pools(), nodes("a", "b", "c"), tt.svc).WithPeers(tt.peers)).Of(vip)
+			a := announce.New(snapshot(pools(), nodes("a", "b", "c"), tt.svc).WithPeers(tt.peers)).Lookup(vip)
 			if a.Node == first != tt.own || !tt.own && !slices.Contains(others, a.Node) {
 				t.Errorf("announced by %q, the first by hash is %q", a.Node, first)
 			}
@@ -218,10 +218,11 @@ func TestHeartbeatsOutrankTheNodeObject(t *testing.T) {
 func TestAChangeOfPeersIsPlanned(t *testing.T) {
 	s := snapshot(pools(), nodes("a", "b"), balancer("web", vip, "a", "b"))
 	before := announce.New(s)
-	first := before.Of(vip).Node
-	after := before.Next(s.WithPeers([]model.Peer{{NodeName: first, State: model.PeerSilent}}))
-	if after.Of(vip).Node == first || after.Next(s).Of(vip).Node != first {
-		t.Errorf("announced by %s, without it %s, with it again %s", first, after.Of(vip).Node, after.Next(s).Of(vip).Node)
+	first := before.Lookup(vip).Node
+	after := before.Next(s.WithPeers([]model.Peer{{NodeName: first, State: model.PeerDead}}))
+	if after.Lookup(vip).Node == first || after.Next(s).Lookup(vip).Node != first {
+		t.Errorf("announced by %s, without it %s, with it again %s", first, after.Lookup(vip).Node,
+			after.Next(s).Lookup(vip).Node)
 	}
 }
 
@@ -229,7 +230,7 @@ func TestWhyNobodyAnnounces(t *testing.T) {
 	unserved := balancer("web", vip, "a")
 	unserved.Frontends = nil
 	otherClass, cloud := balancer("web", vip, "a"), balancer("web", vip, "a")
-	otherClass.LoadBalancer.Class, cloud.LoadBalancer.Author = "example.com/other", model.ByCloud
+	otherClass.LoadBalancer.Class, cloud.LoadBalancer.StatusAuthor = "example.com/other", model.AuthorCloud
 	oneClass := pools()
 	oneClass.Class = "example.com/other"
 	aside := pools()
@@ -244,19 +245,19 @@ func TestWhyNobodyAnnounces(t *testing.T) {
 		{"no endpoint", pools(), balancer("web", vip), announce.NoEndpoint},
 		{"in no pool", pools(), balancer("web", addr("203.0.113.1"), "a"), announce.NoPool},
 		{"no pool known yet", nil, balancer("web", vip, "a"), announce.NoPool},
-		{"a pool without advertisements", pools(), balancer("web", addr("198.51.100.1"), "a"), announce.Unadvertised},
-		{"MetalLB runs", aside, balancer("web", vip, "a"), announce.Elsewhere},
-		{"another class", pools(), otherClass, announce.Foreign},
+		{"a pool without advertisements", pools(), balancer("web", addr("198.51.100.1"), "a"), announce.NoAdvertisement},
+		{"MetalLB runs", aside, balancer("web", vip, "a"), announce.OtherLoadBalancerActive},
+		{"another class", pools(), otherClass, announce.OwnedByOtherLoadBalancer},
 		{"minato's only class", oneClass, otherClass, 0},
-		{"no class, where minato has one", oneClass, balancer("web", vip, "a"), announce.Foreign},
-		{"a status from a cloud controller", pools(), cloud, announce.Foreign},
-		{"no frontend in force", pools(), unserved, announce.Unserved},
+		{"no class, where minato has one", oneClass, balancer("web", vip, "a"), announce.OwnedByOtherLoadBalancer},
+		{"a status from a cloud controller", pools(), cloud, announce.OwnedByOtherLoadBalancer},
+		{"no frontend in force", pools(), unserved, announce.NoFrontend},
 		{"a configuration that was never good keeps what there is", broken, balancer("web", vip, "a"), 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := announce.New(snapshot(tt.pools, nodes("a"), tt.svc)).Of(tt.svc.LoadBalancerAddrs[0])
-			if a.Why != tt.want || (a.Node == "") != (tt.want != 0) {
-				t.Errorf("announced by %q, because: %s; want: %s", a.Node, a.Why, tt.want)
+			a := announce.New(snapshot(tt.pools, nodes("a"), tt.svc)).Lookup(tt.svc.LoadBalancerAddrs[0])
+			if a.Reason != tt.want || (a.Node == "") != (tt.want != 0) {
+				t.Errorf("announced by %q, because: %s; want: %s", a.Node, a.Reason, tt.want)
 			}
 		})
 	}
@@ -265,17 +266,17 @@ func TestWhyNobodyAnnounces(t *testing.T) {
 func TestANodeWithoutTheFamilyOfAnAddressIsLeftOut(t *testing.T) {
 	six := addr("2001:db8::1")
 	both := node("b", func(n *model.Node) { n.Addrs = append(n.Addrs, addr("2001:db8::11")) })
-	a := announce.New(snapshot(pools(), []*model.Node{node("a"), both}, balancer("web", six, "a"))).Of(six)
-	want := []announce.LeftOut{{Node: "a", Reason: announce.NoFamily}}
-	if a.Node != "b" || !slices.Equal(a.LeftOut(), want) {
-		t.Errorf("announced by %q, not by %v", a.Node, a.LeftOut())
+	a := announce.New(snapshot(pools(), []*model.Node{node("a"), both}, balancer("web", six, "a"))).Lookup(six)
+	want := []announce.SkippedNode{{Node: "a", Reason: announce.NoAddressInFamily}}
+	if a.Node != "b" || !slices.Equal(a.SkippedNodes(), want) {
+		t.Errorf("announced by %q, not by %v", a.Node, a.SkippedNodes())
 	}
 }
 
 func TestAServiceOfAnotherTypeHasNothingToAnnounce(t *testing.T) {
 	s := balancer("web", vip, "a")
 	s.Type = model.TypeNodePort
-	if a := announce.New(snapshot(pools(), nodes("a"), s)).Of(vip); a != nil {
+	if a := announce.New(snapshot(pools(), nodes("a"), s)).Lookup(vip); a != nil {
 		t.Errorf("announced by %s", a.Node)
 	}
 }
@@ -284,7 +285,7 @@ func TestSharedAddressHasOneAnnouncer(t *testing.T) {
 	other := balancer("other", vip)
 	other.Frontends[0].Addr = netip.AddrPortFrom(vip, 81)
 	p := announce.New(snapshot(pools(), nodes("a"), balancer("web", vip, "a"), other))
-	if a := p.Of(vip); a.Node != "a" || len(a.Services) != 2 || len(on(p, "a")) != 1 {
+	if a := p.Lookup(vip); a.Node != "a" || len(a.Services) != 2 || len(on(p, "a")) != 1 {
 		t.Errorf("announced by %q for %v", a.Node, a.Services)
 	}
 }
@@ -292,7 +293,7 @@ func TestSharedAddressHasOneAnnouncer(t *testing.T) {
 func TestAnnouncersAreThoseOfMetalLB(t *testing.T) {
 	// Computed with `printf NODE#ADDRESS | sha256sum`: the lowest sum announces (speaker/layer2_controller.go).
 	p := announce.New(snapshot(pools(), nodes("node1", "node2", "node3"), balancer("web", vip, "node1")))
-	if got := p.Of(vip).Node; got != "node2" {
+	if got := p.Lookup(vip).Node; got != "node2" {
 		t.Errorf("announced by %s", got)
 	}
 }
@@ -368,8 +369,9 @@ func TestNoNodeAnnouncesWithTerminatingEndpointsOnlyIfAnotherHasAReadyOne(t *tes
 			if a.Node == "" || ready(a.Node, services) {
 				continue
 			}
-			for _, l := range a.LeftOut() {
-				if able := l.Reason == announce.NotChosen || l.Reason == announce.OnlyTerminating; able && ready(l.Node, services) {
+			for _, l := range a.SkippedNodes() {
+				if able := l.Reason == announce.NotElected ||
+					l.Reason == announce.OnlyTerminating; able && ready(l.Node, services) {
 					t.Fatalf("%s is announced by %s, whose endpoints terminate, and not by %s", a.Addr, a.Node, l.Node)
 				}
 			}
@@ -382,15 +384,16 @@ func TestExactlyOneAnnouncerIfAnyIsFit(t *testing.T) {
 		w := anyWorld(t)
 		p := announce.New(snapshot(pools(), w.nodes, w.services...))
 		for _, a := range p.Announcements() {
-			said := len(a.LeftOut())
+			said := len(a.SkippedNodes())
 			if a.Node != "" {
 				said++
 			}
-			if a.Why == 0 && said != len(w.nodes) || a.Why != 0 && a.Node != "" {
-				t.Fatalf("%s: by %q (%s), and %d of %d nodes left out", a.Addr, a.Node, a.Why, len(a.LeftOut()), len(w.nodes))
+			if a.Reason == 0 && said != len(w.nodes) || a.Reason != 0 && a.Node != "" {
+				t.Fatalf("%s: by %q (%s), and %d of %d nodes left out", a.Addr, a.Node, a.Reason,
+					len(a.SkippedNodes()), len(w.nodes))
 			}
-			for _, l := range a.LeftOut() {
-				if l.Reason == announce.NotChosen && a.Node == "" {
+			for _, l := range a.SkippedNodes() {
+				if l.Reason == announce.NotElected && a.Node == "" {
 					t.Fatalf("%s: %s is fit, and nobody announces", a.Addr, l.Node)
 				}
 			}
@@ -421,7 +424,7 @@ func TestANodeThatGoesMovesOnlyItsOwnAddresses(t *testing.T) {
 		gone.Ready = false
 		after := announce.New(snapshot(pools(), append([]*model.Node{&gone}, w.nodes[1:]...), w.services...))
 		for _, a := range before.Announcements() {
-			if now := after.Of(a.Addr); a.Node != gone.Name && now.Node != a.Node {
+			if now := after.Lookup(a.Addr); a.Node != gone.Name && now.Node != a.Node {
 				t.Fatalf("%s moved from %q to %q when %s went", a.Addr, a.Node, now.Node, gone.Name)
 			}
 		}
@@ -438,7 +441,7 @@ func TestAPlanComputedFromTheLastIsThePlan(t *testing.T) {
 			names = append(names, n.Name)
 		}
 		for range rapid.IntRange(1, 5).Draw(t, "changes") {
-			s = s.With(func(e *model.Edit) {
+			s = s.Edit(func(e *model.Editor) {
 				name := fmt.Sprint("s", rapid.IntRange(0, 8).Draw(t, "service"))
 				switch rapid.IntRange(0, 3).Draw(t, "change") {
 				case 0:

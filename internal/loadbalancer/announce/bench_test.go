@@ -24,7 +24,7 @@ func BenchmarkOneEndpointOfManyServices(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		one, other = other, one
-		s = s.With(func(e *model.Edit) { e.SetService(one) })
+		s = s.Edit(func(e *model.Editor) { e.SetService(one) })
 		p = p.Next(s)
 	}
 }

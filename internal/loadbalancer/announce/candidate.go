@@ -37,13 +37,13 @@ func (c cluster) next(s *model.Snapshot, changes model.Changes) cluster {
 // after a node has died, or does not hear one of the nodes.
 func allKnowElectionV2(peers []model.Peer) (known bool) {
 	for _, p := range peers {
-		if p.State >= model.PeerSilent {
+		if p.State >= model.PeerDead {
 			continue // those that start later never learn its version
 		}
 		if !p.ElectionV2 {
 			return false
 		}
-		known = known || p.HeardAll
+		known = known || p.SeenAllPeers
 	}
 	return known
 }
@@ -54,37 +54,37 @@ type candidate struct {
 	unfit Reason
 	// onlyExcluded says that nothing but its label keeps it from announcing.
 	onlyExcluded bool
-	links        *model.LANLinks // see model.Peer
-	spreads      bool            // the same
+	links        *model.LANInterfaces // see model.Peer
+	spreads      bool                 // the same
 }
 
 // reluctant reports whether the node announces only if no other node can. After a pause of the whole machine, all are
 // new.
-func (c candidate) reluctant() bool { return c.unfit == NodeNew || c.unfit == NodeLeaving }
+func (c candidate) reluctant() bool { return c.unfit == NodeRecovering || c.unfit == NodeLeaving }
 
 // judge judges a node. The label that excludes a node does not count where every node has it, as in a cluster of one.
 //
 // An agent that is heard is alive, even if its pod is not ready yet, and agents that do not read the agents' Service
 // expect it to announce. An agent that hears only itself knows that the others do not hear it.
 func (c cluster) judge(n *model.Node) candidate {
-	judged, state, heard := candidate{Node: n}, model.PeerFit, false
+	judged, state, heard := candidate{Node: n}, model.PeerHealthy, false
 	if i := slices.IndexFunc(c.Peers, func(p model.Peer) bool { return p.NodeName == n.Name }); i >= 0 {
-		judged.links, state, heard = c.Peers[i].Links, c.Peers[i].State, len(c.Peers) > 1
-		judged.spreads = c.Peers[i].Spreads
+		judged.links, state, heard = c.Peers[i].Interfaces, c.Peers[i].State, len(c.Peers) > 1
+		judged.spreads = c.Peers[i].SupportsDSR
 	}
 	switch {
 	case !n.Ready:
-		judged.unfit = NodeUnready
-	case state >= model.PeerSilent:
-		judged.unfit = NodeSilent
-	case state == model.PeerCutOff:
-		judged.unfit = NodeCutOff
+		judged.unfit = NodeNotReady
+	case state >= model.PeerDead:
+		judged.unfit = NodeDead
+	case state == model.PeerPartitioned:
+		judged.unfit = NodePartitioned
 	case n.NoLoadBalancers && c.included > 0:
-		judged.unfit, judged.onlyExcluded = Excluded, heard || !c.LacksAgent(n.Name)
+		judged.unfit, judged.onlyExcluded = ExcludedByLabel, heard || !c.LacksAgent(n.Name)
 	case !heard && c.LacksAgent(n.Name):
 		judged.unfit = NoAgent
 	case state == model.PeerNew:
-		judged.unfit = NodeNew
+		judged.unfit = NodeRecovering
 	case n.Leaving:
 		judged.unfit = NodeLeaving
 	}

@@ -18,7 +18,7 @@ import (
 type choice struct {
 	*reach
 	suffix     string // of the text that is hashed
-	allowed    []model.Advertisement
+	allowed    []model.L2Advertisement
 	electionV2 bool // see allKnowElectionV2
 
 	shortlist *shortlist // nil unless anywhere
@@ -51,15 +51,15 @@ func (c *choice) score(n candidate) (score, Reason) {
 	reluctant := n.reluctant() || n.onlyExcluded && c.lastResort
 	switch {
 	case !s.granted:
-		return s, NotSelected
+		return s, NotSelectedForL2
 	case n.unfit != 0 && !reluctant:
 		return s, n.unfit
 	case !n.Addr(c.addr.Is6()).IsValid():
-		return s, NoFamily
+		return s, NoAddressInFamily
 	case reluctant:
 		s.rank = readyReluctant
 	}
-	s.unplugged = n.links.Unplugged(c.addr, s.interfaces) != ""
+	s.unplugged = n.links.DownInterface(c.addr, s.interfaces) != ""
 	var text [128]byte
 	s.weight = sha256.Sum256(append(append(text[:0], n.Name...), c.suffix...))
 	return s, 0
@@ -84,7 +84,7 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	}
 
 	if c.passesOn && !judged.spreads {
-		return 0, NoSpreading, false
+		return 0, NoDSRSupport, false
 	}
 	if !c.passesOn {
 		if s, can = c.withEndpoints(s, n); !can {
@@ -96,19 +96,19 @@ func (c *choice) reason(in cluster, n *model.Node) (r rank, why Reason, can bool
 	case s.unplugged && n.Name != c.best.node:
 		return s.rank, NoCarrier, true
 	case s.rank == c.best.rank && s.shortfall == c.best.shortfall:
-		return s.rank, NotChosen, true
+		return s.rank, NotElected, true
 	case s.rank >= onlyShares && c.best.rank < onlyShares:
-		return s.rank, NoLocal, true
+		return s.rank, NoLocalEndpoint, true
 	case s.rank >= terminating && s.rank < onlyShares && s.rank != c.best.rank:
 		return s.rank, OnlyTerminating, true
 	case s.shortfall != c.best.shortfall && (s.rank <= c.best.rank || !c.servesFirst(n)):
-		return s.rank, OtherServiceFirst, true
+		return s.rank, OtherServiceHasPrecedence, true
 	}
 	return s.rank, judged.unfit, true
 }
 
 // choose makes the choice for an address. It goes on with the shortlist of before if that still applies.
-func (r *round) choose(to *reach, allowed []model.Advertisement, before *Announcement) *choice {
+func (r *round) choose(to *reach, allowed []model.L2Advertisement, before *Announcement) *choice {
 	c := &choice{reach: to, suffix: "#" + to.addr.String(), allowed: allowed, electionV2: r.electionV2}
 	switch {
 	case !c.anywhere:
@@ -161,7 +161,7 @@ func (r *round) best(c *choice) (best score) {
 		hopeful = append(hopeful, c.shortlist.scores[0])
 	}
 	for _, name := range c.hosts {
-		if n := r.NodeNamed(name); n != nil {
+		if n := r.NodeByName(name); n != nil {
 			if s, why := c.score(r.judge(n)); why == 0 {
 				hopeful = append(hopeful, s)
 			}
@@ -172,7 +172,7 @@ func (r *round) best(c *choice) (best score) {
 		if !s.beats(best) {
 			break
 		}
-		if s, ok := c.withEndpoints(s, r.NodeNamed(s.node)); ok && s.beats(best) {
+		if s, ok := c.withEndpoints(s, r.NodeByName(s.node)); ok && s.beats(best) {
 			best = s
 		}
 	}

@@ -13,25 +13,25 @@ import (
 func (c *choice) mayPassOn() bool { return c.electionV2 && c.isDirect() }
 
 func (c *choice) isDirect() bool {
-	return slices.ContainsFunc(c.services, func(s *model.Service) bool { return s.DirectReturn })
+	return slices.ContainsFunc(c.services, func(s *model.Service) bool { return s.DSR })
 }
 
 // whyNotWithoutPod says why a selected node without a pod does not announce the address.
 func (c *choice) whyNotWithoutPod(in cluster, n candidate) Reason {
 	isUnselected := func(host string) bool {
-		node := in.NodeNamed(host)
+		node := in.NodeByName(host)
 		return node != nil && !permit(node, c.allowed).granted
 	}
 
 	switch {
 	case c.best.node != "" || !c.isDirect() || !slices.ContainsFunc(c.hosts, isUnselected):
-		return NoLocal
+		return NoLocalEndpoint
 	case !c.electionV2:
-		return OlderAgents
+		return AgentsTooOld
 	case !n.spreads:
-		return NoSpreading
+		return NoDSRSupport
 	}
-	return NoLocal
+	return NoLocalEndpoint
 }
 
 // bestWithoutPod returns the best selected node that can pass packets on. It is zero unless some node can receive them.
@@ -57,7 +57,7 @@ func (c *choice) receives(n candidate) bool {
 	}
 
 	for i, s := range c.services {
-		if _, serves := c.rank(n.Node, c.services[i:i+1]); serves && s.DirectReturn {
+		if _, serves := c.rank(n.Node, c.services[i:i+1]); serves && s.DSR {
 			return true
 		}
 	}
@@ -67,6 +67,6 @@ func (c *choice) receives(n candidate) bool {
 // scoreAnywhere is the score of a node if an L2Advertisement selected all nodes.
 func (c *choice) scoreAnywhere(n candidate) (score, Reason) {
 	open := *c
-	open.allowed = []model.Advertisement{{}}
+	open.allowed = []model.L2Advertisement{{}}
 	return open.score(n)
 }

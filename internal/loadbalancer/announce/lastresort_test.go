@@ -27,7 +27,7 @@ func TestExcludedNodesAnnounceAFrontOnlyWhileNoOtherNodeCan(t *testing.T) {
 			Slices:    []*model.BackendSlice{slice},
 			Frontends: []model.Frontend{{Kind: model.LoadBalancer, Addr: netip.AddrPortFrom(at, 80), Protocol: model.TCP}}}
 	}
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(l)
 		for _, n := range []*model.Node{node("control", true), node("worker", false), node("idle", false)} {
 			e.SetNode(n)
@@ -36,27 +36,27 @@ func TestExcludedNodesAnnounceAFrontOnlyWhileNoOtherNodeCan(t *testing.T) {
 	plan, advertised := announce.New(s), false
 	for _, step := range []struct {
 		name   string
-		change func(*model.Edit)
+		change func(*model.Editor)
 		want   bool
 	}{
-		{"a pod on each node", func(e *model.Edit) { e.SetService(front(true, "control", "worker")) }, false},
-		{"the worker is drained", func(e *model.Edit) { e.SetService(front(true, "control", "control")) }, true},
-		{"another Service", func(e *model.Edit) { e.SetService(front(false, "control")) }, false},
-		{"the worker is excluded too", func(e *model.Edit) {
+		{"a pod on each node", func(e *model.Editor) { e.SetService(front(true, "control", "worker")) }, false},
+		{"the worker is drained", func(e *model.Editor) { e.SetService(front(true, "control", "control")) }, true},
+		{"another Service", func(e *model.Editor) { e.SetService(front(false, "control")) }, false},
+		{"the worker is excluded too", func(e *model.Editor) {
 			e.SetService(front(true, "control", "worker"))
 			e.SetNode(node("worker", true))
 		}, true},
-		{"the worker is included again", func(e *model.Edit) { e.SetNode(node("worker", false)) }, false},
+		{"the worker is included again", func(e *model.Editor) { e.SetNode(node("worker", false)) }, false},
 	} {
-		s = s.With(step.change)
+		s = s.Edit(step.change)
 		next := plan.Next(s)
 		next.DiffRoutes(plan, "control", func(_ netip.Addr, a *announce.Announcement) {
 			advertised = len(a.Routes("control")) > 0
 		})
 		plan = next
-		onLAN := plan.Of(at).Node == "control" || step.want && plan.Of(at).Node == "worker"
+		onLAN := plan.Lookup(at).Node == "control" || step.want && plan.Lookup(at).Node == "worker"
 		if onLAN != step.want || advertised != step.want {
-			t.Errorf("%s: %q announces it, and control advertises it: %t", step.name, plan.Of(at).Node, advertised)
+			t.Errorf("%s: %q announces it, and control advertises it: %t", step.name, plan.Lookup(at).Node, advertised)
 		}
 	}
 }

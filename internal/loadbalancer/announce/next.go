@@ -11,14 +11,14 @@ import (
 // Next plans the next snapshot, in time proportional to what differs. A change of a node costs one hash for each
 // address, whatever the number of nodes.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
-	s = s.On(nil) // the plan is the same for all nodes
+	s = s.ForNode(nil) // the plan is the same for all nodes
 	changes := model.Diff(p.of.Snapshot, s)
 	r := newRound(p.of, s, changes)
 	next := &Plan{of: r.cluster, all: p.all, nodesChanged: r.anew || len(r.changed) > 0}
 	users := users{}
 	moving := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0 // see staysElsewhere
 	if r.anew || changes.LoadBalancing || moving && len(r.changed) > 0 {
-		next.all = model.NewOrdered[netip.Addr, *Announcement](netip.Addr.Compare)
+		next.all = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
 			users.add(svc, svc)
 		}
@@ -28,7 +28,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	}
 	for a, names := range users {
 		if len(names) > 0 {
-			next.all = next.all.Set(a, r.plan(a, names.services(s), p.Of(a)))
+			next.all = next.all.Set(a, r.plan(a, names.services(s), p.Lookup(a)))
 		} else {
 			next.all = next.all.Delete(a)
 		}
@@ -62,10 +62,10 @@ func newRound(before cluster, s *model.Snapshot, changes model.Changes) *round {
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if n := s.NodeNamed(name); n != nil {
+		if n := s.NodeByName(name); n != nil {
 			r.changed = append(r.changed, r.judge(n))
 		} else {
-			r.changed = append(r.changed, candidate{Node: &model.Node{Name: name}, unfit: NodeUnready})
+			r.changed = append(r.changed, candidate{Node: &model.Node{Name: name}, unfit: NodeNotReady})
 		}
 	}
 	return r
@@ -83,8 +83,8 @@ func (r *round) candidates() []candidate {
 
 // followNodes brings the changed nodes into all announcements that are not planned anew. With renew, each of them is a
 // new one afterwards, so that the appliers look at it.
-func (r *round) followNodes(all model.Ordered[netip.Addr, *Announcement], planned users,
-	renew bool) model.Ordered[netip.Addr, *Announcement] {
+func (r *round) followNodes(all model.OrderedMap[netip.Addr, *Announcement], planned users,
+	renew bool) model.OrderedMap[netip.Addr, *Announcement] {
 	if len(r.changed) == 0 {
 		return all
 	}
@@ -140,7 +140,7 @@ func (p *Plan) touched(u users, changed []model.ServiceChange) {
 		isNew[c.Name] = true
 	}
 	for a := range u {
-		before := p.Of(a)
+		before := p.Lookup(a)
 		if before == nil {
 			continue
 		}

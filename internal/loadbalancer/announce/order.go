@@ -12,37 +12,38 @@ import (
 
 // Agents of all releases must agree on the orders, so neither these numbers nor the hashes may change.
 const (
-	// Buckets is the number of groups into which the kernel hashes clients, by their addresses and ports.
-	Buckets = 256
-	// MaxOrder is the number of nodes that are asked for a connection at most.
-	MaxOrder = 8
+	// NumBuckets is the number of groups into which the kernel hashes clients, by their addresses and ports.
+	NumBuckets = 256
+	// MaxNodesPerBucket is the number of nodes that are asked for a connection at most.
+	MaxNodesPerBucket = 8
 	// finalists is the number of a bucket's best nodes among which balance chooses.
 	finalists = 3
 )
 
-// Orders returns, for each bucket, the indexes of the members in the order in which they are asked for a connection.
-// The first one gets the new connections.
+// BucketOrders returns, for each bucket, the indexes of the members in the order in which they are asked for a
+// connection. The first one gets the new connections.
 //
 // The order comes from rendezvous hashing, in which each endpoint draws a lot for its node. So after a change, the node
 // that has a bucket's older connections is usually the second one. A host without a weight keeps one lot, and so stays
 // near its place.
-func Orders(members []Member) (orders [Buckets][]int) {
-	scores := make([][Buckets]uint64, len(members))
+func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
+	scores := make([][NumBuckets]uint64, len(members))
 	for i, m := range members {
 		seed := sha256.Sum256([]byte(m.Node))
 		lots := rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))
-		for n := range max(m.Weight, 1) * Buckets {
-			scores[i][n%Buckets] = max(scores[i][n%Buckets], lots.Uint64())
+		for n := range max(m.Weight, 1) * NumBuckets {
+			scores[i][n%NumBuckets] = max(scores[i][n%NumBuckets], lots.Uint64())
 		}
 	}
-	var best [Buckets][]int
+	var best [NumBuckets][]int
 	for b := range orders {
 		orders[b] = make([]int, len(members))
 		for i := range members {
 			orders[b][i] = i
 		}
 		slices.SortFunc(orders[b], func(i, j int) int {
-			return cmp.Or(model.CompareBool(members[j].Host, members[i].Host), cmp.Compare(scores[j][b], scores[i][b]))
+			return cmp.Or(model.CompareBool(members[j].HasEndpoint, members[i].HasEndpoint),
+				cmp.Compare(scores[j][b], scores[i][b]))
 		})
 		for _, i := range orders[b] {
 			if members[i].Weight > 0 && len(best[b]) < finalists {
@@ -54,9 +55,9 @@ func Orders(members []Member) (orders [Buckets][]int) {
 		orders[b] = slices.Insert(slices.DeleteFunc(orders[b], func(i int) bool { return i == first }), 0, first)
 	}
 	for b := range orders {
-		orders[b] = orders[b][:min(len(members), MaxOrder)]
+		orders[b] = orders[b][:min(len(members), MaxNodesPerBucket)]
 		slices.SortStableFunc(orders[b], func(i, j int) int { // a dead node would hide those after it
-			return model.CompareBool(members[i].Unheard, members[j].Unheard)
+			return model.CompareBool(members[i].MissesHeartbeats, members[j].MissesHeartbeats)
 		})
 	}
 	return orders
@@ -64,7 +65,7 @@ func Orders(members []Member) (orders [Buckets][]int) {
 
 // balance chooses one of the best nodes for each bucket, or returns nil if no node has a weight. With so few buckets,
 // the lots alone would miss a node's share by a fifth. Each move lowers the sum of buckets²/weight, so the loop ends.
-func balance(members []Member, best *[Buckets][]int) (chosen []int) {
+func balance(members []DSRMember, best *[NumBuckets][]int) (chosen []int) {
 	if len(best[0]) == 0 {
 		return nil
 	}

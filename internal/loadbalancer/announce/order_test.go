@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-func drawMembers(r *rand.Rand, nodes, most int) (all []Member) {
+func drawMembers(r *rand.Rand, nodes, most int) (all []DSRMember) {
 	for range nodes {
-		all = append(all, Member{Node: fmt.Sprint("node", r.Uint32()), Host: true, Weight: 1 + r.IntN(most)})
+		all = append(all, DSRMember{Node: fmt.Sprint("node", r.Uint32()), HasEndpoint: true, Weight: 1 + r.IntN(most)})
 	}
 	return all
 }
@@ -20,13 +20,13 @@ func TestEachNodeGetsItsShareOfTheBuckets(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		members, total := drawMembers(r, 1+r.IntN(20), 5), 0
-		members = append(members, Member{Node: "terminating", Host: true}, Member{Node: "empty"})
+		members = append(members, DSRMember{Node: "terminating", HasEndpoint: true}, DSRMember{Node: "empty"})
 		for _, m := range members {
 			total += m.Weight
 		}
-		shares := Spread{Members: members}.Shares()
+		shares := DSRPort{Members: members}.TrafficShares()
 		for _, m := range members {
-			got, want := shares[m.Node]*Buckets, float64(Buckets*m.Weight)/float64(total)
+			got, want := shares[m.Node]*NumBuckets, float64(NumBuckets*m.Weight)/float64(total)
 			if math.Abs(got-want) > max(2, want/10) || want == 0 && got > 0 {
 				t.Fatalf("%s has %.0f buckets, want %.1f, among %v", m.Node, got, want, members)
 			}
@@ -35,9 +35,9 @@ func TestEachNodeGetsItsShareOfTheBuckets(t *testing.T) {
 }
 
 // lostBuckets counts the buckets whose first node is no longer in their order.
-func lostBuckets(before, after []Member) (n int) {
-	next := Orders(after)
-	for b, order := range Orders(before) {
+func lostBuckets(before, after []DSRMember) (n int) {
+	next := BucketOrders(after)
+	for b, order := range BucketOrders(before) {
 		if !slices.Contains(next[b], order[0]) {
 			n++
 		}
@@ -48,11 +48,11 @@ func lostBuckets(before, after []Member) (n int) {
 func TestInASmallClusterEveryNodeStaysInEveryOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 100 {
-		before := drawMembers(r, 1+r.IntN(MaxOrder), 9)
+		before := drawMembers(r, 1+r.IntN(MaxNodesPerBucket), 9)
 		after := slices.Clone(before)
 		for i := range after {
 			after[i].Weight = r.IntN(3) * r.IntN(9)
-			after[i].Host = after[i].Weight > 0 || r.IntN(2) == 0
+			after[i].HasEndpoint = after[i].Weight > 0 || r.IntN(2) == 0
 		}
 		if n := lostBuckets(before, after); n > 0 {
 			t.Fatalf("%d buckets are lost from %v to %v", n, before, after)
@@ -78,7 +78,7 @@ func TestInALargeClusterFewBucketsLoseTheirNode(t *testing.T) {
 			}
 			lost += lostBuckets(before, after)
 		}
-		part := float64(lost) / rounds / Buckets
+		part := float64(lost) / rounds / NumBuckets
 		t.Logf("%s: %.2f%% are lost", c.name, 100*part)
 		if part > c.most {
 			t.Fail()
@@ -88,8 +88,8 @@ func TestInALargeClusterFewBucketsLoseTheirNode(t *testing.T) {
 
 // Agents of two releases would reset connections if their orders differed.
 func TestTheOrdersNeverChange(t *testing.T) {
-	orders := Orders(append(drawMembers(rand.New(rand.NewPCG(7, 8)), 6, 4), Member{Node: "a", Host: true},
-		Member{Node: "b"}, Member{Node: "c"}))
+	orders := BucketOrders(append(drawMembers(rand.New(rand.NewPCG(7, 8)), 6, 4), DSRMember{Node: "a", HasEndpoint: true},
+		DSRMember{Node: "b"}, DSRMember{Node: "c"}))
 	if got := fmt.Sprintf("%.8x", sha256.Sum256(fmt.Append(nil, orders))); got != "3ecf12af9d736f7a" {
 		t.Errorf("their checksum is %s", got)
 	}

@@ -42,7 +42,7 @@ func newReach(addr netip.Addr, services []*model.Service) *reach {
 // needsExcluded reports whether excluded nodes advertise the address, because no other node has a ready endpoint.
 func (r *reach) needsExcluded(in cluster) bool {
 	return r.lastResort && !slices.ContainsFunc(r.hosts, func(name string) bool {
-		n := in.NodeNamed(name)
+		n := in.NodeByName(name)
 		if n == nil || n.NoLoadBalancers {
 			return false
 		}

@@ -17,8 +17,8 @@ type Route struct {
 	Draining bool
 }
 
-// Entry is a node that advertises an address by BGP.
-type Entry struct {
+// BGPAdvertiser is a node that advertises an address by BGP.
+type BGPAdvertiser struct {
 	Node     string
 	Peers    []string // sorted
 	Draining bool     // see Route
@@ -37,35 +37,35 @@ func routedBy(pool *model.Pool, services []*model.Service) (all []*model.BGPAdve
 	return all
 }
 
-// Layer2 reports whether the address is meant to be announced by ARP or NDP, and has endpoints.
-func (a *Announcement) Layer2() bool { return a.choice != nil }
+// UsesLayer2 reports whether the address is meant to be announced by ARP or NDP, and has endpoints.
+func (a *Announcement) UsesLayer2() bool { return a.choice != nil }
 
-// Routed reports whether the address is meant to be advertised by BGP, and has endpoints.
-func (a *Announcement) Routed() bool { return len(a.routed) > 0 }
+// UsesBGP reports whether the address is meant to be advertised by BGP, and has endpoints.
+func (a *Announcement) UsesBGP() bool { return len(a.routed) > 0 }
 
-// MayDrain reports whether a node may keep a route for a moment that is no longer planned: the node can still forward
-// connections to the address, and the prefix is still in its pool.
-func (a *Announcement) MayDrain(node string, prefix netip.Prefix) bool {
-	if !a.Forwards(node) || !a.reach.servesFirst(a.cluster.NodeNamed(node)) {
+// CanDrainRoute reports whether a node may keep a route for a moment that is no longer planned: the node can still
+// forward connections to the address, and the prefix is still in its pool.
+func (a *Announcement) CanDrainRoute(node string, prefix netip.Prefix) bool {
+	if !a.HasEndpointForNode(node) || !a.reach.servesFirst(a.cluster.NodeByName(node)) {
 		return false
 	}
-	pool := a.cluster.LoadBalancing.Pool(a.Addr)
-	return pool != nil && pool.Prefix(a.Addr, prefix.Bits()) == prefix
+	pool := a.cluster.LoadBalancing.PoolByAddr(a.Addr)
+	return pool != nil && pool.AggregatePrefix(a.Addr, prefix.Bits()) == prefix
 }
 
 // Routes returns the routes that a node advertises for the address.
 func (a *Announcement) Routes(node string) []Route {
-	n := a.cluster.NodeNamed(node)
-	if n == nil || !a.Routed() {
+	n := a.cluster.NodeByName(node)
+	if n == nil || !a.UsesBGP() {
 		return nil
 	}
 	routes, _ := a.routes(n)
 	return routes
 }
 
-// Entries lists the nodes that advertise the address by BGP, and gives the reason for every other node.
-func (a *Announcement) Entries() (entries []Entry, leftOut []LeftOut) {
-	if !a.Routed() {
+// BGPAdvertisers lists the nodes that advertise the address by BGP, and gives the reason for every other node.
+func (a *Announcement) BGPAdvertisers() (entries []BGPAdvertiser, leftOut []SkippedNode) {
+	if !a.UsesBGP() {
 		return nil, nil
 	}
 	for n := range a.cluster.Nodes() {
@@ -74,10 +74,10 @@ func (a *Announcement) Entries() (entries []Entry, leftOut []LeftOut) {
 			why = NoAgent
 		}
 		if why != 0 {
-			leftOut = append(leftOut, LeftOut{n.Name, why})
+			leftOut = append(leftOut, SkippedNode{n.Name, why})
 			continue
 		}
-		e := Entry{Node: n.Name, Draining: routes[0].Draining}
+		e := BGPAdvertiser{Node: n.Name, Draining: routes[0].Draining}
 		for _, r := range routes {
 			e.Peers = append(e.Peers, r.Peer)
 		}
@@ -90,27 +90,27 @@ func (a *Announcement) Entries() (entries []Entry, leftOut []LeftOut) {
 
 // routes returns the routes of a node, or the reason why it has none.
 func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
-	if why := a.cluster.unfitToRoute(n); why != 0 && (why != Excluded || !a.reach.needsExcluded(a.cluster)) {
+	if why := a.cluster.unfitToRoute(n); why != 0 && (why != ExcludedByLabel || !a.reach.needsExcluded(a.cluster)) {
 		return nil, why
 	}
 	rank, serves := a.reach.serves(n)
 	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
 	draining := n.Leaving || rank == terminating && !a.reach.anywhere
 	l, ipv6 := a.cluster.LoadBalancing, a.Addr.Is6()
-	pool := l.Pool(a.Addr)
-	why = NotRouted
+	pool := l.PoolByAddr(a.Addr)
+	why = NotSelectedForBGP
 	for _, ad := range a.routed {
 		if !ad.Nodes.Match(n.Labels) {
 			continue
 		}
-		why = NoPeer
+		why = NoBGPPeer
 		length := ad.Length4
 		if ipv6 {
 			length = ad.Length6
 		}
 		for i := range l.Peers {
-			if p := &l.Peers[i]; ad.For(p.Name) && p.Nodes.Match(n.Labels) && p.Session.Carries(ipv6) {
-				all = append(all, Route{p.Name, pool.Prefix(a.Addr, length), ad, draining})
+			if p := &l.Peers[i]; ad.AppliesToPeer(p.Name) && p.Nodes.Match(n.Labels) && p.Session.CarriesFamily(ipv6) {
+				all = append(all, Route{p.Name, pool.AggregatePrefix(a.Addr, length), ad, draining})
 			}
 		}
 	}
@@ -118,9 +118,9 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 	case len(all) == 0:
 		return nil, why
 	case !serves:
-		return nil, NoLocal
+		return nil, NoLocalEndpoint
 	case !a.reach.servesFirst(n):
-		return nil, OtherServiceFirst
+		return nil, OtherServiceHasPrecedence
 	}
 	return all, 0
 }
@@ -129,20 +129,20 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 // routers notice a failed node by themselves, and an outage of the control plane must not withdraw all routes.
 func (c cluster) unfitToRoute(n *model.Node) Reason {
 	switch {
-	case !c.LoadBalancing.Speaks(n.Name):
-		return Elsewhere
+	case !c.LoadBalancing.OwnsBGPSessions(n.Name):
+		return OtherLoadBalancerActive
 	case n.NoNetwork:
-		return NoNetwork
+		return NetworkUnavailable
 	case n.NoLoadBalancers && c.included > 0:
-		return Excluded
+		return ExcludedByLabel
 	}
 	return 0
 }
 
-// PeersOf returns the peers with which a node has sessions.
-func PeersOf(s *model.Snapshot, node string) (all []model.BGPPeer) {
-	l, n := s.LoadBalancing, s.NodeNamed(node)
-	if l == nil || n == nil || !l.Speaks(node) {
+// NodeBGPPeers returns the peers with which a node has sessions.
+func NodeBGPPeers(s *model.Snapshot, node string) (all []model.BGPPeer) {
+	l, n := s.LoadBalancing, s.NodeByName(node)
+	if l == nil || n == nil || !l.OwnsBGPSessions(node) {
 		return nil
 	}
 	for _, p := range l.Peers {
@@ -157,7 +157,7 @@ func PeersOf(s *model.Snapshot, node string) (all []model.BGPPeer) {
 // no Service has it any more. Changes of other nodes do not count.
 func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *Announcement)) {
 	everything := older.of.Snapshot == nil || p.of.Snapshot == nil ||
-		!SameStanding(older.of.NodeNamed(node), p.of.NodeNamed(node))
+		!SameNodeRoutes(older.of.NodeByName(node), p.of.NodeByName(node))
 	p.all.Diff(older.all, func(addr netip.Addr, old, new *Announcement) {
 		if new == nil || !everything && (old == nil || old.reach != new.reach) {
 			changed(addr, p.bind(new))
@@ -174,7 +174,7 @@ func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *An
 // That is certain if only the endpoints of Services with policy Cluster have changed. Both may be nil.
 func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 	everywhere := func(a *Announcement) bool {
-		return a != nil && a.Routed() && !slices.ContainsFunc(a.reach.services,
+		return a != nil && a.UsesBGP() && !slices.ContainsFunc(a.reach.services,
 			func(s *model.Service) bool { return s.ExternalTrafficPolicy == model.Local })
 	}
 	return everywhere(a) && everywhere(older) && a.cluster.LoadBalancing == older.cluster.LoadBalancing &&
@@ -182,8 +182,8 @@ func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 		slices.Equal(a.Services, older.Services)
 }
 
-// SameStanding reports whether two versions of a node have the same routes. Each may be nil.
-func SameStanding(a, b *model.Node) bool {
+// SameNodeRoutes reports whether two versions of a node have the same routes. Each may be nil.
+func SameNodeRoutes(a, b *model.Node) bool {
 	return a == b || a != nil && b != nil && a.NoNetwork == b.NoNetwork && a.NoLoadBalancers == b.NoLoadBalancers &&
 		a.Leaving == b.Leaving && maps.Equal(a.Labels, b.Labels)
 }

@@ -25,7 +25,7 @@ func routed(edits ...func(*model.LoadBalancing)) *model.LoadBalancing {
 }
 
 func routedSnapshot(l *model.LoadBalancing, a *model.Node, services ...*model.Service) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(l)
 		e.SetNode(a)
 		e.SetNode(node("b", func(n *model.Node) { n.Labels = map[string]string{"rack": "b"} }))
@@ -48,37 +48,37 @@ func TestWhichNodesAdvertiseAnAddress(t *testing.T) {
 	}{
 		{name: "all with policy Cluster", service: balancer("web", vip, "b"), want: a + b},
 		{name: "those with an endpoint with policy Local", service: local(balancer("web", vip, "b")),
-			want: b + "a: " + announce.NoLocal.String()},
+			want: b + "a: " + announce.NoLocalEndpoint.String()},
 		{name: "terminating endpoints drain the node", service: local(terminating(web(), 0)), want: "a>left,right! " + b},
 		{name: "but not with policy Cluster", service: terminating(web(), 0, 1), want: a + b},
 		{name: "a node that is leaving drains", node: leaving, want: "a>left,right! " + b},
 		{name: "none without an endpoint", service: balancer("web", vip), want: announce.NoEndpoint.String()},
 		{name: "also one that is not Ready", node: func(n *model.Node) { n.Ready = false }, want: a + b},
 		{name: "not one without a network", node: func(n *model.Node) { n.NoNetwork = true },
-			want: b + "a: " + announce.NoNetwork.String()},
+			want: b + "a: " + announce.NetworkUnavailable.String()},
 		{name: "not one that is excluded", node: func(n *model.Node) { n.NoLoadBalancers = true },
-			want: b + "a: " + announce.Excluded.String()},
+			want: b + "a: " + announce.ExcludedByLabel.String()},
 		{name: "those that the advertisement selects", config: func(l *model.LoadBalancing) { l.Pools[0].BGP[0].Nodes = rack },
-			want: b + "a: " + announce.NotRouted.String()},
+			want: b + "a: " + announce.NotSelectedForBGP.String()},
 		{name: "to the peers that select them", config: func(l *model.LoadBalancing) { l.Peers[0].Nodes = rack },
 			want: "a>right " + b},
 		{name: "to the peers that the advertisement names", config: func(l *model.LoadBalancing) {
 			l.Pools[0].BGP[0].Peers, l.Peers[0].Nodes = []string{"left"}, rack
-		}, want: "b>left a: " + announce.NoPeer.String()},
+		}, want: "b>left a: " + announce.NoBGPPeer.String()},
 		{name: "to the peers that carry the family", service: balancer("web", addr("2001:db8::1"), "a"),
 			config: func(l *model.LoadBalancing) { l.Peers[1].Session.DualStack = true }, want: "a>right b>right "},
 		{name: "none for a Service that is not selected",
-			config: func(l *model.LoadBalancing) { l.Pools[0].BGP[0].Services = rack }, want: announce.Unadvertised.String()},
+			config: func(l *model.LoadBalancing) { l.Pools[0].BGP[0].Services = rack }, want: announce.NoAdvertisement.String()},
 		{name: "none outside the pools", service: balancer("web", addr("203.0.113.1"), "a"), want: announce.NoPool.String()},
 		{name: "none outside the pools while one has an error", service: balancer("web", addr("203.0.113.1"), "a"),
 			config: func(l *model.LoadBalancing) { l.Problem = "a mistake" }, want: "and on the LAN"},
 		{name: "beside layer 2", want: a + b + "and on the LAN",
-			config: func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.Advertisement{{}} }},
+			config: func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.L2Advertisement{{}} }},
 		{name: "none beside MetalLB", config: func(l *model.LoadBalancing) { l.Elsewhere = "MetalLB" },
-			want: announce.Elsewhere.String()},
+			want: announce.OtherLoadBalancerActive.String()},
 		{name: "but those that were taken over, and only by BGP", config: func(l *model.LoadBalancing) {
-			l.Elsewhere, l.TakenOver, l.Pools[0].Advertisements = "MetalLB", []string{"b"}, []model.Advertisement{{}}
-		}, want: b + "a: " + announce.Elsewhere.String()},
+			l.Elsewhere, l.TakenOver, l.Pools[0].Advertisements = "MetalLB", []string{"b"}, []model.L2Advertisement{{}}
+		}, want: b + "a: " + announce.OtherLoadBalancerActive.String()},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			l, n := routed(), node("a")
@@ -91,8 +91,8 @@ func TestWhichNodesAdvertiseAnAddress(t *testing.T) {
 			if tt.service == nil {
 				tt.service = web()
 			}
-			planned := announce.New(routedSnapshot(l, n, tt.service)).Of(tt.service.LoadBalancerAddrs[0])
-			entries, leftOut := planned.Entries()
+			planned := announce.New(routedSnapshot(l, n, tt.service)).Lookup(tt.service.LoadBalancerAddrs[0])
+			entries, leftOut := planned.BGPAdvertisers()
 			got := ""
 			for _, e := range entries {
 				got += e.Node + ">" + strings.Join(e.Peers, ",") + map[bool]string{true: "!"}[e.Draining] + " "
@@ -100,8 +100,8 @@ func TestWhichNodesAdvertiseAnAddress(t *testing.T) {
 			for _, o := range leftOut {
 				got += o.Node + ": " + o.Reason.String()
 			}
-			if planned.Why != 0 {
-				got += planned.Why.String()
+			if planned.Reason != 0 {
+				got += planned.Reason.String()
 			}
 			if planned.Node != "" {
 				got += "and on the LAN"
@@ -122,7 +122,7 @@ func TestAnAggregateStaysInsideItsRange(t *testing.T) {
 		{"192.0.2.200", 32, "192.0.2.200/32"}, {"192.0.2.203", 30, "192.0.2.200/30"}, {"192.0.2.203", 24, "192.0.2.200/29"},
 		{"192.0.2.230", 0, "192.0.2.224/28"}, {"192.0.2.250", 24, "192.0.2.250/32"},
 	} {
-		if got := pools().Pools[0].Prefix(addr(tt.addr), tt.length); got.String() != tt.want {
+		if got := pools().Pools[0].AggregatePrefix(addr(tt.addr), tt.length); got.String() != tt.want {
 			t.Errorf("%s with length %d in .200-.250 is %s, want %s", tt.addr, tt.length, got, tt.want)
 		}
 	}
@@ -133,22 +133,22 @@ func TestOnlyChangesThatConcernANodeMakeItLookAtRoutes(t *testing.T) {
 	for i := range 20 {
 		services = append(services, balancer(fmt.Sprint("s", i), addr(fmt.Sprint("192.0.2.", 200+i)), "a"))
 	}
-	both := routed(func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.Advertisement{{}} })
+	both := routed(func(l *model.LoadBalancing) { l.Pools[0].Advertisements = []model.L2Advertisement{{}} })
 	first := routedSnapshot(both, node("a"), services...)
 	for name, tt := range map[string]struct {
-		edit func(*model.Edit)
+		edit func(*model.Editor)
 		want int
 	}{
-		"one Service":      {func(e *model.Edit) { e.SetService(balancer("s0", vip, "b")) }, 1},
-		"a Service less":   {func(e *model.Edit) { e.DeleteService(services[0].Name) }, 1},
-		"another node":     {func(e *model.Edit) { e.SetNode(node("b", leaving)) }, 0},
-		"its readiness":    {func(e *model.Edit) { e.SetNode(node("a", func(n *model.Node) { n.Ready = false })) }, 0},
-		"it is leaving":    {func(e *model.Edit) { e.SetNode(node("a", leaving)) }, 20},
-		"it is gone":       {func(e *model.Edit) { e.DeleteNode("a") }, 20},
-		"the peers differ": {func(e *model.Edit) { e.SetLoadBalancing(pools()) }, 20},
+		"one Service":      {func(e *model.Editor) { e.SetService(balancer("s0", vip, "b")) }, 1},
+		"a Service less":   {func(e *model.Editor) { e.DeleteService(services[0].Name) }, 1},
+		"another node":     {func(e *model.Editor) { e.SetNode(node("b", leaving)) }, 0},
+		"its readiness":    {func(e *model.Editor) { e.SetNode(node("a", func(n *model.Node) { n.Ready = false })) }, 0},
+		"it is leaving":    {func(e *model.Editor) { e.SetNode(node("a", leaving)) }, 20},
+		"it is gone":       {func(e *model.Editor) { e.DeleteNode("a") }, 20},
+		"the peers differ": {func(e *model.Editor) { e.SetLoadBalancing(pools()) }, 20},
 	} {
 		before, got := announce.New(first), 0
-		before.Next(first.With(tt.edit)).DiffRoutes(before, "a", func(netip.Addr, *announce.Announcement) { got++ })
+		before.Next(first.Edit(tt.edit)).DiffRoutes(before, "a", func(netip.Addr, *announce.Announcement) { got++ })
 		if got != tt.want {
 			t.Errorf("%s: %d addresses are looked at, want %d", name, got, tt.want)
 		}

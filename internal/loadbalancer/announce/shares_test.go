@@ -31,9 +31,9 @@ func TestAGatewayIsAnnouncedAtAProxyIfPossibleAndElseAnywhere(t *testing.T) {
 				withShare(balancer("gw", vip, proxy), db), other},
 			"no proxy, and an invalid share": {nodes(other), withShare(balancer("gw", vip), nil), other},
 		} {
-			a := announce.New(snapshot(pools(), c.nodes, local(c.svc))).Of(vip)
+			a := announce.New(snapshot(pools(), c.nodes, local(c.svc))).Lookup(vip)
 			if a.Node != c.want {
-				t.Errorf("%s: announced by %q, want %s: %s %v", name, a.Node, c.want, a.Why, reasons(a))
+				t.Errorf("%s: announced by %q, want %s: %s %v", name, a.Node, c.want, a.Reason, reasons(a))
 			}
 		}
 	}

@@ -66,16 +66,16 @@ func (r *reach) servesFirst(n *model.Node) bool {
 	return serves
 }
 
-// Unreached says why a Service with ready endpoints loses connections to the address, although that is announced. The
-// result is zero if it does not.
-func (a *Announcement) Unreached(s *model.Service) model.Finding {
+// UnreachableFinding says why a Service with ready endpoints loses connections to the address, although that is
+// announced. The result is zero if it does not.
+func (a *Announcement) UnreachableFinding(s *model.Service) model.Finding {
 	if !a.mayLackPods(s) {
 		return model.Finding{}
 	}
 
-	entries, _ := a.Entries()
+	entries, _ := a.BGPAdvertisers()
 	for _, f := range frontends(a.Addr, []*model.Service{s}) {
-		if found := a.UnreachedOnLAN(s, f); found.Text != "" {
+		if found := a.UnreachableOnLANFinding(s, f); found.Text != "" {
 			return found
 		}
 		for _, e := range entries {
@@ -89,8 +89,8 @@ func (a *Announcement) Unreached(s *model.Service) model.Finding {
 	return model.Finding{}
 }
 
-// UnreachedOnLAN is like Unreached, for one frontend and the node that announces it on the LAN.
-func (a *Announcement) UnreachedOnLAN(s *model.Service, f model.Frontend) model.Finding {
+// UnreachableOnLANFinding is like Unreached, for one frontend and the node that announces it on the LAN.
+func (a *Announcement) UnreachableOnLANFinding(s *model.Service, f model.Frontend) model.Finding {
 	if a.Node == "" || !a.mayLackPods(s) || !needsPod(s, f) || a.delivers(s, f, a.Node) || a.spreadsPort(s, f) {
 		return model.Finding{}
 	}
@@ -122,26 +122,26 @@ const ownAddress = "give the Service an address of its own, or run its pods on t
 
 func (a *Announcement) cure(s *model.Service, f model.Frontend) string {
 	switch {
-	case a.choice.passesOn && !s.DirectPort(f):
+	case a.choice.passesOn && !s.PortSupportsDSR(f):
 		return "run a pod on a node that the L2Advertisement selects; direct server return spreads only TCP"
-	case s.DirectPort(f) && !s.DirectReturn:
-		return ownAddress + ", or annotate it with " + model.DirectAnnotation + "=true"
-	case s.DirectPort(f):
+	case s.PortSupportsDSR(f) && !s.DSR:
+		return ownAddress + ", or annotate it with " + model.DSRAnnotation + "=true"
+	case s.PortSupportsDSR(f):
 		return "see `minato show announcements` for the nodes that take no part in direct server return"
 	}
 	return ownAddress
 }
 
 func (a *Announcement) delivers(s *model.Service, f model.Frontend, node string) bool {
-	return model.Select(s, f, a.cluster.NodeNamed(node), model.Outside).Verdict == model.Forward
+	return model.Select(s, f, a.cluster.NodeByName(node), model.Outside).Verdict == model.Forward
 }
 
 // spreadsPort reports whether the announcing node passes the connections to a port on, and some node receives them.
 func (a *Announcement) spreadsPort(s *model.Service, f model.Frontend) bool {
 	takesPart := func(node string) bool {
-		n := a.cluster.NodeNamed(node)
+		n := a.cluster.NodeByName(node)
 		return n != nil && a.cluster.judge(n).spreads
 	}
 	receives := func(node string) bool { return takesPart(node) && a.delivers(s, f, node) }
-	return s.DirectReturn && s.DirectPort(f) && takesPart(a.Node) && slices.ContainsFunc(a.reach.hosts, receives)
+	return s.DSR && s.PortSupportsDSR(f) && takesPart(a.Node) && slices.ContainsFunc(a.reach.hosts, receives)
 }

@@ -28,7 +28,7 @@ func sharer(port uint16, protocol model.Protocol, nodes ...string) *model.Servic
 }
 
 func direct(s *model.Service) *model.Service {
-	s.DirectReturn = true
+	s.DSR = true
 	return s
 }
 
@@ -36,7 +36,7 @@ func direct(s *model.Service) *model.Service {
 func heard(s *model.Snapshot, edits ...func(*model.Peer)) *model.Snapshot {
 	var peers []model.Peer
 	for n := range s.Nodes() {
-		p := model.Peer{NodeName: n.Name, Spreads: true, ElectionV2: true, HeardAll: true}
+		p := model.Peer{NodeName: n.Name, SupportsDSR: true, ElectionV2: true, SeenAllPeers: true}
 		for _, edit := range edits {
 			edit(&p)
 		}
@@ -58,16 +58,16 @@ func only(node string, edit func(*model.Peer)) func(*model.Peer) {
 func TestTheOlderServiceKeepsItsTraffic(t *testing.T) {
 	for _, hosts := range [][2]string{{"a", "b"}, {"b", "a"}} {
 		older, younger := sharer(80, model.TCP, hosts[0]), sharer(81, model.TCP, hosts[1])
-		a := announce.New(heard(snapshot(pools(), nodes("a", "b", "c"), older, younger))).Of(vip)
+		a := announce.New(heard(snapshot(pools(), nodes("a", "b", "c"), older, younger))).Lookup(vip)
 
-		if a.Node != hosts[0] || a.Unreached(older).Text != "" {
-			t.Errorf("%s announces, want %s; the older Service is told %q", a.Node, hosts[0], a.Unreached(older))
+		if a.Node != hosts[0] || a.UnreachableFinding(older).Text != "" {
+			t.Errorf("%s announces, want %s; the older Service is told %q", a.Node, hosts[0], a.UnreachableFinding(older))
 		}
 		want := "port 81/tcp gets no traffic at 192.0.2.200, because " + hosts[0] + " announces"
-		if got := a.Unreached(younger); !strings.HasPrefix(got.Text, want) {
+		if got := a.UnreachableFinding(younger); !strings.HasPrefix(got.Text, want) {
 			t.Errorf("the younger Service is told %q", got)
 		}
-		if !slices.Contains(reasons(a), hosts[1]+": "+announce.OtherServiceFirst.String()) {
+		if !slices.Contains(reasons(a), hosts[1]+": "+announce.OtherServiceHasPrecedence.String()) {
 			t.Errorf("reasons: %q", reasons(a))
 		}
 	}
@@ -89,10 +89,11 @@ func TestWhichNodeAnnouncesASharedAddress(t *testing.T) {
 			{"direct server return reaches the younger", direct(sharer(80, tcp, x)), direct(sharer(81, tcp, y)), x, false},
 			{"but not its UDP ports", direct(sharer(80, tcp, x)), direct(sharer(81, udp, y)), x, true},
 		} {
-			a := announce.New(heard(snapshot(pools(), nodes("a", "b", "c"), c.older, c.younger))).Of(vip)
-			if a.Node != c.want || a.Unreached(c.older).Text != "" || (a.Unreached(c.younger).Text != "") != c.unreached {
-				t.Errorf("%s: %s announces, want %s; findings %q and %q", c.name, a.Node, c.want, a.Unreached(c.older),
-					a.Unreached(c.younger))
+			a := announce.New(heard(snapshot(pools(), nodes("a", "b", "c"), c.older, c.younger))).Lookup(vip)
+			if a.Node != c.want || a.UnreachableFinding(c.older).Text != "" ||
+				(a.UnreachableFinding(c.younger).Text != "") != c.unreached {
+				t.Errorf("%s: %s announces, want %s; findings %q and %q", c.name, a.Node, c.want, a.UnreachableFinding(c.older),
+					a.UnreachableFinding(c.younger))
 			}
 		}
 	}
@@ -100,11 +101,11 @@ func TestWhichNodeAnnouncesASharedAddress(t *testing.T) {
 
 func TestAnotherNamespaceCannotMoveASharedAddress(t *testing.T) {
 	all, older := nodes("a", "b", "c"), sharer(80, model.TCP, "a", "b", "c")
-	want := announce.New(heard(snapshot(pools(), all, older))).Of(vip).Node
+	want := announce.New(heard(snapshot(pools(), all, older))).Lookup(vip).Node
 	for _, host := range []string{"a", "b", "c"} {
 		younger := sharer(81, model.TCP, host)
 		younger.Name.Namespace = "other"
-		if got := announce.New(heard(snapshot(pools(), all, older, younger))).Of(vip).Node; got != want {
+		if got := announce.New(heard(snapshot(pools(), all, older, younger))).Lookup(vip).Node; got != want {
 			t.Errorf("a pod on %s moves the address from %s to %s", host, want, got)
 		}
 	}
@@ -113,7 +114,7 @@ func TestAnotherNamespaceCannotMoveASharedAddress(t *testing.T) {
 func TestAYoungerServiceKeepsNoAddressOnANodeThatLeaves(t *testing.T) {
 	all := []*model.Node{node("a", leaving), node("b")}
 	s := heard(snapshot(pools(), all, sharer(80, model.TCP, "a", "b"), sharer(81, model.TCP, "a")))
-	if a := announce.New(s).Of(vip); a.Node != "b" || reasons(a)[0] != "a: "+announce.NodeLeaving.String() {
+	if a := announce.New(s).Lookup(vip); a.Node != "b" || reasons(a)[0] != "a: "+announce.NodeLeaving.String() {
 		t.Errorf("%s announces; reasons: %q", a.Node, reasons(a))
 	}
 }
@@ -122,21 +123,22 @@ func TestAFallbackOfDirectServerReturnIsReportedForTheYoungerService(t *testing.
 	older, younger := direct(sharer(80, model.TCP, "a")), direct(sharer(81, model.TCP, "b"))
 	for _, unable := range []string{"a", "b"} {
 		s := heard(snapshot(pools(), nodes("a", "b"), older, younger),
-			only(unable, func(p *model.Peer) { p.Spreads = false }))
-		if a := announce.New(s).Of(vip); a.Node != "a" || a.Unreached(younger).Text == "" {
-			t.Errorf("without %s: %s announces; the younger Service is told %q", unable, a.Node, a.Unreached(younger))
+			only(unable, func(p *model.Peer) { p.SupportsDSR = false }))
+		if a := announce.New(s).Lookup(vip); a.Node != "a" || a.UnreachableFinding(younger).Text == "" {
+			t.Errorf("without %s: %s announces; the younger Service is told %q", unable, a.Node, a.UnreachableFinding(younger))
 		}
 	}
 }
 
 func TestOnlyNodesWithTheOlderServicesPodsAdvertiseByBGP(t *testing.T) {
 	older, younger := sharer(80, model.TCP, "a"), sharer(81, model.TCP, "b")
-	a := announce.New(routedSnapshot(routed(), node("a"), older, younger)).Of(vip)
+	a := announce.New(routedSnapshot(routed(), node("a"), older, younger)).Lookup(vip)
 	if len(a.Routes("a")) == 0 || len(a.Routes("b")) > 0 {
 		t.Errorf("a has the routes %v, and b %v", a.Routes("a"), a.Routes("b"))
 	}
-	if a.Unreached(older).Text != "" || !strings.Contains(a.Unreached(younger).Text, "traffic that enters at a") {
-		t.Errorf("findings %q and %q", a.Unreached(older), a.Unreached(younger))
+	if a.UnreachableFinding(older).Text != "" ||
+		!strings.Contains(a.UnreachableFinding(younger).Text, "traffic that enters at a") {
+		t.Errorf("findings %q and %q", a.UnreachableFinding(older), a.UnreachableFinding(younger))
 	}
 }
 
@@ -144,7 +146,7 @@ func TestOnlyNodesWithTheOlderServicesPodsAdvertiseByBGP(t *testing.T) {
 func edgePools() *model.LoadBalancing {
 	l := pools()
 	l.Pools[0].Advertised = true
-	l.Pools[0].Advertisements = []model.Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
+	l.Pools[0].Advertisements = []model.L2Advertisement{{Nodes: model.Selectors{{{Key: "edge"}}}}}
 	return l
 }
 
@@ -153,9 +155,9 @@ func atEdge(n *model.Node) { n.Labels = map[string]string{"edge": ""} }
 func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 	all := []*model.Node{node("a", atEdge), node("b", atEdge), node("c"), node("d")}
 	web := func(hosts ...string) *model.Service { return direct(sharer(80, model.TCP, hosts...)) }
-	silent := func(p *model.Peer) { p.State = model.PeerSilent }
-	deaf := func(p *model.Peer) { p.HeardAll = false }
-	unable := func(p *model.Peer) { p.Spreads = false }
+	silent := func(p *model.Peer) { p.State = model.PeerDead }
+	deaf := func(p *model.Peer) { p.SeenAllPeers = false }
+	unable := func(p *model.Peer) { p.SupportsDSR = false }
 	for _, c := range []struct {
 		name    string
 		service *model.Service
@@ -173,7 +175,7 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 		{"only one has not", web("c"), []func(*model.Peer){only("a", deaf)}, "ab"},
 		{"the older agent is gone", web("c"), []func(*model.Peer){only("d", olderAgent), only("d", silent)}, "ab"},
 	} {
-		got := announce.New(heard(snapshot(edgePools(), all, c.service), c.peers...)).Of(vip).Node
+		got := announce.New(heard(snapshot(edgePools(), all, c.service), c.peers...)).Lookup(vip).Node
 		if !strings.Contains(c.want, got) || got == "" && c.want != "" {
 			t.Errorf("%s: %q announces, want one of %q", c.name, got, c.want)
 		}
@@ -183,10 +185,10 @@ func TestWhenANodeWithoutAPodAnnounces(t *testing.T) {
 func TestWhyNoEdgeNodeAnnounces(t *testing.T) {
 	s := snapshot(edgePools(), []*model.Node{node("a", atEdge), node("b")}, direct(sharer(80, model.TCP, "b")))
 	for want, edit := range map[announce.Reason]func(*model.Peer){
-		announce.NoSpreading: func(p *model.Peer) { p.Spreads = false },
-		announce.OlderAgents: olderAgent,
+		announce.NoDSRSupport: func(p *model.Peer) { p.SupportsDSR = false },
+		announce.AgentsTooOld: olderAgent,
 	} {
-		if got := reasons(announce.New(heard(s, edit)).Of(vip)); got[0] != "a: "+want.String() {
+		if got := reasons(announce.New(heard(s, edit)).Lookup(vip)); got[0] != "a: "+want.String() {
 			t.Errorf("reasons %q, want %s", got, want)
 		}
 	}
@@ -204,12 +206,12 @@ func TestOldAndNewAgentsElectTheSameNode(t *testing.T) {
 			if rapid.Bool().Draw(t, "service") {
 				hosts := rapid.SliceOfDistinct(rapid.SampledFrom(names), rapid.ID).Draw(t, "hosts")
 				svc := sharer(rapid.Uint16Range(80, 82).Draw(t, "port"), model.TCP, hosts...)
-				svc.DirectReturn = rapid.Bool().Draw(t, "direct")
-				s = s.With(func(e *model.Edit) { e.SetService(svc) })
+				svc.DSR = rapid.Bool().Draw(t, "direct")
+				s = s.Edit(func(e *model.Editor) { e.SetService(svc) })
 			} else {
 				peers = slices.Clone(peers)
 				p := &peers[rapid.IntRange(0, len(peers)-1).Draw(t, "agent")]
-				p.ElectionV2, p.Spreads = rapid.Bool().Draw(t, "new"), rapid.Bool().Draw(t, "spreads")
+				p.ElectionV2, p.SupportsDSR = rapid.Bool().Draw(t, "new"), rapid.Bool().Draw(t, "spreads")
 				p.State = model.PeerState(rapid.IntRange(0, int(model.PeerStopped)).Draw(t, "state"))
 			}
 
@@ -220,7 +222,7 @@ func TestOldAndNewAgentsElectTheSameNode(t *testing.T) {
 			}
 
 			olderRuns := slices.ContainsFunc(peers, func(p model.Peer) bool {
-				return !p.ElectionV2 && p.State < model.PeerSilent
+				return !p.ElectionV2 && p.State < model.PeerDead
 			})
 			asOlder := slices.Clone(peers)
 			for i := range asOlder {

@@ -8,48 +8,49 @@ import (
 	"minato/internal/model"
 )
 
-// Spread is a TCP port of an address with direct server return, and the nodes that share its connections.
-type Spread struct {
-	At      netip.AddrPort
-	Service model.ServiceName
-	Members []Member  // sorted by name
-	LeftOut []LeftOut // the nodes with usable endpoints that get no new connections, as far as they were ever heard
+// DSRPort is a TCP port of an address with direct server return, and the nodes that share its connections.
+type DSRPort struct {
+	AddrPort netip.AddrPort
+	Service  model.ServiceName
+	Members  []DSRMember // sorted by name
+	// the nodes with usable endpoints that get no new connections, as far as they were ever heard
+	SkippedNodes []SkippedNode
 }
 
-// Member is a node that may have connections. A node without endpoints is one too: its pods may still run.
-type Member struct {
-	Node    string
-	Addr    netip.Addr
-	Weight  int  // its endpoints that get new connections
-	Host    bool // it has an endpoint, in any condition
-	Unheard bool // no heartbeats come, so the node may be dead, or have old orders
+// DSRMember is a node that may have connections. A node without endpoints is one too: its pods may still run.
+type DSRMember struct {
+	Node             string
+	Addr             netip.Addr
+	Weight           int  // its endpoints that get new connections
+	HasEndpoint      bool // it has an endpoint, in any condition
+	MissesHeartbeats bool // no heartbeats come, so the node may be dead, or have old orders
 }
 
-// Direct returns the Services of the address that ask for direct server return.
-func (a *Announcement) Direct() (all []*model.Service) {
+// DSRServices returns the Services of the address that ask for direct server return.
+func (a *Announcement) DSRServices() (all []*model.Service) {
 	for _, name := range a.Services {
-		if s := a.cluster.Service(name); s.DirectReturn {
+		if s := a.cluster.Service(name); s.DSR {
 			all = append(all, s)
 		}
 	}
 	return all
 }
 
-// Spreads returns the ports with direct server return, as a node in the given subnets plans them. An address without
+// DSRPorts returns the ports with direct server return, as a node in the given subnets plans them. An address without
 // ready endpoints keeps them, for the connections that are still open.
-func (a *Announcement) Spreads(subnets []netip.Prefix) (all []Spread) {
-	if !a.Layer2() && a.Why != NoEndpoint {
+func (a *Announcement) DSRPorts(subnets []netip.Prefix) (all []DSRPort) {
+	if !a.UsesLayer2() && a.Reason != NoEndpoint {
 		return nil
 	}
-	for s, f := range frontends(a.Addr, a.Direct()) {
-		if s.DirectPort(f) {
+	for s, f := range frontends(a.Addr, a.DSRServices()) {
+		if s.PortSupportsDSR(f) {
 			all = append(all, a.spread(s, f, subnets))
 		}
 	}
 	return all
 }
 
-func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []netip.Prefix) Spread {
+func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []netip.Prefix) DSRPort {
 	hosts := map[string]bool{}
 	for b := range s.Backends(f.PortName, f.Protocol) {
 		hosts[b.NodeName] = true
@@ -58,21 +59,21 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 	var offers []offer
 	var best *standing
 	for _, p := range a.cluster.Peers {
-		n := a.cluster.NodeNamed(p.NodeName)
+		n := a.cluster.NodeByName(p.NodeName)
 		if n == nil {
 			continue
 		}
 
-		o := offer{Member: Member{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), Host: hosts[n.Name]}, state: p.State}
+		o := offer{DSRMember: DSRMember{Node: n.Name, Addr: n.Addr(a.Addr.Is6()), HasEndpoint: hosts[n.Name]}, state: p.State}
 		var usable model.Selection
-		if o.Host {
+		if o.HasEndpoint {
 			usable = model.Select(s, f, n, model.Outside)
 			o.endpoints = len(usable.Backends)
 		}
 
 		o.why = unreachable(p, o.Addr, subnets)
-		if p.State == model.PeerSilent && (o.why != 0 || givesUp(s, n)) {
-			o.why = NodeSilent
+		if p.State == model.PeerDead && (o.why != 0 || givesUp(s, n)) {
+			o.why = NodeDead
 		}
 		o.isMember = o.why == 0
 		if o.isMember {
@@ -84,7 +85,7 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 		offers = append(offers, o)
 	}
 
-	out := Spread{At: f.Addr, Service: s.Name}
+	out := DSRPort{AddrPort: f.Addr, Service: s.Name}
 	for _, o := range offers {
 		if o.why == 0 {
 			o.why = o.standing.behind(*best)
@@ -92,11 +93,11 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 		if o.why == 0 {
 			o.Weight = o.endpoints
 		} else if o.endpoints > 0 {
-			out.LeftOut = append(out.LeftOut, LeftOut{o.Node, o.why})
+			out.SkippedNodes = append(out.SkippedNodes, SkippedNode{o.Node, o.why})
 		}
 		if o.isMember {
-			o.Unheard = o.Weight == 0 && (o.state == model.PeerSilent || o.state == model.PeerStopped)
-			out.Members = append(out.Members, o.Member)
+			o.MissesHeartbeats = o.Weight == 0 && (o.state == model.PeerDead || o.state == model.PeerStopped)
+			out.Members = append(out.Members, o.DSRMember)
 		}
 	}
 	return out
@@ -104,7 +105,7 @@ func (a *Announcement) spread(s *model.Service, f model.Frontend, subnets []neti
 
 // offer is what a node can do for one port.
 type offer struct {
-	Member
+	DSRMember
 	state     model.PeerState
 	isMember  bool
 	endpoints int
@@ -129,7 +130,7 @@ func (s standing) behind(best standing) Reason {
 	case s.compare(best) == 0:
 		return 0
 	case s.unselected && !best.unselected:
-		return NotSelected
+		return NotSelectedForL2
 	case s.rank >= terminating:
 		return OnlyTerminating
 	}
@@ -139,12 +140,12 @@ func (s standing) behind(best standing) Reason {
 // standingOf judges a node with its usable endpoints of a port. It must be as fit as the announcing node has to be.
 func (a *Announcement) standingOf(n *model.Node, usable model.Selection) (standing, Reason) {
 	if len(usable.Backends) == 0 || a.choice == nil {
-		return standing{}, NoLocal
+		return standing{}, NoLocalEndpoint
 	}
 
 	judged := a.cluster.judge(n)
 	s, why := a.choice.score(judged)
-	unselected := why == NotSelected && a.choice.mayPassOn()
+	unselected := why == NotSelectedForL2 && a.choice.mayPassOn()
 	if unselected {
 		s, why = a.choice.scoreAnywhere(judged)
 	}
@@ -161,34 +162,34 @@ func (a *Announcement) standingOf(n *model.Node, usable model.Selection) (standi
 	return standing{rank: s.rank, unselected: unselected, reluctance: judged.unfit}, 0
 }
 
-// SettleTime is how long nodes may disagree about the members without resetting a connection.
-const SettleTime = 5 * time.Second
+// ConvergencePeriod is how long nodes may disagree about the members without resetting a connection.
+const ConvergencePeriod = 5 * time.Second
 
 // givesUp reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
 // second witness, or a Service that asks for such early resets.
 func givesUp(s *model.Service, n *model.Node) bool {
-	return !n.Ready || s.DrainTimeout != nil && *s.DrainTimeout <= SettleTime
+	return !n.Ready || s.DrainTimeout != nil && *s.DrainTimeout <= ConvergencePeriod
 }
 
 // unreachable says why no packet may be passed to a node; 0 if it may.
 func unreachable(p model.Peer, addr netip.Addr, subnets []netip.Prefix) Reason {
 	switch {
-	case !p.Spreads:
-		return NoSpreading
+	case !p.SupportsDSR:
+		return NoDSRSupport
 	case !addr.IsValid():
-		return NoFamily
-	case !model.Within(subnets, addr):
+		return NoAddressInFamily
+	case !model.PrefixesContain(subnets, addr):
 		return OtherSubnet
 	}
 	return 0
 }
 
-// Shares returns each node's fraction of the new connections.
-func (s Spread) Shares() map[string]float64 {
+// TrafficShares returns each node's fraction of the new connections.
+func (s DSRPort) TrafficShares() map[string]float64 {
 	shares := map[string]float64{}
-	for _, order := range Orders(s.Members) {
+	for _, order := range BucketOrders(s.Members) {
 		if len(order) > 0 {
-			shares[s.Members[order[0]].Node] += 1.0 / Buckets
+			shares[s.Members[order[0]].Node] += 1.0 / NumBuckets
 		}
 	}
 	return shares

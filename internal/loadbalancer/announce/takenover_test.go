@@ -21,9 +21,9 @@ func TestANodeThatWasTakenOverAnswersOnlyIfNoSpeakerCan(t *testing.T) {
 		"the last speaker's node dies": {balancer("web", vip, "a"), node("b", unready), "a"},
 	} {
 		before := snapshot(moving, nodes("a", "b"), c.svc)
-		a := announce.New(before).Next(before.With(func(e *model.Edit) { e.SetNode(c.other) })).Of(vip)
-		if a.Node != c.want || (a.Why == announce.Elsewhere) != (c.want == "") {
-			t.Errorf("%s: announced by %q, want %q; the reason is %q", name, a.Node, c.want, a.Why)
+		a := announce.New(before).Next(before.Edit(func(e *model.Editor) { e.SetNode(c.other) })).Lookup(vip)
+		if a.Node != c.want || (a.Reason == announce.OtherLoadBalancerActive) != (c.want == "") {
+			t.Errorf("%s: announced by %q, want %q; the reason is %q", name, a.Node, c.want, a.Reason)
 		}
 	}
 }

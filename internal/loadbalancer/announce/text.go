@@ -18,18 +18,18 @@ func (p *Plan) WriteText(w io.Writer) error { return WriteText(w, p.Announcement
 // both ways is in both.
 func WriteText(w io.Writer, list []*Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	onLAN := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return a.Routed() && !a.Layer2() })
-	routed := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.Routed() })
+	onLAN := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return a.UsesBGP() && !a.UsesLayer2() })
+	routed := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.UsesBGP() })
 	if len(onLAN) > 0 || len(routed) == 0 {
 		fmt.Fprintln(t, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
 	}
 	for _, a := range onLAN {
-		node, notBy := cmp.Or(a.Node, "<none>"), reasonsOf(a.LeftOut())
+		node, notBy := cmp.Or(a.Node, "<none>"), reasonsOf(a.SkippedNodes())
 		if a.Interfaces != nil {
 			node += " (" + strings.Join(a.Interfaces, ",") + ")"
 		}
-		if a.Why != 0 {
-			notBy = "any node: " + a.Why.String()
+		if a.Reason != 0 {
+			notBy = "any node: " + a.Reason.String()
 		}
 		a.writeRow(t, node, notBy)
 	}
@@ -40,7 +40,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 		fmt.Fprintln(t, "ADDRESS\tADVERTISED BY BGP\tPOOL\tSERVICES\tNOT BY")
 	}
 	for _, a := range routed {
-		entries, leftOut := a.Entries()
+		entries, leftOut := a.BGPAdvertisers()
 		a.writeRow(t, cmp.Or(byPeers(entries), "<none>"), reasonsOf(leftOut))
 	}
 	return t.Flush()
@@ -52,7 +52,7 @@ func (a *Announcement) writeRow(w io.Writer, by, notBy string) {
 }
 
 // byPeers lists the nodes that have the same peers together, as in "node1,node2 to left; node3 to right".
-func byPeers(entries []Entry) string {
+func byPeers(entries []BGPAdvertiser) string {
 	var groups []string
 	nodes := map[string][]string{}
 	for _, e := range entries {
@@ -71,4 +71,4 @@ func byPeers(entries []Entry) string {
 	return strings.Join(groups, "; ")
 }
 
-func reasonsOf(leftOut []LeftOut) string { return strings.Join(model.Strings(leftOut), "; ") }
+func reasonsOf(leftOut []SkippedNode) string { return strings.Join(model.Strings(leftOut), "; ") }

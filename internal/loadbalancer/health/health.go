@@ -92,27 +92,27 @@ func of(s *model.Service, n *model.Node) (c Check, ok bool) {
 	return c, true
 }
 
-// Least combines two Checks, with the smaller number of endpoints for each family.
-func (c Check) Least(o Check) Check {
+// Min combines two Checks, with the smaller number of endpoints for each family.
+func (c Check) Min(o Check) Check {
 	c.IPv4, c.IPv6 = min(c.IPv4, o.IPv4), min(c.IPv6, o.IPv6)
 	return c
 }
 
-// Answer is an HTTP response.
-type Answer struct {
+// Response is an HTTP response.
+type Response struct {
 	Status int
 	Weight string // header X-Load-Balancing-Endpoint-Weight
 	Body   string // JSON
 }
 
-// Answer returns the response at an address of the family. If healthy is false, the node rejects all traffic, because
+// Response returns the response at an address of the family. If healthy is false, the node rejects all traffic, because
 // its data path may be out of date.
-func (c Check) Answer(ipv6, healthy bool) Answer {
+func (c Check) Response(ipv6, healthy bool) Response {
 	n := c.IPv4
 	if ipv6 {
 		n = c.IPv6
 	}
-	a := Answer{Status: 503, Weight: strconv.Itoa(n)}
+	a := Response{Status: 503, Weight: strconv.Itoa(n)}
 	if n > 0 && healthy {
 		a.Status = 200
 	}

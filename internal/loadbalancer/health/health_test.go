@@ -40,7 +40,7 @@ func notReady(b *model.Backend)    { b.Ready, b.Serving = false, false }
 func terminating(b *model.Backend) { b.Ready, b.Terminating = false, true }
 
 func plan(s *model.Service) *Plan {
-	return (*Plan)(nil).Next(model.Empty().With(func(e *model.Edit) { e.SetService(s) }).On(node1))
+	return (*Plan)(nil).Next(model.EmptySnapshot().Edit(func(e *model.Editor) { e.SetService(s) }).ForNode(node1))
 }
 
 func TestCountsReadyAddressesOfTheNode(t *testing.T) {
@@ -86,11 +86,11 @@ func TestOnlyLoadBalancersWithPolicyLocalHaveAPort(t *testing.T) {
 }
 
 func TestNextLooksAtWhatDiffers(t *testing.T) {
-	snap := model.Empty().With(
-		func(e *model.Edit) { e.SetService(balanced(nil, backend("10.244.1.2:8080", "node1"))) }).On(node1)
+	snap := model.EmptySnapshot().Edit(
+		func(e *model.Editor) { e.SetService(balanced(nil, backend("10.244.1.2:8080", "node1"))) }).ForNode(node1)
 	p := (*Plan)(nil).Next(snap)
 	other := balanced(func(s *model.Service) { s.Name.Name, s.HealthCheckNodePort = "other", 30082 })
-	p = p.Next(snap.With(func(e *model.Edit) { e.SetService(other) }).On(node1))
+	p = p.Next(snap.Edit(func(e *model.Editor) { e.SetService(other) }).ForNode(node1))
 	if len(p.Checks) != 2 || p.Checks[web].IPv4 != 1 {
 		t.Errorf("after another Service came: %v", p.Checks)
 	}
@@ -98,7 +98,7 @@ func TestNextLooksAtWhatDiffers(t *testing.T) {
 	if len(p.Checks) != 1 {
 		t.Errorf("after it went: %v", p.Checks)
 	}
-	if p = p.Next(snap.On(&model.Node{Name: "node2"})); p.Checks[web].IPv4 != 0 {
+	if p = p.Next(snap.ForNode(&model.Node{Name: "node2"})); p.Checks[web].IPv4 != 0 {
 		t.Errorf("on another node: %v", p.Checks)
 	}
 }
@@ -109,13 +109,14 @@ func TestAnswerIsThatOfKubeProxy(t *testing.T) {
 	for _, x := range []struct {
 		name          string
 		ipv6, healthy bool
-		want          Answer
+		want          Response
 	}{
-		{"with endpoints", false, true, Answer{200, "2", body + "2,\n\t\"serviceProxyHealthy\": true\n}"}},
-		{"without endpoints", true, true, Answer{503, "0", body + "0,\n\t\"serviceProxyHealthy\": true\n}"}},
-		{"with a data path that is stuck", false, false, Answer{503, "2", body + "2,\n\t\"serviceProxyHealthy\": false\n}"}},
+		{"with endpoints", false, true, Response{200, "2", body + "2,\n\t\"serviceProxyHealthy\": true\n}"}},
+		{"without endpoints", true, true, Response{503, "0", body + "0,\n\t\"serviceProxyHealthy\": true\n}"}},
+		{"with a data path that is stuck", false, false,
+			Response{503, "2", body + "2,\n\t\"serviceProxyHealthy\": false\n}"}},
 	} {
-		if got := c.Answer(x.ipv6, x.healthy); got != x.want {
+		if got := c.Response(x.ipv6, x.healthy); got != x.want {
 			t.Errorf("%s: got %+v, want %+v", x.name, got, x.want)
 		}
 	}

@@ -42,8 +42,8 @@ func newAllocator(s *model.Snapshot) *allocator {
 	maps.Copy(a.other, a.l.Taken)
 	for _, p := range a.l.Networks {
 		if p.Addr().Is4() && p.Bits() < 31 {
-			a.other[model.RangeOf(p).First] = "the network " + p.String() + " itself"
-			a.other[model.RangeOf(p).Last] = "broadcasts of the network " + p.String()
+			a.other[model.RangeFromPrefix(p).First] = "the network " + p.String() + " itself"
+			a.other[model.RangeFromPrefix(p).Last] = "broadcasts of the network " + p.String()
 		}
 	}
 	return a
@@ -52,7 +52,7 @@ func newAllocator(s *model.Snapshot) *allocator {
 func (a *allocator) meetsPool(p netip.Prefix) bool {
 	return slices.ContainsFunc(a.l.Pools, func(pool model.Pool) bool {
 		return slices.ContainsFunc(pool.Ranges, func(r model.AddrRange) bool {
-			return r.Overlaps(model.RangeOf(p))
+			return r.Overlaps(model.RangeFromPrefix(p))
 		})
 	})
 }
@@ -72,7 +72,7 @@ func (a *allocator) reserveExternal(s *model.Service) {
 			continue
 		}
 		addr := f.Addr.Addr()
-		if pool := a.l.Pool(addr); pool != nil && pool.Refuses(s) == "" {
+		if pool := a.l.PoolByAddr(addr); pool != nil && pool.RefusalReason(s) == "" {
 			a.name(addr, s)
 		}
 	}
@@ -127,7 +127,7 @@ func (a *allocator) keep(r *request, f *family) {
 		return
 	}
 	want := r.svc.LoadBalancer
-	pool := a.l.Pool(f.had)
+	pool := a.l.PoolByAddr(f.had)
 	switch {
 	case a.l.Problem != "" && len(a.l.Pools) == 0:
 		f.got = f.had // without a valid configuration, every address may be right
@@ -137,8 +137,8 @@ func (a *allocator) keep(r *request, f *family) {
 		f.got = f.had // its pool may be the one with the error
 	case pool == nil:
 		f.dropped = fmt.Sprintf("%s is in no pool any more", f.had)
-	case pool.Refuses(r.svc) != "":
-		f.dropped = pool.Refuses(r.svc)
+	case pool.RefusalReason(r.svc) != "":
+		f.dropped = pool.RefusalReason(r.svc)
 	case want.Pool != "" && want.Pool != pool.Name:
 		f.dropped = fmt.Sprintf("the Service asks for pool %q, and %s is in pool %q", want.Pool, f.had, pool.Name)
 	default:
@@ -153,7 +153,7 @@ func (a *allocator) giveAsked(r *request, f *family) {
 	if !f.asked.IsValid() {
 		return
 	}
-	pool, want := a.l.Pool(f.asked), r.svc.LoadBalancer
+	pool, want := a.l.PoolByAddr(f.asked), r.svc.LoadBalancer
 	switch {
 	case len(a.l.Pools) == 0:
 		f.problem = problemf("%s", a.noPools())
@@ -163,8 +163,8 @@ func (a *allocator) giveAsked(r *request, f *family) {
 			advice = "ask for an address in " + ranges + ", or add it to a pool"
 		}
 		f.problem = problemf("%q is not allowed in config", f.asked).Fixf("%s", advice)
-	case pool.Refuses(r.svc) != "":
-		f.problem = problemf("%q is not for this Service: %s", f.asked, pool.Refuses(r.svc))
+	case pool.RefusalReason(r.svc) != "":
+		f.problem = problemf("%q is not for this Service: %s", f.asked, pool.RefusalReason(r.svc))
 	case want.Pool != "" && want.Pool != pool.Name:
 		f.problem = problemf("%q is in pool %q, and the Service asks for pool %q", f.asked, pool.Name, want.Pool)
 	default:
@@ -181,11 +181,11 @@ func (a *allocator) giveAny(r *request, f *family) {
 		return
 	}
 	want := r.svc.LoadBalancer
-	if want.Pool != "" && a.l.PoolNamed(want.Pool) == nil {
+	if want.Pool != "" && a.l.PoolByName(want.Pool) == nil {
 		f.problem = problemf("unknown pool %q: %s", want.Pool, a.poolNames())
 		return
 	}
-	if want.Sharing != "" && a.giveShared(r, f) {
+	if want.SharingKey != "" && a.giveShared(r, f) {
 		return
 	}
 	for i := range a.l.Pools {
@@ -193,7 +193,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 		if !eligible(pool, r.svc) {
 			continue
 		}
-		if addr, ok := a.free(pool, f.ipv6, want.Last); ok {
+		if addr, ok := a.free(pool, f.ipv6, want.PreferLast); ok {
 			a.take(r, f, addr, pool)
 			return
 		}
@@ -201,7 +201,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 	f.problem = a.exhausted(r.svc, f.ipv6)
 	f.problem.Fix += a.sharingHint(r, f)
 	for _, addr := range a.l.APIAddrs {
-		if pool := a.l.Pool(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) &&
+		if pool := a.l.PoolByAddr(addr); pool != nil && eligible(pool, r.svc) && a.onRequest(addr, pool) &&
 			a.unfit(addr, pool).Text == "" {
 			f.problem.Fix += fmt.Sprintf(". %s leads to the Kubernetes API, so it is given only on request", addr)
 		}
@@ -210,21 +210,21 @@ func (a *allocator) giveAny(r *request, f *family) {
 
 func eligible(p *model.Pool, s *model.Service) bool {
 	want := s.LoadBalancer.Pool
-	return !p.Replaced && (want == p.Name || want == "" && p.AutoAssign) && p.Refuses(s) == ""
+	return !p.Replaced && (want == p.Name || want == "" && p.AutoAssign) && p.RefusalReason(s) == ""
 }
 
 // giveShared gives a Service the lowest address of other Services with the same sharing key.
 func (a *allocator) giveShared(r *request, f *family) bool {
 	var best netip.Addr
-	for _, addr := range a.shared[r.svc.LoadBalancer.Sharing] {
-		pool := a.l.Pool(addr)
+	for _, addr := range a.shared[r.svc.LoadBalancer.SharingKey] {
+		pool := a.l.PoolByAddr(addr)
 		if addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" &&
 			a.foreignUser(r.svc, addr) == nil && !a.onRequest(addr, pool) && (!best.IsValid() || addr.Less(best)) {
 			best = addr
 		}
 	}
 	if best.IsValid() {
-		a.take(r, f, best, a.l.Pool(best))
+		a.take(r, f, best, a.l.PoolByAddr(best))
 	}
 	return best.IsValid()
 }
@@ -234,8 +234,8 @@ func (a *allocator) take(r *request, f *family, addr netip.Addr, p *model.Pool) 
 	if a.users[addr] = append(a.users[addr], r); len(a.users[addr]) > 1 {
 		return
 	}
-	a.assigned[PoolFamily{a.l.Pool(addr).Object, f.ipv6}]++
-	if key := r.svc.LoadBalancer.Sharing; key != "" {
+	a.assigned[PoolFamily{a.l.PoolByAddr(addr).Object, f.ipv6}]++
+	if key := r.svc.LoadBalancer.SharingKey; key != "" {
 		a.shared[key] = append(a.shared[key], addr)
 	}
 }

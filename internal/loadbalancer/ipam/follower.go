@@ -7,21 +7,21 @@ import (
 	"minato/internal/model"
 )
 
-// Names is a set of Services.
-type Names = map[model.ServiceName]bool
+// ServiceSet is a set of Services.
+type ServiceSet = map[model.ServiceName]bool
 
-// Follower decides about one snapshot after the other, as Allocate would. It looks only at the Services that have
-// changed, at those that share an address with them, and at those that still wait for something. The zero value is
-// ready.
-type Follower struct {
+// IncrementalAllocator decides about one snapshot after the other, as Allocate would. It looks only at the Services
+// that have changed, at those that share an address with them, and at those that still wait for something. The zero
+// value is ready.
+type IncrementalAllocator struct {
 	last      *model.Snapshot
 	allocator *allocator
-	open      Names // whose decisions may change although they do not
+	open      ServiceSet // whose decisions may change although they do not
 }
 
 // Next returns a Plan with the decisions that may be new, all that have a Problem or must be written, and those about
 // the Services in also. If Services can no longer share an address, the edited ones leave it, however old they are.
-func (f *Follower) Next(s *model.Snapshot, given Given, edited, also Names) *Plan {
+func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, edited, also ServiceSet) *Plan {
 	l, last := s.LoadBalancing, f.last
 	f.last = nil // so that the next call starts anew after a panic
 	if l == nil || l.Elsewhere != "" {
@@ -32,8 +32,8 @@ func (f *Follower) Next(s *model.Snapshot, given Given, edited, also Names) *Pla
 	if last != nil {
 		changes = model.Diff(last, s)
 	}
-	if last == nil || changes.LoadBalancing || NodesMatter(l, changes.NodeChanges) {
-		f.allocator, names = newAllocator(s), Names{}
+	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(l, changes.NodeChanges) {
+		f.allocator, names = newAllocator(s), ServiceSet{}
 		for svc := range s.Services() {
 			if !irrelevant(svc) {
 				names[svc.Name] = true
@@ -41,12 +41,12 @@ func (f *Follower) Next(s *model.Snapshot, given Given, edited, also Names) *Pla
 		}
 	} else {
 		for _, c := range changes.Services {
-			if !Same(c.Old, c.New) {
+			if !SameAllocationInputs(c.Old, c.New) {
 				names[c.Name] = true
 			}
 		}
 	}
-	f.open = Names{}
+	f.open = ServiceSet{}
 	maps.Copy(f.open, edited)
 	for name := range given {
 		f.open[name] = true
@@ -65,13 +65,15 @@ func (f *Follower) Next(s *model.Snapshot, given Given, edited, also Names) *Pla
 		}
 	}
 	slices.SortFunc(p.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
-	p.Assigned, f.last = maps.Clone(f.allocator.assigned), s
+	p.AssignedCounts, f.last = maps.Clone(f.allocator.assigned), s
 	return p
 }
 
 // release makes the allocator forget the named Services, and returns those that exist. It does the same for all that
 // have one of their addresses, because the age of each decides who keeps it.
-func (f *Follower) release(s *model.Snapshot, given Given, names Names) (services []*model.Service) {
+func (f *IncrementalAllocator) release(
+	s *model.Snapshot, given RecentAssignments, names ServiceSet,
+) (services []*model.Service) {
 	for queue := slices.Collect(maps.Keys(names)); len(queue) > 0; queue = queue[1:] {
 		f.allocator.forget(queue[0])
 		svc := s.Service(queue[0])
@@ -92,7 +94,9 @@ func (f *Follower) release(s *model.Snapshot, given Given, names Names) (service
 	return services
 }
 
-func (f *Follower) decide(services []*model.Service, given Given, edited Names) (all []Decision) {
+func (f *IncrementalAllocator) decide(
+	services []*model.Service, given RecentAssignments, edited ServiceSet,
+) (all []Decision) {
 	a := f.allocator
 	var requests []*request
 	for _, svc := range services {
@@ -100,7 +104,7 @@ func (f *Follower) decide(services []*model.Service, given Given, edited Names) 
 		switch {
 		case !a.l.Serves(svc):
 			a.reserveOther(svc)
-		case a.l.Foreign(svc):
+		case a.l.HasForeignStatus(svc):
 			a.reserveOther(svc)
 			all = append(all, leave(svc))
 		default:

@@ -25,7 +25,7 @@ func anyService(t *rapid.T, name string) *model.Service {
 	case 3:
 		s.LoadBalancer.Class = "another"
 	case 4:
-		s.LoadBalancer.Last = true
+		s.LoadBalancer.PreferLast = true
 	}
 	return s
 }
@@ -34,11 +34,11 @@ func TestAFollowerDecidesAsIfItStartedAnew(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := anyPools(t)
 		l.Pools = append(l.Pools, pool("six", "2001:db8::1", "2001:db8::2"))
-		s, follower, decided := snapshot(l), new(ipam.Follower), map[model.ServiceName]ipam.Decision{}
+		s, follower, decided := snapshot(l), new(ipam.IncrementalAllocator), map[model.ServiceName]ipam.Decision{}
 		for range 60 {
 			name := balancer(fmt.Sprint("s", rapid.IntRange(0, 9).Draw(t, "service"))).Name
-			given, edited := ipam.Given{}, ipam.Names{}
-			s = s.With(func(e *model.Edit) {
+			given, edited := ipam.RecentAssignments{}, ipam.ServiceSet{}
+			s = s.Edit(func(e *model.Editor) {
 				switch rapid.IntRange(0, 5).Draw(t, "change") {
 				case 0:
 					e.DeleteService(name)
@@ -58,7 +58,7 @@ func TestAFollowerDecidesAsIfItStartedAnew(t *testing.T) {
 					}
 				}
 			})
-			got, want := follower.Next(s, given, edited, nil), new(ipam.Follower).Next(s, given, edited, nil)
+			got, want := follower.Next(s, given, edited, nil), new(ipam.IncrementalAllocator).Next(s, given, edited, nil)
 			maps.DeleteFunc(decided, func(n model.ServiceName, d ipam.Decision) bool {
 				return !l.Serves(s.Service(n)) || d.Changed() || d.Problem.Text != "" // these must be repeated
 			})
@@ -70,9 +70,9 @@ func TestAFollowerDecidesAsIfItStartedAnew(t *testing.T) {
 					t.Fatalf("got  %+v\nwant %+v", decided[d.Service], d)
 				}
 			}
-			maps.DeleteFunc(got.Assigned, func(_ ipam.PoolFamily, n int) bool { return n == 0 })
-			if !maps.Equal(got.Assigned, want.Assigned) {
-				t.Fatalf("assigned are %v, want %v", got.Assigned, want.Assigned)
+			maps.DeleteFunc(got.AssignedCounts, func(_ ipam.PoolFamily, n int) bool { return n == 0 })
+			if !maps.Equal(got.AssignedCounts, want.AssignedCounts) {
+				t.Fatalf("assigned are %v, want %v", got.AssignedCounts, want.AssignedCounts)
 			}
 		}
 	})
@@ -84,9 +84,9 @@ func TestAFollowerLooksOnlyAtWhatHasChanged(t *testing.T) {
 	for i := range 100 { // they would also take an IPv6 address, which no pool has
 		all = append(all, balancer(fmt.Sprint("s", i), func(s *model.Service) { s.ClusterIPs = addrs("10.96.0.1", "fd00::1") }))
 	}
-	s, follower := snapshot(l, written(ipam.Allocate(snapshot(l, all...), nil), all)...), new(ipam.Follower)
+	s, follower := snapshot(l, written(ipam.Allocate(snapshot(l, all...), nil), all)...), new(ipam.IncrementalAllocator)
 	follower.Next(s, nil, nil, nil)
-	s = s.With(func(e *model.Edit) { e.SetService(balancer("new")) })
+	s = s.Edit(func(e *model.Editor) { e.SetService(balancer("new")) })
 	if got := follower.Next(s, nil, nil, nil).Decisions; len(got) != 1 || got[0].Addrs[0] != addr("10.0.0.100") {
 		t.Errorf("the decisions are %+v", got)
 	}

@@ -19,24 +19,25 @@ import (
 
 // Decision is which addresses a Service gets.
 type Decision struct {
-	Service model.ServiceName
-	Had     []netip.Addr  // in its status
-	Addrs   []netip.Addr  // that its status must have, at most one of each family
-	Pool    string        // of the first of Addrs
-	Dropped string        // why it loses an address that it had
-	Problem model.Finding // why it gets no address, or not the one it asks for; may be zero
-	Foreign bool          // another load balancer has written its status, which stays as it is; Problem says so
+	Service       model.ServiceName
+	PreviousAddrs []netip.Addr  // in its status
+	Addrs         []netip.Addr  // that its status must have, at most one of each family
+	Pool          string        // of the first of Addrs
+	ReleaseReason string        // why it loses an address that it had
+	Problem       model.Finding // why it gets no address, or not the one it asks for; may be zero
+	// another load balancer has written its status, which stays as it is; Problem says so
+	OwnedByOtherLoadBalancer bool
 }
 
 // Changed reports whether the status must be written.
-func (d *Decision) Changed() bool { return !slices.Equal(d.Had, d.Addrs) }
+func (d *Decision) Changed() bool { return !slices.Equal(d.PreviousAddrs, d.Addrs) }
 
 // Plan is the decisions for one snapshot.
 type Plan struct {
-	Revision  uint64
-	Decisions []Decision         // in the order of the names of their Services
-	Warnings  []model.ConfigNote // about the pools
-	Assigned  map[PoolFamily]int // how many addresses Services have once all decisions are written
+	Revision       uint64
+	Decisions      []Decision         // in the order of the names of their Services
+	Warnings       []model.ConfigNote // about the pools
+	AssignedCounts map[PoolFamily]int // how many addresses Services have once all decisions are written
 }
 
 // PoolFamily is the addresses of one IP family in the pools of an object.
@@ -45,27 +46,34 @@ type PoolFamily struct {
 	IPv6   bool
 }
 
-// Given are addresses that were written to the status of Services, and may not be in the snapshot yet.
-type Given map[model.ServiceName][]netip.Addr
+// RecentAssignments are addresses that were written to the status of Services, and may not be in the snapshot yet.
+type RecentAssignments map[model.ServiceName][]netip.Addr
 
 // Allocate decides about every Service of ours in s. The addresses in given count as the status of their Services,
 // because the snapshot may be older than the last write. Allocate returns nil before the pools are known, and while
 // another load balancer runs: then no address may be given or taken back.
-func Allocate(s *model.Snapshot, given Given) *Plan { return new(Follower).Next(s, given, nil, nil) }
+func Allocate(s *model.Snapshot, given RecentAssignments) *Plan {
+	return new(IncrementalAllocator).Next(s, given, nil, nil)
+}
 
 // leave is the decision about a Service whose status belongs to another load balancer.
 func leave(s *model.Service) Decision {
 	first := ""
-	if s.LoadBalancer.Author == model.ByCloud {
+	if s.LoadBalancer.StatusAuthor == model.AuthorCloud {
 		first = "remove its finalizer, and "
 	}
-	return Decision{Service: s.Name, Had: s.LoadBalancerAddrs, Addrs: s.LoadBalancerAddrs, Foreign: true,
+	return Decision{
+		Service:                  s.Name,
+		PreviousAddrs:            s.LoadBalancerAddrs,
+		Addrs:                    s.LoadBalancerAddrs,
+		OwnedByOtherLoadBalancer: true,
 		Problem: problemf("another load balancer has written its status, so minato leaves the Service alone").
-			Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", first)}
+			Fixf("if that one is gone, %sadd the address to a pool or clear status.loadBalancer", first),
+	}
 }
 
 // status returns the addresses in the status of a Service, as last written or seen.
-func (g Given) status(s *model.Service) []netip.Addr {
+func (g RecentAssignments) status(s *model.Service) []netip.Addr {
 	if addrs, ok := g[s.Name]; ok {
 		return addrs
 	}
@@ -74,24 +82,25 @@ func (g Given) status(s *model.Service) []netip.Addr {
 
 // takeBack decides for a cluster without pools. It takes back only the addresses that minato has given.
 // Services without an address wait for another load balancer or, if LoadBalancing has Advice, for a pool.
-func takeBack(l *model.LoadBalancing, services []*model.Service, given Given) (all []Decision) {
+func takeBack(l *model.LoadBalancing, services []*model.Service, given RecentAssignments) (all []Decision) {
 	for _, svc := range services {
-		d := Decision{Service: svc.Name, Had: given.status(svc)}
+		d := Decision{Service: svc.Name, PreviousAddrs: given.status(svc)}
 		if l.Advice != "" {
 			d.Problem = problemf("no addresses are set aside for load balancers").Fixf("%s", l.Advice)
 		}
-		if len(d.Had) > 0 {
-			d.Dropped = "there are no pools any more"
+		if len(d.PreviousAddrs) > 0 {
+			d.ReleaseReason = "there are no pools any more"
 		}
-		if l.Serves(svc) && !l.Foreign(svc) && (d.Dropped != "" || d.Problem.Text != "") {
+		if l.Serves(svc) && !l.HasForeignStatus(svc) && (d.ReleaseReason != "" || d.Problem.Text != "") {
 			all = append(all, d)
 		}
 	}
 	return all
 }
 
-// Same reports whether Allocate would decide the same for two versions of a Service. Their endpoints do not matter.
-func Same(a, b *model.Service) bool {
+// SameAllocationInputs reports whether Allocate would decide the same for two versions of a Service. Their endpoints do
+// not matter.
+func SameAllocationInputs(a, b *model.Service) bool {
 	if a == nil || b == nil || irrelevant(a) && irrelevant(b) {
 		return irrelevant(a) && irrelevant(b)
 	}
@@ -101,12 +110,12 @@ func Same(a, b *model.Service) bool {
 	return reflect.DeepEqual(x, y)
 }
 
-// Edited reports whether a Service has changed in a way that decides with which others it can share an address. It
-// need not have one: a write of its status may be under way.
-func Edited(old, new *model.Service) bool {
+// SharingChanged reports whether a Service has changed in a way that decides with which others it can share an address.
+// It need not have one: a write of its status may be under way.
+func SharingChanged(old, new *model.Service) bool {
 	return old != nil && new != nil && old.Type == model.TypeLoadBalancer && (!slices.Equal(old.Ports, new.Ports) ||
-		old.LoadBalancer.Sharing != new.LoadBalancer.Sharing || backends(old) != backends(new) ||
-		old.DirectReturn != new.DirectReturn)
+		old.LoadBalancer.SharingKey != new.LoadBalancer.SharingKey || backends(old) != backends(new) ||
+		old.DSR != new.DSR)
 }
 
 // irrelevant reports whether a Service neither wants an address nor uses one that a pool could have.

@@ -63,7 +63,7 @@ func asksPool(name string) func(*model.Service) {
 }
 
 func shares(key string) func(*model.Service) {
-	return func(s *model.Service) { s.LoadBalancer.Sharing = key }
+	return func(s *model.Service) { s.LoadBalancer.SharingKey = key }
 }
 
 func port(n uint16) func(*model.Service) {
@@ -78,7 +78,7 @@ func created(second int) func(*model.Service) {
 	return func(s *model.Service) { s.Created = time.Unix(int64(second), 0) }
 }
 
-func prefersLast(s *model.Service) { s.LoadBalancer.Last = true }
+func prefersLast(s *model.Service) { s.LoadBalancer.PreferLast = true }
 
 func dualStack(s *model.Service) { s.ClusterIPs = addrs("10.96.0.20", "fd00:96::20") }
 
@@ -89,7 +89,7 @@ func class(name string) func(*model.Service) {
 }
 
 func snapshot(l *model.LoadBalancing, services ...*model.Service) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetLoadBalancing(l)
 		e.SetNode(&model.Node{Name: "node1", Addrs: addrs("192.0.2.11"),
@@ -406,7 +406,7 @@ func TestNothingIsDecidedBeforePoolsAreKnownOrWhileAnotherServes(t *testing.T) {
 
 func TestWhatWasWrittenCountsBeforeTheSnapshotShowsIt(t *testing.T) {
 	s := snapshot(pools(pool("one", "192.0.2.200", "192.0.2.210")), balancer("a"), balancer("b"))
-	p := ipam.Allocate(s, ipam.Given{{Namespace: "default", Name: "b"}: addrs("192.0.2.200")})
+	p := ipam.Allocate(s, ipam.RecentAssignments{{Namespace: "default", Name: "b"}: addrs("192.0.2.200")})
 	if d := cmp.Diff([]string{"a 192.0.2.201", "b 192.0.2.200"}, given(p)); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}
@@ -451,11 +451,12 @@ func TestOnlyChangesThatMatterMakeADifference(t *testing.T) {
 		"an IP family":       {balancer("a", dualStack), false},
 		"unreadable request": {balancer("a", func(s *model.Service) { s.LoadBalancer.Problem = "bad" }), false},
 	} {
-		if got := ipam.Same(base, tt.other); got != tt.same {
+		if got := ipam.SameAllocationInputs(base, tt.other); got != tt.same {
 			t.Errorf("%s: same is %t", name, got)
 		}
 	}
-	if clusterIP := (&model.Service{}); !ipam.Same(nil, clusterIP) || !ipam.Same(clusterIP, nil) {
+	if clusterIP := (&model.Service{}); !ipam.SameAllocationInputs(nil, clusterIP) ||
+		!ipam.SameAllocationInputs(clusterIP, nil) {
 		t.Error("a ClusterIP Service matters")
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// NodesMatter reports whether changes of nodes can change a Plan. They can only if a node's addresses, or those of its
-// pods, are in a pool, or if the pools are compared with the node's links.
-func NodesMatter(l *model.LoadBalancing, changes []model.NodeChange) bool {
+// NodeChangesAffectPlan reports whether changes of nodes can change a Plan. They can only if a node's addresses, or
+// those of its pods, are in a pool, or if the pools are compared with the node's links.
+func NodeChangesAffectPlan(l *model.LoadBalancing, changes []model.NodeChange) bool {
 	if l == nil {
 		return false
 	}
@@ -19,6 +19,6 @@ func NodesMatter(l *model.LoadBalancing, changes []model.NodeChange) bool {
 			slices.ContainsFunc(n.Addrs, func(a netip.Addr) bool { return meetsPool(netip.PrefixFrom(a, a.BitLen())) }))
 	}
 	return slices.ContainsFunc(changes, func(c model.NodeChange) bool {
-		return c.Moved() && (inPool(c.Old) || inPool(c.New)) || l.Links != nil && c.Name == l.Links.Node
+		return c.AddrsChanged() && (inPool(c.Old) || inPool(c.New)) || l.Links != nil && c.Name == l.Links.Node
 	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestOnlyNodesThatMoveIntoOrOutOfAPoolMatter(t *testing.T) {
-	pool := model.RangeOf(netip.MustParsePrefix("192.0.2.0/28"))
+	pool := model.RangeFromPrefix(netip.MustParsePrefix("192.0.2.0/28"))
 	l := &model.LoadBalancing{Pools: []model.Pool{{Ranges: []model.AddrRange{pool}}}}
 	at := func(a string) *model.Node { return &model.Node{Addrs: []netip.Addr{netip.MustParseAddr(a)}} }
 	for name, c := range map[string]struct {
@@ -22,7 +22,7 @@ func TestOnlyNodesThatMoveIntoOrOutOfAPoolMatter(t *testing.T) {
 		"stays in the pool":  {at("192.0.2.1"), at("192.0.2.1"), false},
 		"deleted, with pods": {&model.Node{PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}, nil, true},
 	} {
-		if got := ipam.NodesMatter(l, []model.NodeChange{{Old: c.old, New: c.new}}); got != c.matters {
+		if got := ipam.NodeChangesAffectPlan(l, []model.NodeChange{{Old: c.old, New: c.new}}); got != c.matters {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -30,9 +30,9 @@ func TestOnlyNodesThatMoveIntoOrOutOfAPoolMatter(t *testing.T) {
 
 // Its labels decide which pools it would announce, and so which ones get a warning.
 func TestTheNodeWhoseLinksAreKnownAlwaysMatters(t *testing.T) {
-	l := &model.LoadBalancing{Links: &model.NodeLinks{Node: "leader"}}
+	l := &model.LoadBalancing{Links: &model.NodeNetworks{Node: "leader"}}
 	for name, want := range map[string]bool{"leader": true, "other": false} {
-		if got := ipam.NodesMatter(l, []model.NodeChange{{Name: name, New: &model.Node{Name: name}}}); got != want {
+		if got := ipam.NodeChangesAffectPlan(l, []model.NodeChange{{Name: name, New: &model.Node{Name: name}}}); got != want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

@@ -19,19 +19,19 @@ func TestWhichStatusIsLeftToItsAuthor(t *testing.T) {
 		has, class string
 		changed    bool
 	}{
-		"MetalLB":                  {pools(lan), model.ByMetalLB, outside, "", true},
-		"MetalLB, pools elsewhere": {elsewhere, model.ByMetalLB, outside, "", false},
-		"MetalLB, no pools":        {waiting, model.ByMetalLB, outside, "", false},
-		"minato, no pools":         {waiting, model.ByMinato, outside, "", true},
-		"a cloud, in the pool":     {pools(lan), model.ByCloud, inside, "", false},
-		"unknown, in the pool":     {pools(lan), model.ByUnknown, inside, "", true},
-		"unknown":                  {pools(lan), model.ByUnknown, outside, "", false},
-		"unknown, minato's class":  {pools(lan), model.ByUnknown, outside, model.LoadBalancerClass, true},
-		"with the chosen class":    {ofClass, model.ByMetalLB, outside, ofClass.Class, true},
-		"without the chosen class": {ofClass, model.ByMetalLB, outside, "", false},
+		"MetalLB":                  {pools(lan), model.AuthorMetalLB, outside, "", true},
+		"MetalLB, pools elsewhere": {elsewhere, model.AuthorMetalLB, outside, "", false},
+		"MetalLB, no pools":        {waiting, model.AuthorMetalLB, outside, "", false},
+		"minato, no pools":         {waiting, model.AuthorMinato, outside, "", true},
+		"a cloud, in the pool":     {pools(lan), model.AuthorCloud, inside, "", false},
+		"unknown, in the pool":     {pools(lan), model.AuthorUnknown, inside, "", true},
+		"unknown":                  {pools(lan), model.AuthorUnknown, outside, "", false},
+		"unknown, minato's class":  {pools(lan), model.AuthorUnknown, outside, model.LoadBalancerClass, true},
+		"with the chosen class":    {ofClass, model.AuthorMetalLB, outside, ofClass.Class, true},
+		"without the chosen class": {ofClass, model.AuthorMetalLB, outside, "", false},
 	} {
 		web := balancer("web", has(c.has), asks("192.0.2.205"), class(c.class))
-		web.LoadBalancer.Author = c.author
+		web.LoadBalancer.StatusAuthor = c.author
 		all := ipam.Allocate(snapshot(c.pools, web), nil).Decisions
 		if changed := len(all) > 0 && all[0].Changed(); changed != c.changed {
 			t.Errorf("%s: %+v", name, all)
@@ -52,8 +52,8 @@ func TestAPoolOnNoLinkIsReportedIfTheNodeMayAnnounceIt(t *testing.T) {
 		"for other nodes":  {"198.51.100.0/24", otherNodes, 0},
 	} {
 		l := pools(pool("lan", "192.0.2.200", "192.0.2.210"))
-		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.Advertisement{{Nodes: c.nodes}}
-		l.Links = &model.NodeLinks{Node: "node1", Networks: []netip.Prefix{netip.MustParsePrefix(c.network)}}
+		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Nodes: c.nodes}}
+		l.Links = &model.NodeNetworks{Node: "node1", Networks: []netip.Prefix{netip.MustParsePrefix(c.network)}}
 		if got := ipam.Allocate(snapshot(l), nil).Warnings; len(got) != c.warnings {
 			t.Errorf("%s: %+v", name, got)
 		}

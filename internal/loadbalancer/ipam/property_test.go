@@ -45,7 +45,7 @@ func anyBalancer(t *rapid.T, name string) *model.Service {
 		s.LoadBalancer.Pool = fmt.Sprint("pool", rapid.IntRange(0, 3).Draw(t, "pool"))
 	}
 	if rapid.Bool().Draw(t, "shares") {
-		s.LoadBalancer.Sharing = rapid.SampledFrom([]string{"red", "blue"}).Draw(t, "key")
+		s.LoadBalancer.SharingKey = rapid.SampledFrom([]string{"red", "blue"}).Draw(t, "key")
 	}
 	if rapid.IntRange(0, 2).Draw(t, "has") == 0 {
 		s.LoadBalancerAddrs = []netip.Addr{anAddr("had")}
@@ -85,14 +85,14 @@ func TestNoAddressIsGivenTwiceUnlessItIsShared(t *testing.T) {
 		for _, d := range ipam.Allocate(s, nil).Decisions {
 			svc := s.Service(d.Service)
 			for _, a := range d.Addrs {
-				if p := l.Pool(a); p == nil || svc.LoadBalancer.Pool != "" && p.Name != svc.LoadBalancer.Pool {
+				if p := l.PoolByAddr(a); p == nil || svc.LoadBalancer.Pool != "" && p.Name != svc.LoadBalancer.Pool {
 					t.Fatalf("%s has %s, which is in no pool that it may have", d.Service, a)
 				}
-				if s.LocalNode(a) != nil {
+				if s.NodeByAddr(a) != nil {
 					t.Fatalf("%s has %s, which is a node's", d.Service, a)
 				}
 				for _, other := range users[a] {
-					if svc.LoadBalancer.Sharing == "" || svc.LoadBalancer.Sharing != other.LoadBalancer.Sharing ||
+					if svc.LoadBalancer.SharingKey == "" || svc.LoadBalancer.SharingKey != other.LoadBalancer.SharingKey ||
 						svc.Ports[0] == other.Ports[0] {
 						t.Fatalf("%s and %s both have %s", d.Service, other.Name, a)
 					}

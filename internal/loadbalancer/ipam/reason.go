@@ -16,7 +16,7 @@ func problemf(format string, v ...any) model.Finding {
 func (a *allocator) ranges(svc *model.Service, ipv6 bool, pool string) string {
 	var all []string
 	for _, p := range a.l.Pools {
-		if p.Replaced || p.Refuses(svc) != "" {
+		if p.Replaced || p.RefusalReason(svc) != "" {
 			continue
 		}
 		for _, r := range p.Ranges {
@@ -54,11 +54,11 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 	name := map[bool]string{false: "IPv4", true: "IPv6"}[ipv6]
 	has := func(p model.Pool) bool { return p.HasFamily(ipv6) }
 	if want.Pool != "" {
-		p := a.l.PoolNamed(want.Pool)
+		p := a.l.PoolByName(want.Pool)
 		if !has(*p) {
 			return problemf("pool %q has no %s addresses", p.Name, name)
 		}
-		if why := p.Refuses(svc); why != "" {
+		if why := p.RefusalReason(svc); why != "" {
 			return problemf("%s", why).Fixf("ask for another pool")
 		}
 		return problemf("no available IPs in pool %q (%s)", p.Name, a.ranges(svc, ipv6, p.Name)).
@@ -71,7 +71,7 @@ func (a *allocator) exhausted(svc *model.Service, ipv6 bool) model.Finding {
 	open := slices.DeleteFunc(slices.Clone(a.l.Pools),
 		func(p model.Pool) bool { return !has(p) || !p.AutoAssign || p.Replaced })
 	for _, p := range open {
-		if why := p.Refuses(svc); why != "" {
+		if why := p.RefusalReason(svc); why != "" {
 			refusals = append(refusals, why)
 		}
 	}
@@ -102,9 +102,12 @@ func outside(l *model.LoadBalancing) (all []model.ConfigNote) {
 				}
 			}
 			if len(known) > 0 && !inside {
-				all = append(all, model.ConfigNote{Object: p.Object, Reason: model.PoolOutsideNetwork,
+				all = append(all, model.ConfigNote{
+					Object: p.Object,
+					Reason: model.PoolOutsideNetwork,
 					Text: fmt.Sprintf("pool %q: %s is not all inside the nodes' network %s, so other machines on the LAN cannot reach the "+
-						"addresses outside; use other addresses, or route them to a node", p.Name, r, strings.Join(known, ", "))})
+						"addresses outside; use other addresses, or route them to a node", p.Name, r, strings.Join(known, ", ")),
+				})
 			}
 		}
 	}

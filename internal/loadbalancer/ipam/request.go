@@ -46,7 +46,7 @@ func newRequest(svc *model.Service, had []netip.Addr) *request {
 }
 
 func (r *request) decision() Decision {
-	d := Decision{Service: r.svc.Name, Had: r.had}
+	d := Decision{Service: r.svc.Name, PreviousAddrs: r.had}
 	var dropped []string
 	var problem model.Finding
 	for _, f := range r.families {
@@ -64,7 +64,7 @@ func (r *request) decision() Decision {
 			}
 		}
 	}
-	d.Dropped = strings.Join(dropped, "; ")
+	d.ReleaseReason = strings.Join(dropped, "; ")
 	switch {
 	case r.svc.LoadBalancer.Problem != "":
 		d.Problem = problemf("%s", r.svc.LoadBalancer.Problem)
@@ -83,13 +83,13 @@ func (r *request) decision() Decision {
 func (r *request) waits(l *model.LoadBalancing) bool {
 	return slices.ContainsFunc(r.families, func(f family) bool {
 		return !f.got.IsValid() && slices.ContainsFunc(l.Pools, func(p model.Pool) bool {
-			return Gives(&p, f.ipv6, r.svc)
+			return CanAllocateFromPool(&p, f.ipv6, r.svc)
 		})
 	})
 }
 
-// Gives reports whether a Service may get a free address of one IP family from a pool.
-func Gives(p *model.Pool, ipv6 bool, svc *model.Service) bool {
+// CanAllocateFromPool reports whether a Service may get a free address of one IP family from a pool.
+func CanAllocateFromPool(p *model.Pool, ipv6 bool, svc *model.Service) bool {
 	return eligible(p, svc) && p.HasFamily(ipv6) &&
 		slices.ContainsFunc(svc.ClusterIPs, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 }

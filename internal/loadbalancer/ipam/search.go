@@ -65,8 +65,8 @@ func (a *allocator) search(c cursor) (netip.Addr, bool) {
 			return s.next, true
 		}
 		if pods, ok := a.podRange(s.next); ok { // it may have 2^64 addresses, so the search goes on behind it
-			if s.next = model.RangeOf(pods).Last; c.last {
-				s.next = model.RangeOf(pods).First
+			if s.next = model.RangeFromPrefix(pods).Last; c.last {
+				s.next = model.RangeFromPrefix(pods).First
 			}
 		}
 	}
@@ -95,8 +95,8 @@ func (a *allocator) forget(name model.ServiceName) {
 	for _, f := range r.families {
 		if without(a.users, f.got, r) {
 			a.reopen(f.got)
-			a.assigned[PoolFamily{a.l.Pool(f.got).Object, f.ipv6}]--
-			without(a.shared, r.svc.LoadBalancer.Sharing, f.got)
+			a.assigned[PoolFamily{a.l.PoolByAddr(f.got).Object, f.ipv6}]--
+			without(a.shared, r.svc.LoadBalancer.SharingKey, f.got)
 		}
 	}
 	named := slices.Clone(r.svc.LoadBalancerAddrs)

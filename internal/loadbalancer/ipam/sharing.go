@@ -13,7 +13,7 @@ import (
 // ports. With policy Local they also need the same selector, because all traffic for an address goes to one node
 // (MetalLB's rule), unless that node passes it on by direct server return.
 func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
-	key, theirs := s.LoadBalancer.Sharing, o.LoadBalancer.Sharing
+	key, theirs := s.LoadBalancer.SharingKey, o.LoadBalancer.SharingKey
 	if key == "" || key != theirs {
 		return problemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
 			Fixf(chooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
@@ -33,11 +33,11 @@ func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
 
 	switch {
 	case backends(s) == backends(o):
-	case !s.DirectReturn || !o.DirectReturn:
+	case !s.DSR || !o.DSR:
 		return problemf("can't share %q with %s", addr, o.Name).
 			Fixf("with externalTrafficPolicy Local, both need that policy, and the same selector or direct server "+
-				"return (%s=true, without session affinity)", model.DirectAnnotation)
-	case !younger.SpreadsAllPorts():
+				"return (%s=true, without session affinity)", model.DSRAnnotation)
+	case !younger.AllPortsUseDSR():
 		return problemf("can't share %q with %s, because the UDP or SCTP ports of %s would get no traffic: only the "+
 			"oldest Service has a pod on the announcing node", addr, o.Name, younger.Name).
 			Fixf(chooseAnother + ", or create the Service with these ports first")
@@ -68,8 +68,8 @@ func (a *allocator) foreignUser(s *model.Service, addr netip.Addr) *model.Servic
 
 // sharingHint continues the advice for a Service without an address, if it could share one on request.
 func (a *allocator) sharingHint(r *request, f *family) string {
-	for _, addr := range slices.SortedFunc(slices.Values(a.shared[r.svc.LoadBalancer.Sharing]), netip.Addr.Compare) {
-		pool, user := a.l.Pool(addr), a.foreignUser(r.svc, addr)
+	for _, addr := range slices.SortedFunc(slices.Values(a.shared[r.svc.LoadBalancer.SharingKey]), netip.Addr.Compare) {
+		pool, user := a.l.PoolByAddr(addr), a.foreignUser(r.svc, addr)
 		if user != nil && addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" {
 			return fmt.Sprintf(". With externalTrafficPolicy Local, %s of Service %s is shared with another namespace "+
 				"only on request, by the annotation metallb.io/loadBalancerIPs", addr, user.Name)

@@ -13,7 +13,7 @@ func TestWhichServicesOfPolicyLocalShareAnAddress(t *testing.T) {
 	type edits = []func(*model.Service)
 	samePods := func(s *model.Service) { s.Selector = "app=web" }
 	elsewhere := func(s *model.Service) { s.Name.Namespace = "shop" }
-	direct := func(s *model.Service) { s.DirectReturn = true }
+	direct := func(s *model.Service) { s.DSR = true }
 	cluster := func(s *model.Service) { s.ExternalTrafficPolicy = model.Cluster }
 	udp := func(s *model.Service) { s.Ports[0].Protocol = model.UDP }
 

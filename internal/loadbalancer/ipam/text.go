@@ -21,7 +21,7 @@ func (p *Plan) WriteText(w io.Writer) error {
 			remark = "new"
 		}
 		var remarks []string
-		for _, s := range []string{remark, d.Dropped, d.Problem.String()} {
+		for _, s := range []string{remark, d.ReleaseReason, d.Problem.String()} {
 			if s != "" {
 				remarks = append(remarks, s)
 			}

@@ -12,14 +12,14 @@ import (
 
 // ControllerCheck is the result for one installation of ingress-nginx.
 type ControllerCheck struct {
-	Name        string         `json:"name"`               // its key in ingress.classes of the values
-	Workload    string         `json:"workload,omitempty"` // empty if none was found, and its defaults are assumed
-	Classes     []string       `json:"classes"`
-	ConfigMap   string         `json:"configMap,omitempty"`
-	Services    []ServiceCheck `json:"services,omitempty"`
-	Differences []string       `json:"differences,omitempty"` // for all of its Ingresses
-	Hints       []string       `json:"hints,omitempty"`       // they change nothing for requests
-	Keep        []string       `json:"keep,omitempty"`        // objects that must stay when ingress-nginx is removed
+	Name          string         `json:"name"`               // its key in ingress.classes of the values
+	Workload      string         `json:"workload,omitempty"` // empty if none was found, and its defaults are assumed
+	Classes       []string       `json:"classes"`
+	ConfigMap     string         `json:"configMap,omitempty"`
+	Services      []ServiceCheck `json:"services,omitempty"`
+	Differences   []string       `json:"differences,omitempty"` // for all of its Ingresses
+	Hints         []string       `json:"hints,omitempty"`       // they change nothing for requests
+	ObjectsToKeep []string       `json:"keep,omitempty"`        // objects that must stay when ingress-nginx is removed
 }
 
 // ServiceCheck is a Service in front of ingress-nginx.
@@ -61,9 +61,9 @@ func (s *successor) check(name string) ControllerCheck {
 			c.differf("%s", problem)
 		}
 	}
-	if len(settings.Ignored) > 0 {
+	if len(settings.IgnoredKeys) > 0 {
 		c.hintf("these keys only tune nginx, or are unknown to it, and have no effect: %s",
-			strings.Join(settings.Ignored, ", "))
+			strings.Join(settings.IgnoredKeys, ", "))
 	}
 	for _, f := range s.Flags {
 		if strings.Contains(f.Value, "$(") && slices.Contains(s.config.Flags, "--"+f.Name+"="+f.Value) {
@@ -72,7 +72,7 @@ func (s *successor) check(name string) ControllerCheck {
 	}
 	s.checkServices(&c)
 	s.checkNodes(&c)
-	c.Keep = s.toKeep()
+	c.ObjectsToKeep = s.toKeep()
 	return c
 }
 
@@ -82,9 +82,9 @@ func (s *successor) checkServices(c *ControllerCheck) {
 		if n > 0 {
 			c.hintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
 				old.Name)
-		} else if len(old.Exclusive) > 0 {
+		} else if len(old.ExclusiveAnnotations) > 0 {
 			c.hintf("the values lack these annotations of Service %s, which keeps its address and its names: %s", old.Name,
-				strings.Join(old.Exclusive, ", "))
+				strings.Join(old.ExclusiveAnnotations, ", "))
 		}
 		crossed := func(p installation.Port) bool {
 			return !p.UDP && (p.Number == 80 && p.Target != s.HTTPPort || p.Number == 443 && p.Target != s.HTTPSPort)
@@ -134,10 +134,10 @@ func (s *successor) checkNodes(c *ControllerCheck) {
 	if odd := s.oddPorts(ports); odd != "" {
 		c.differf("the chart supports only the default host ports, but ingress-nginx has %s", odd)
 	}
-	if s.NodeAffinity {
+	if s.HasNodeAffinity {
 		report("the chart has no node affinity; label the nodes of ingress-nginx, and add that label to nodeSelector")
 	}
-	if s.EveryNode {
+	if s.IsDaemonSet {
 		c.hintf("minato's pods are a Deployment; keep replicas at the number of nodes that need one")
 	}
 }
@@ -151,11 +151,11 @@ func (s *successor) toKeep() (all []string) {
 		}
 	}
 	protects := ""
-	if len(c.Protecting) > 0 {
-		protects = ", whose keys protect Ingresses: " + strings.Join(c.Protecting, ", ")
+	if len(c.AccessControlKeys) > 0 {
+		protects = ", whose keys protect Ingresses: " + strings.Join(c.AccessControlKeys, ", ")
 	}
 	keep("ConfigMap", c.ConfigMap, protects)
-	for _, name := range c.Maps {
+	for _, name := range c.ReferencedConfigMaps {
 		keep("ConfigMap", name, "")
 	}
 	for _, class := range s.IngressClasses {

@@ -28,7 +28,7 @@ func onSite(namespace, name, path string, annotations ...string) *networkingv1.I
 		Annotations: map[string]string{}},
 		Spec: networkingv1.IngressSpec{IngressClassName: &class, Rules: []networkingv1.IngressRule{rule}}}
 	for n := 0; n < len(annotations); n += 2 {
-		i.Annotations[nginx.Prefix+annotations[n]] = annotations[n+1]
+		i.Annotations[nginx.AnnotationPrefix+annotations[n]] = annotations[n+1]
 	}
 	return i
 }
@@ -151,7 +151,7 @@ func TestTheReportSaysWhatTheAccountMayNotRead(t *testing.T) {
 			return true, nil, apierrors.NewForbidden(corev1.Resource(resource), "", errors.New("no right"))
 		})
 		m, err := Check(t.Context(), client, model.IngressPolicy{})
-		if err != nil || m.Lossless() != want.lossless || strings.Join(m.NotRead, "\n") != want.notRead {
+		if err != nil || m.IsLossless() != want.lossless || strings.Join(m.NotRead, "\n") != want.notRead {
 			t.Errorf("without %s: %v, %+v", resource, err, m)
 		}
 		for _, a := range client.Actions() {

@@ -13,7 +13,7 @@ import (
 // CheckFiles is Check for manifests. If they have alternatives, such as two overlays, it lists the Ingresses of each,
 // and the settings for the first one that has any.
 func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPolicy) (Migration, error) {
-	sets, err := manifest.Together(in)
+	sets, err := manifest.ReadMerged(in)
 	if err != nil {
 		return Migration{}, err
 	}
@@ -46,7 +46,8 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		}
 	}
 	all.Ingresses, all.NotRead, all.Errors = ingresses, notRead, manifest.Errors(sets)
-	if len(ingresses)+len(all.Controllers)+len(all.Errors) == 0 && slices.ContainsFunc(sets, (*manifest.Set).LeavesOut) {
+	if len(ingresses)+len(all.Controllers)+len(all.Errors) == 0 && slices.ContainsFunc(sets,
+		(*manifest.Set).IsIncomplete) {
 		all.Errors = []string{"nothing was checked: the files have no Ingress of ingress-nginx, except in the parts that " +
 			"were not read"}
 	}
@@ -54,11 +55,11 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 }
 
 func checkSet(ctx context.Context, set *manifest.Set, policy model.IngressPolicy) (Migration, error) {
-	cluster, err := installation.Of(ctx, set)
+	cluster, err := installation.FromManifests(ctx, set)
 	if err != nil {
 		return Migration{}, err
 	}
 	m, err := migrator{Cluster: cluster, chosen: policy, files: set}.check(ctx)
-	m.Notes, m.NotRead = append(m.Notes, set.Unknown.Legend()...), append(m.NotRead, set.Unread()...)
+	m.Notes, m.NotRead = append(m.Notes, set.Placeholders.Legend()...), append(m.NotRead, set.UnusedParts()...)
 	return m, err
 }

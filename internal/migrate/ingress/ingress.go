@@ -60,15 +60,15 @@ func (c *IngressCheck) add(result, problem string) {
 	}
 }
 
-// Lossless reports whether every Ingress works, and no installation has a difference.
-func (m Migration) Lossless() bool {
+// IsLossless reports whether every Ingress works, and no installation has a difference.
+func (m Migration) IsLossless() bool {
 	return !slices.ContainsFunc(m.Ingresses, func(c IngressCheck) bool { return c.Result != Works }) &&
 		!slices.ContainsFunc(m.Controllers, func(c ControllerCheck) bool { return len(c.Differences) > 0 })
 }
 
 // Check checks the Ingresses of a cluster. policy has flags that the user has chosen for minato.
 func Check(ctx context.Context, client kube.API, policy model.IngressPolicy) (Migration, error) {
-	cluster, err := installation.Read(ctx, client)
+	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
 		return Migration{}, err
 	}
@@ -90,7 +90,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			return Migration{}, err
 		}
 		all = append(all, s)
-		if len(c.Classes) > 0 && len(s.snapshot.Controllers) > 0 { // otherwise its class is minato's own
+		if len(c.Classes) > 0 && len(s.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
 			out.Controllers = append(out.Controllers, s.check(out.Values.add(s)))
 		}
 	}
@@ -101,14 +101,14 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 		if c.Result != "" {
 			out.Ingresses = append(out.Ingresses, c)
 		} else {
-			others[cmp.Or(i.OtherClass, i.Class)] = true
+			others[cmp.Or(i.SpecClassName, i.Class)] = true
 		}
 	}
 	for _, class := range slices.Sorted(maps.Keys(others)) {
 		out.Notes = append(out.Notes, fmt.Sprintf("the Ingresses of class %q are not listed, and stay with %s",
-			class, m.ControllerOf(class)))
+			class, m.ClassController(class)))
 	}
-	out.NotRead = m.NotRead()
+	out.NotRead = m.UnreadObjects()
 	return out, nil
 }
 
@@ -133,8 +133,8 @@ func (m migrator) checkIngress(i *model.Ingress, all []*successor) IngressCheck 
 			m.addFindings(&c, i, s)
 		}
 	}
-	class := cmp.Or(i.OtherClass, i.Class)
-	switch controller := m.ControllerOf(class); {
+	class := cmp.Or(i.SpecClassName, i.Class)
+	switch controller := m.ClassController(class); {
 	case c.Result != "":
 	case class == "":
 		c.add(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
@@ -164,8 +164,8 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *successor) {
 	for _, f := range s.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && f.Code == model.BackendMissing && m.files != nil &&
-			m.files.Elsewhere.Service(f.Cause.Namespace, f.Cause.Name).Text != "":
-			m.Skip(f.Cause.Kind, f.Cause.ObjectName, installation.NotInFiles)
+			m.files.Unrendered.ExplainMissingService(f.Cause.Namespace, f.Cause.Name).Text != "":
+			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)
 		case f.Shared:
 			c.add(Works, f.Text)
 		default:

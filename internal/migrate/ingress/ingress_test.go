@@ -44,7 +44,7 @@ func TestChecksTheIngressesOfACluster(t *testing.T) {
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Annotations: map[string]string{}},
 			Spec:       networkingv1.IngressSpec{IngressClassName: &class, Rules: []networkingv1.IngressRule{rule}}}
 		for key, value := range annotations {
-			i.Annotations[nginx.Prefix+key] = value
+			i.Annotations[nginx.AnnotationPrefix+key] = value
 		}
 		if _, err := client.NetworkingV1().Ingresses("shop").Create(t.Context(), i, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)

@@ -126,7 +126,7 @@ func TestInstallationsInFiles(t *testing.T) {
 			if err = cmp.Or(err, m.WriteText(&text)); err != nil || len(m.Errors) > 0 {
 				t.Fatal(err, m.Errors)
 			}
-			if got := text.String(); m.Lossless() != c.lossless || !strings.Contains(got, c.says) ||
+			if got := text.String(); m.IsLossless() != c.lossless || !strings.Contains(got, c.says) ||
 				c.lacks != "" && strings.Contains(got, c.lacks) {
 				t.Errorf("want lossless: %t, with %q and without %q; got\n%s", c.lossless, c.says, c.lacks, got)
 			}

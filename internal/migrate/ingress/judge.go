@@ -14,8 +14,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Switch is the move of one address from ingress-nginx to installed pods of minato.
-type Switch struct {
+// Cutover is the move of one address from ingress-nginx to installed pods of minato.
+type Cutover struct {
 	From   model.ObjectName // the workload of ingress-nginx
 	Class  string           // --ingress-class of the pods
 	Policy model.IngressPolicy
@@ -23,16 +23,16 @@ type Switch struct {
 
 // Verdict lists the Ingresses that a Switch would harm, as NAMESPACE/NAME.
 type Verdict struct {
-	Closed []string // minato cannot give their protection
-	Lost   []string // only ingress-nginx serves them
-	Gained []string // only minato does
+	FailClosed []string // minato cannot give their protection
+	Lost       []string // only ingress-nginx serves them
+	Gained     []string // only minato does
 	// NotRead names the objects that the Verdict takes to be in order.
 	NotRead []string
 }
 
-// Judge gives the verdict of Check for the settings that the pods really have.
-func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err error) {
-	cluster, err := installation.Read(ctx, client)
+// CheckCutover gives the verdict of Check for the settings that the pods really have.
+func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Verdict, err error) {
+	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
 		return v, err
 	}
@@ -48,8 +48,8 @@ func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err er
 	for _, i := range cluster.Ingresses {
 		switch today := s.Ingresses[i.Name] != nil; {
 		case s.takes(i) && s.closes(i):
-			v.Closed = append(v.Closed, i.Name.String())
-		case today && !s.serves(i) && (i.Default == nil || !s.Flags.Is("disable-catch-all", true)):
+			v.FailClosed = append(v.FailClosed, i.Name.String())
+		case today && !s.serves(i) && (i.DefaultBackend == nil || !s.Flags.HasBool("disable-catch-all", true)):
 			v.Lost = append(v.Lost, i.Name.String())
 		case !today && s.takes(i) && s.serves(i):
 			v.Gained = append(v.Gained, i.Name.String())
@@ -57,13 +57,14 @@ func Judge(ctx context.Context, client kube.API, move Switch) (v Verdict, err er
 	}
 	// Without these, a whole class could be closed or lost unnoticed.
 	var needed []model.ObjectName
-	for _, class := range move.Policy.TakenOver() {
-		name, _ := move.Policy.ConfigMapOf(class)
+	for _, class := range move.Policy.TakenOverClasses() {
+		name, _ := move.Policy.ClassConfigMap(class)
 		needed = append(needed, name)
 	}
-	if preview.SearchRefused != "" || cluster.Lacks("ingressclasses") || cluster.Lacks("ConfigMap", needed...) {
-		return v, errors.New(cmp.Or(preview.SearchRefused, strings.Join(cluster.NotRead(), "; ")))
+	if preview.ConfigMapSearchError != "" || cluster.HasUnread("ingressclasses") ||
+		cluster.HasUnread("ConfigMap", needed...) {
+		return v, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
 	}
-	v.NotRead = cluster.NotRead()
+	v.NotRead = cluster.UnreadObjects()
 	return v, nil
 }

@@ -66,10 +66,10 @@ func (s *successor) splits() map[place]split {
 	splits := map[place]split{}
 	for i := range s.snapshot.Ingresses() {
 		for _, p := range s.plan.CanaryPaths(i) {
-			if i.Adopted && !p.Copied {
+			if i.TakenOver && !p.SameBackend {
 				namespace := i.Name.Namespace
 				canary := *i.Canary
-				canary.Ignored = nil // they do not change the split
+				canary.IgnoredAnnotations = nil // they do not change the split
 				splits[place{namespace, p.Host, p.Path}] = split{i.Name, canary, backend{namespace, p.Backend}}
 			}
 		}
@@ -81,7 +81,7 @@ func (s *successor) splits() map[place]split {
 func (s *successor) backendUses(splits map[place]split) map[backend][]backendUse {
 	uses := map[backend][]backendUse{}
 	for i := range s.snapshot.Ingresses() {
-		if !i.Adopted || i.Canary != nil {
+		if !i.TakenOver || i.Canary != nil {
 			continue
 		}
 		for _, r := range i.Rules {

@@ -33,10 +33,10 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 			return fmt.Errorf("read the flags of %s: %w", s.title(), err)
 		}
 		preview, err := m.Preview(ctx, s.mainClass(), policy)
-		s.snapshot, s.unread = preview.Snapshot, cmp.Or(s.unread, preview.SearchRefused)
+		s.snapshot, s.unread = preview.Snapshot, cmp.Or(s.unread, preview.ConfigMapSearchError)
 		return err
 	}
-	name, named := m.chosen.ConfigMapOf(s.mainClass())
+	name, named := m.chosen.ClassConfigMap(s.mainClass())
 	switch {
 	case named:
 	case strings.Contains(c.Flags.Value("configmap"), "$"): // "none" could drop its protection
@@ -47,7 +47,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		if err := try(); err != nil {
 			return nil, err
 		}
-		name = cmp.Or(s.snapshot.Controller(s.mainClass()), &model.Controller{}).ConfigMap
+		name = cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ConfigMap
 	}
 	if c.Workload == "" {
 		m.AssumeService(c, name)
@@ -61,7 +61,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		if err != nil {
 			return nil, err
 		}
-		if data, s.unread = found.Data, found.Unread; !found.Missing || named {
+		if data, s.unread = found.Data, found.UnreadReason; !found.Missing || named {
 			s.config.ConfigMap = name.String()
 		}
 	}
@@ -76,14 +76,14 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	}
 	s.plan = route.New(s.snapshot)
 	s.shared = s.sharedBackends()
-	if c.Workload == "" && m.WorkloadsUnread {
+	if c.Workload == "" && m.WorkloadsUnreadable {
 		s.unknown = append(s.unknown, "the flags and Services of its controller, because the pods were not read")
 	}
-	for _, name := range cmp.Or(s.snapshot.Controller(s.mainClass()), &model.Controller{}).Maps {
+	for _, name := range cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ReferencedConfigMaps {
 		if found, err := m.ConfigMap(ctx, name); err != nil {
 			return nil, err
-		} else if found.Unread != "" {
-			s.unknown = append(s.unknown, fmt.Sprintf("the content of ConfigMap %s (%s)", name, found.Unread))
+		} else if found.UnreadReason != "" {
+			s.unknown = append(s.unknown, fmt.Sprintf("the content of ConfigMap %s (%s)", name, found.UnreadReason))
 		}
 	}
 	return s, nil
@@ -125,7 +125,7 @@ func (s *successor) skipsNamespace(class, namespace string) bool {
 // takes reports whether the class of an Ingress is taken over. A flag of ingress-nginx may still leave it out.
 func (s *successor) takes(i *model.Ingress) bool {
 	then := s.snapshot.Ingress(i.Name)
-	return then != nil && then.Adopted
+	return then != nil && then.TakenOver
 }
 
 func (s *successor) serves(i *model.Ingress) bool {

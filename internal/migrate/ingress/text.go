@@ -32,7 +32,7 @@ func (m Migration) WriteText(w io.Writer) error {
 		for _, c := range m.Ingresses {
 			if c.Result == result {
 				n++
-				fmt.Fprintf(&b, "%-8s %s (class %q)%s\n", result, c.Ingress, c.Class, model.Prefixed(" in ", c.Root))
+				fmt.Fprintf(&b, "%-8s %s (class %q)%s\n", result, c.Ingress, c.Class, model.PrefixIfNotEmpty(" in ", c.Root))
 				writeLines(&b, "         - ", c.Problems)
 			}
 		}
@@ -40,7 +40,7 @@ func (m Migration) WriteText(w io.Writer) error {
 	}
 	fmt.Fprintf(&b, "\n%s\n", strings.Join(counts, ", "))
 	writeLines(&b, "note: ", m.Notes)
-	writeLines(&b, "not read: ", plural.Alike(m.NotRead))
+	writeLines(&b, "not read: ", plural.CollapseSimilar(m.NotRead))
 	for _, c := range m.Controllers {
 		c.writeText(&b)
 	}
@@ -70,7 +70,7 @@ func (c ControllerCheck) writeText(b *strings.Builder) {
 	}
 	writeLines(b, "  differs  ", c.Differences)
 	writeLines(b, "  hint     ", c.Hints)
-	writeLines(b, "  keep     ", c.Keep)
+	writeLines(b, "  keep     ", c.ObjectsToKeep)
 }
 
 func writeLines(b *strings.Builder, label string, lines []string) {

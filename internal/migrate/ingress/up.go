@@ -21,11 +21,11 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass) // so all others get their own addresses
 	}
 	for _, s := range all {
-		if len(s.snapshot.Controllers) > 1 {
+		if len(s.snapshot.TakenOverConfigs) > 1 {
 			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
 				" has an address of its own")
 		}
-		for _, c := range s.snapshot.Controllers {
+		for _, c := range s.snapshot.TakenOverConfigs {
 			if slices.Contains(classes, c.Class) {
 				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
 					"the first one", c.Class))
@@ -56,7 +56,7 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 // withSharedFirst finds a class that needs the ports of the node, and can share them. shared is empty if there is none.
 func withSharedFirst(all []*successor) (_ []*successor, shared string) {
 	at := slices.IndexFunc(all, func(s *successor) bool {
-		return s.usesHostPorts() && !s.settings().Edge.ProxyProtocol && len(s.sourceRanges()) == 0
+		return s.usesHostPorts() && !s.settings().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
 	})
 	if at < 0 {
 		return all, ""
@@ -72,7 +72,7 @@ func (s *successor) sourceRanges() []string {
 }
 
 // upSteps names the Service of a class, and keeps out the clients that the Service of ingress-nginx keeps out.
-func (s *successor) upSteps(c *model.Controller, shared bool) []string {
+func (s *successor) upSteps(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {
 		name = model.IngressService

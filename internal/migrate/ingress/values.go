@@ -67,7 +67,7 @@ func flagsToKeep(c *installation.Controller) (all []string) {
 		}
 		// After the switch, the status of the Ingresses shows this Service, or else the one named like the ConfigMap.
 		chooses := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
-		if f.Value != "" && (chooses || !nginx.ProcessFlag(f.Name)) {
+		if f.Value != "" && (chooses || !nginx.IsProcessOnlyFlag(f.Name)) {
 			all = append(all, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
 		}
 	}
@@ -110,7 +110,7 @@ func (v *Values) add(s *successor) (key string) {
 }
 
 // settings returns those of the main class. Further classes have the same ones.
-func (s *successor) settings() *model.Controller { return s.snapshot.Controllers[0] }
+func (s *successor) settings() *model.ProxyConfig { return s.snapshot.TakenOverConfigs[0] }
 
 func (s *successor) usesHostPorts() bool { return s.HostNetwork || len(s.HostPorts) > 0 }
 

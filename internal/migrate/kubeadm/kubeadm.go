@@ -15,8 +15,8 @@ import (
 
 // The ConfigMap in kube-system, and its key.
 const (
-	ConfigMap = "kubeadm-config"
-	Key       = "ClusterConfiguration"
+	ConfigMapName = "kubeadm-config"
+	ConfigMapKey  = "ClusterConfiguration"
 )
 
 // Config is the part of a ClusterConfiguration that matters for the add-ons and for minato's values.
@@ -38,10 +38,10 @@ type AddOn struct {
 // Parse reads a ClusterConfiguration.
 func Parse(text string) (c Config, err error) {
 	if err := yaml.Unmarshal([]byte(text), &c); err != nil {
-		return c, fmt.Errorf("read kubeadm's %s: %w", Key, err)
+		return c, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
 	}
 	if c.APIVersion == "" {
-		return c, errors.New("kubeadm's " + Key + " has no apiVersion")
+		return c, errors.New("kubeadm's " + ConfigMapKey + " has no apiVersion")
 	}
 	return c, nil
 }
@@ -52,29 +52,29 @@ func (c Config) CanDisable() bool {
 	return !slices.Contains([]string{"v1beta1", "v1beta2", "v1beta3"}, version)
 }
 
-// Disabled reports whether `kubeadm upgrade` skips an add-on: "proxy" or "dns".
-func (c Config) Disabled(addon string) bool {
+// IsDisabled reports whether `kubeadm upgrade` skips an add-on: "proxy" or "dns".
+func (c Config) IsDisabled(addon string) bool {
 	return c.CanDisable() && (addon == "proxy" && c.Proxy.Disabled || addon == "dns" && c.DNS.Disabled)
 }
 
 // SetDisabled returns the text with another value of ADDON.disabled. A version without the field stays as it is.
 func SetDisabled(text, addon string, disabled bool) (string, error) {
 	before, err := Parse(text)
-	if err != nil || !before.CanDisable() || before.Disabled(addon) == disabled {
+	if err != nil || !before.CanDisable() || before.IsDisabled(addon) == disabled {
 		return text, err
 	}
 	body, marked := strings.CutPrefix(text, "\ufeff") // the parser does not count it as a column
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(body), &document); err != nil {
-		return text, fmt.Errorf("read kubeadm's %s: %w", Key, err)
+		return text, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
 	}
 	edited := edit(body, document.Content[0], addon, strconv.FormatBool(disabled))
 	if marked {
 		edited = "\ufeff" + edited
 	}
-	if after, err := Parse(edited); err != nil || after.Disabled(addon) != disabled || !sameBut(text, edited, addon) {
+	if after, err := Parse(edited); err != nil || after.IsDisabled(addon) != disabled || !sameBut(text, edited, addon) {
 		return text, fmt.Errorf("the layout of kubeadm's %s allows no safe edit; set %s.disabled to %t with "+
-			"`kubectl -n kube-system edit configmap %s`", Key, addon, disabled, ConfigMap)
+			"`kubectl -n kube-system edit configmap %s`", ConfigMapKey, addon, disabled, ConfigMapName)
 	}
 	return edited, nil
 }

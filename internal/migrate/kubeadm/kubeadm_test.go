@@ -34,7 +34,7 @@ func TestSetDisabledChangesOneLine(t *testing.T) {
 				t.Errorf("%s: got %q, %v; want %q", name, got, err, saved(c.want))
 			}
 			back, err := SetDisabled(got, "dns", false)
-			if config, _ := Parse(back); err != nil || config.Disabled("dns") {
+			if config, _ := Parse(back); err != nil || config.IsDisabled("dns") {
 				t.Errorf("%s: the way back gives %q, %v", name, back, err)
 			}
 		}

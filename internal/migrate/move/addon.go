@@ -16,13 +16,14 @@ import (
 type addons struct{ *env }
 
 func (a addons) kubeadmConfig() (kubeadm.Config, bool) {
-	config, err := kubeadm.Parse(a.cluster.ConfigMaps.Data(survey.System, kubeadm.ConfigMap)[kubeadm.Key])
+	config, err := kubeadm.Parse(a.cluster.ConfigMaps.Data(survey.SystemNamespace,
+		kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
 	return config, err == nil && config.CanDisable()
 }
 
 func (a addons) disabled(component survey.Component) bool {
 	config, _ := a.kubeadmConfig()
-	return config.Disabled(string(component))
+	return config.IsDisabled(string(component))
 }
 
 // disable tells `kubeadm upgrade` whether to leave kube-proxy or CoreDNS alone. If nobody has changed the text in
@@ -34,9 +35,9 @@ func (a addons) disable(ctx context.Context, component survey.Component, disable
 	}
 	addon := string(component)
 	saved := beforeAnnotation + "-" + addon
-	api := a.Client.CoreV1().ConfigMaps(survey.System)
-	_, err := edit(ctx, a.env, api, kubeadm.ConfigMap, func(o *corev1.ConfigMap) error {
-		text := o.Data[kubeadm.Key]
+	api := a.Client.CoreV1().ConfigMaps(survey.SystemNamespace)
+	_, err := edit(ctx, a.env, api, kubeadm.ConfigMapName, func(o *corev1.ConfigMap) error {
+		text := o.Data[kubeadm.ConfigMapKey]
 		original, ours := o.Annotations[saved]
 		if !disabled {
 			delete(o.Annotations, saved)
@@ -51,13 +52,14 @@ func (a addons) disable(ctx context.Context, component survey.Component, disable
 		case disabled:
 			annotate(o, saved, text)
 		case !ours:
-			a.say("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it", component, kubeadm.ConfigMap)
+			a.say("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
+				component, kubeadm.ConfigMapName)
 			return nil
 		case again == text:
 			edited = original
 		}
-		a.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMap)
-		o.Data[kubeadm.Key] = edited
+		a.say("%s: setting %s.disabled to %t in ConfigMap %s", component, addon, disabled, kubeadm.ConfigMapName)
+		o.Data[kubeadm.ConfigMapKey] = edited
 		return nil
 	})
 	return err
@@ -68,11 +70,11 @@ func (a addons) disable(ctx context.Context, component survey.Component, disable
 func (a addons) relabel(ctx context.Context, component survey.Component) error {
 	var errs []error
 	switch api := a.Client.AppsV1(); {
-	case !a.cluster.CountsPods():
+	case !a.cluster.HealthCheckCountsPods():
 	case component == survey.Proxy:
 		for _, d := range a.cluster.KubeProxies() {
 			errs = append(errs, amend(ctx, a.env, api.DaemonSets(d.Namespace), d.Name,
-				func(d *appsv1.DaemonSet) { hideLabel(&d.ObjectMeta, survey.Stopped(d)) }))
+				func(d *appsv1.DaemonSet) { hideLabel(&d.ObjectMeta, survey.IsStopped(d)) }))
 		}
 	case component == survey.DNS:
 		for _, d := range a.cluster.CoreDNS() {

@@ -32,7 +32,7 @@ func TestRevertLeavesTheFieldsOfMinatoDNSToHelm(t *testing.T) {
 		w.components = []survey.Component{survey.DNS}
 		w.run(Switch)
 		w.run(Revert)
-		d := must(w.api.AppsV1().Deployments(survey.System).Get(background, survey.DNSName, metav1.GetOptions{}))
+		d := must(w.api.AppsV1().Deployments(survey.SystemNamespace).Get(background, survey.DNSName, metav1.GetOptions{}))
 		if len(d.ManagedFields) != 1 || d.ManagedFields[0].Manager != "helm" {
 			t.Errorf("the fields belong to %v", d.ManagedFields)
 		}

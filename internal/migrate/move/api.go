@@ -123,7 +123,7 @@ func (e *env) pods(ctx context.Context, namespace string, of *metav1.LabelSelect
 		return nil, err
 	}
 	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {
-		return kube.PodEnded(&p)
+		return kube.IsPodFinished(&p)
 	}), nil
 }
 
@@ -150,11 +150,12 @@ func allGone(pods []corev1.Pod, err error) error {
 	return err
 }
 
-func podReady(p corev1.Pod) bool { return kube.PodReady(&p) }
+func podReady(p corev1.Pod) bool { return kube.IsPodReady(&p) }
 
 // notReady says what a pod waits for.
 func notReady(p *corev1.Pod) error {
-	return fmt.Errorf("pod %s/%s is not ready%s", p.Namespace, p.Name, model.Prefixed(": ", kube.TroubleOf(p).Text))
+	return fmt.Errorf("pod %s/%s is not ready%s", p.Namespace, p.Name,
+		model.PrefixIfNotEmpty(": ", kube.DiagnosePod(p).Message))
 }
 
 // disown gives up the fields that this package has written. While it owns one, Helm cannot change it.

@@ -30,15 +30,15 @@ type balancer struct {
 
 func planBalancer(m *mover) (plan, error) {
 	c := m.cluster
-	sets, controllers := c.MetalLB()
+	sets, controllers := c.MetalLBWorkloads()
 	switch {
 	case len(sets) == 0:
 		return plan{}, fmt.Errorf("MetalLB is not installed in namespace %s, where the agents look for it", c.PoolNamespace())
-	case m.Direction == Switch && !c.AgentsBalance():
+	case m.Direction == Switch && !c.AgentsServeLoadBalancers():
 		return plan{}, errors.New("no agents run with the component loadbalancer; install minato with it as in " +
 			"docs/start/install.md, or after a revert run `minato migrate cluster --switch proxy` first")
-	case c.Balancing == nil:
-		return plan{}, errors.Join(append(c.Unread, errors.New("MetalLB's configuration cannot be read"))...)
+	case c.LoadBalancers == nil:
+		return plan{}, errors.Join(append(c.ReadErrors, errors.New("MetalLB's configuration cannot be read"))...)
 	}
 	b := &balancer{daemons: daemons{m, sets, model.BGPNodeLabel, "true"}, controllers: controllers}
 	p := plan{record: b.record, byNode: b.run}
@@ -48,14 +48,14 @@ func planBalancer(m *mover) (plan, error) {
 
 // agentsWork reports whether the agents can have sessions.
 func (b *balancer) agentsWork() bool {
-	return b.cluster.AgentsBalance() && !b.cluster.Down(survey.AgentName)
+	return b.cluster.AgentsServeLoadBalancers() && !b.cluster.IsWorkloadDown(survey.AgentName)
 }
 
 func (b *balancer) run(ctx context.Context, e *entry) error {
-	if b.Direction == Switch && !survey.AnyRuns(b.sets) {
+	if b.Direction == Switch && !survey.AnyRunning(b.sets) {
 		return b.stop(ctx)
 	}
-	touched := func(d *appsv1.DaemonSet) bool { return survey.Stopped(d) || d.Annotations[beforeAnnotation] != "" }
+	touched := func(d *appsv1.DaemonSet) bool { return survey.IsStopped(d) || d.Annotations[beforeAnnotation] != "" }
 	if b.Direction == Revert && !slices.ContainsFunc(b.sets, touched) { // a failure must not give minato a node
 		return inTurn(ctx, b.startController, b.release)
 	}
@@ -83,7 +83,7 @@ func (b *balancer) finish(ctx context.Context, d Direction) error {
 // speaker move first, or else the agents would expect MetalLB to announce there.
 func (b *balancer) steps() [][]string {
 	answers := map[string]bool{}
-	for _, a := range announce.New(b.cluster.Balancing).Announcements() {
+	for _, a := range announce.New(b.cluster.LoadBalancers).Announcements() {
 		answers[a.Node] = true
 	}
 	var idle, peerless []string
@@ -92,7 +92,7 @@ func (b *balancer) steps() [][]string {
 		switch {
 		case !b.speaks[name]:
 			idle = append(idle, name)
-		case len(announce.PeersOf(b.cluster.Balancing, name)) == 0 || b.Direction == Revert && !b.agentsWork():
+		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || b.Direction == Revert && !b.agentsWork():
 			peerless = append(peerless, name)
 		case answers[name]:
 			answering = append(answering, []string{name})
@@ -104,7 +104,7 @@ func (b *balancer) steps() [][]string {
 	if b.Direction == Revert {
 		slices.Reverse(steps)
 	}
-	if i := slices.IndexFunc(steps, func(nodes []string) bool { return slices.Contains(nodes, b.Node) }); i > 0 {
+	if i := slices.IndexFunc(steps, func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }); i > 0 {
 		steps = slices.Concat(steps[i:i+1], steps[:i], steps[i+1:])
 	}
 	if b.Direction == Switch {
@@ -118,7 +118,7 @@ func (b *balancer) steps() [][]string {
 // give moves nodes to minato or to MetalLB, and waits until their sessions are up.
 func (b *balancer) give(ctx context.Context, e *entry, nodes []string, d Direction) error {
 	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[d]
-	b.say("loadbalancer: handing over %s to %s", survey.Some(nodes), to)
+	b.say("loadbalancer: handing over %s to %s", survey.AbbreviateList(nodes), to)
 	err := inBatches(ctx, nodes, func(node string) error {
 		if d == Switch && b.speaks[node] {
 			if err := b.awaitAgent(ctx, node); err != nil {
@@ -153,7 +153,7 @@ func (b *balancer) awaitAgent(ctx context.Context, node string) error {
 func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause error) error {
 	whole := part{component: survey.LoadBalancer}
 	back := map[Direction]Direction{Switch: Revert, Revert: Switch}[b.Direction]
-	advice := "fix the cause, then run `" + survey.Command(string(b.Direction), b.Components, b.Classes) + "` again"
+	advice := "fix the cause, then run `" + survey.MigrateCommand(string(b.Direction), b.Components, b.Classes) + "` again"
 	if errors.Is(cause, errSession) {
 		advice += "\nto continue without this session, exclude the node in the nodeSelectors of the BGPPeer; --skip-verify " +
 			"waits for no session at all"
@@ -179,15 +179,17 @@ func (b *balancer) turnBack(ctx context.Context, e *entry, nodes []string, cause
 		return errors.Join(cause, err)
 	}
 	var moved []string
-	for _, n := range slices.DeleteFunc(all, func(n corev1.Node) bool { return !survey.Ready(&n) || !b.speaks[n.Name] }) {
-		if survey.TakenOver(&n) == (b.Direction == Switch) {
+	for _, n := range slices.DeleteFunc(all, func(n corev1.Node) bool {
+		return !survey.IsNodeReady(&n) || !b.speaks[n.Name]
+	}) {
+		if survey.IsNodeTakenOver(&n) == (b.Direction == Switch) {
 			moved = append(moved, n.Name)
 		}
 	}
 	if len(moved) > 0 {
 		return fmt.Errorf("the migration has stopped: %w\nthese nodes stay migrated until you run it with --%s: %s\n%s",
 			cause, back,
-			survey.Some(moved), advice)
+			survey.AbbreviateList(moved), advice)
 	}
 	return errors.Join(fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice), b.finish(ctx, back),
 		b.journal.end(ctx, whole, back == Revert))

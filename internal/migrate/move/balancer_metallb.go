@@ -19,7 +19,7 @@ import (
 
 // share lets MetalLB run on the nodes without the label. Nothing changes for any node yet.
 func (b *balancer) share(ctx context.Context) error {
-	if !survey.AnyRuns(b.sets) { // all agents must know their label before they see a pod of MetalLB
+	if !survey.AnyRunning(b.sets) { // all agents must know their label before they see a pod of MetalLB
 		nodes, err := b.nodes(ctx)
 		for _, n := range nodes {
 			if err == nil {
@@ -42,7 +42,7 @@ func (b *balancer) share(ctx context.Context) error {
 // startController restores the conversion first: the controller writes its certificate there before it is ready.
 func (b *balancer) startController(ctx context.Context) error {
 	b.say("loadbalancer: starting MetalLB's controller")
-	if err := (webhooks{b.env}).editDefinition(ctx, survey.PeersResource, convertByWebhook); err != nil {
+	if err := (webhooks{b.env}).editDefinition(ctx, survey.BGPPeersResource, convertByWebhook); err != nil {
 		return err
 	}
 	workloads := deployments{b.mover}
@@ -62,7 +62,7 @@ func (b *balancer) startController(ctx context.Context) error {
 
 func (b *balancer) selectsController(s *corev1.Service) bool {
 	return slices.ContainsFunc(b.controllers, func(d *appsv1.Deployment) bool {
-		return d.Namespace == s.Namespace && survey.Selects(s, d.Spec.Template.Labels)
+		return d.Namespace == s.Namespace && survey.SelectsPods(s, d.Spec.Template.Labels)
 	})
 }
 
@@ -72,7 +72,7 @@ func (b *balancer) stop(ctx context.Context) error {
 	if err := (webhooks{b.env}).editAdmission(ctx, b.selectsController, tolerate); err != nil {
 		return err
 	}
-	if err := (webhooks{b.env}).editDefinition(ctx, survey.PeersResource, convertPlainly); err != nil {
+	if err := (webhooks{b.env}).editDefinition(ctx, survey.BGPPeersResource, convertPlainly); err != nil {
 		return err
 	}
 	for _, d := range b.controllers {
@@ -81,7 +81,7 @@ func (b *balancer) stop(ctx context.Context) error {
 		}
 	}
 	if err := b.editSets(ctx, func(d *appsv1.DaemonSet) error {
-		d.Spec.Template.Spec.NodeName = survey.Parked
+		d.Spec.Template.Spec.NodeName = survey.StoppedNodeName
 		return unfence(d)
 	}); err != nil {
 		return err
@@ -97,7 +97,7 @@ func (b *balancer) awaitNoRival(ctx context.Context) error {
 			return err
 		}
 		for _, p := range pods.Items {
-			if r, rival := source.RivalPod(&p); rival && !r.Idle {
+			if r, rival := source.ConvertMetalLBPod(&p); rival && !r.Idle {
 				return fmt.Errorf("minato allocates no addresses, because pod %s/%s has a label of MetalLB; delete it, and "+
 					"run the command again", p.Namespace, p.Name)
 			}
@@ -172,7 +172,7 @@ func (b *balancer) findSpeakers(ctx context.Context) error {
 	b.speaks = map[string]bool{}
 	for _, d := range b.sets {
 		for _, n := range b.cluster.Nodes {
-			b.speaks[n.Name] = b.speaks[n.Name] || survey.Fits(d, &n)
+			b.speaks[n.Name] = b.speaks[n.Name] || survey.SchedulesOnNode(d, &n)
 		}
 		if err := b.retry(ctx, "list the pods of DaemonSet "+d.Name, func() error {
 			pods, err := b.pods(ctx, d.Namespace, d.Spec.Selector, "")
@@ -196,7 +196,7 @@ func (b *balancer) awaitPods(ctx context.Context, node string, ready bool) error
 			switch {
 			case err != nil || !ready:
 				return allGone(pods, err)
-			case slices.ContainsFunc(pods, podReady) || !survey.Fits(d, n):
+			case slices.ContainsFunc(pods, podReady) || !survey.SchedulesOnNode(d, n):
 				return nil
 			case len(pods) == 0:
 				return errors.New("it has no pod there")

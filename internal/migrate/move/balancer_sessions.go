@@ -17,8 +17,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Agents asks the agent of a node. *installed.Cluster is one.
-type Agents interface {
+// AgentClient asks the agent of a node. *installed.Cluster is one.
+type AgentClient interface {
 	AgentReport(ctx context.Context, node string) (*report.Pod, error)
 	Connections(ctx context.Context, node string, port uint16) ([]report.Connection, error)
 }
@@ -48,13 +48,13 @@ func (b *balancer) record(ctx context.Context, e *entry) error {
 		if !b.speaks[node] {
 			return nil
 		}
-		peers, err := b.unconnected(ctx, node, announce.PeersOf(b.cluster.Balancing, node))
+		peers, err := b.unconnected(ctx, node, announce.NodeBGPPeers(b.cluster.LoadBalancers, node))
 		switch {
 		case err != nil && (b.Direction == Switch || ctx.Err() != nil):
 			return fmt.Errorf("ask the agent of %s: %w", node, err)
 		case err != nil: // a broken agent may be the reason for the revert
 			b.say("warning: the BGP sessions of %s are not checked: %v", node, err)
-			for _, p := range announce.PeersOf(b.cluster.Balancing, node) {
+			for _, p := range announce.NodeBGPPeers(b.cluster.LoadBalancers, node) {
 				peers = append(peers, p.Name)
 			}
 		case len(peers) == 0:
@@ -113,7 +113,7 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 
 // awaitSessions waits until the program that has got a node has the sessions that were up before the move.
 func (b *balancer) awaitSessions(ctx context.Context, e *entry, node string, d Direction) error {
-	peers := slices.DeleteFunc(announce.PeersOf(b.cluster.Balancing, node),
+	peers := slices.DeleteFunc(announce.NodeBGPPeers(b.cluster.LoadBalancers, node),
 		func(p model.BGPPeer) bool { return slices.Contains(e.Down[node], p.Name) })
 	if b.Agents == nil || len(peers) == 0 {
 		return nil
@@ -130,7 +130,7 @@ func (b *balancer) checkMetalLB(ctx context.Context, node string, peers []model.
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(r.Sessions, func(s status.Session) bool { return s.Up }) {
+	if slices.ContainsFunc(r.Sessions, func(s status.BGPSession) bool { return s.Up }) {
 		return errors.New("minato has not closed its sessions")
 	}
 	down, err := b.unconnected(ctx, node, peers)
@@ -154,14 +154,14 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 	if err != nil {
 		return err
 	}
-	planned := survey.RouteCounts(b.cluster.Balancing, node)
+	planned := survey.RouteCounts(b.cluster.LoadBalancers, node)
 	for i, s := range sessions {
 		switch {
 		case !s.Since.Equal(first[i].Since):
 			return fmt.Errorf("%w: BGPPeer %s has closed the session", errSession, s.Peer)
 		case lacksRoutes(s, planned[s.Peer]):
-			if now, err := b.cluster.ReadBalancing(ctx, b.Client); err == nil && now != nil { // Services may have changed
-				b.cluster.Balancing = now
+			if now, err := b.cluster.ReadLoadBalancers(ctx, b.Client); err == nil && now != nil { // Services may have changed
+				b.cluster.LoadBalancers = now
 			}
 			return fmt.Errorf("%w: BGPPeer %s has received %d of %d routes%s", errSession, s.Peer, s.Routes, planned[s.Peer],
 				strings.TrimSuffix("; "+s.Reason, "; "))
@@ -178,19 +178,19 @@ func (b *balancer) checkMinato(ctx context.Context, node string, peers []model.B
 }
 
 // lacksRoutes reports whether a peer has got fewer routes than MetalLB could have sent it.
-func lacksRoutes(s status.Session, planned int) bool {
+func lacksRoutes(s status.BGPSession, planned int) bool {
 	return s.Routes < planned && (s.Routes == 0 || !s.PeerLacksFamily())
 }
 
 // upSessions returns the agent's session with each of the peers, or an error if one is not up.
 func (b *balancer) upSessions(ctx context.Context, node string,
-	peers []model.BGPPeer) (up []status.Session, err error) {
+	peers []model.BGPPeer) (up []status.BGPSession, err error) {
 	r, err := b.Agents.AgentReport(ctx, node)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range peers {
-		switch i := slices.IndexFunc(r.Sessions, func(s status.Session) bool { return s.Peer == p.Name }); {
+		switch i := slices.IndexFunc(r.Sessions, func(s status.BGPSession) bool { return s.Peer == p.Name }); {
 		case i < 0:
 			return nil, fmt.Errorf("%w: the agent has no session with BGPPeer %s; see `minato status`", errSession, p.Name)
 		case !r.Sessions[i].Up:

@@ -17,10 +17,10 @@ import (
 
 const endOfRack = "nodeName: n1}]\n"
 
-// racks are replacements in surveytest.MetalLB.
+// racks are replacements in surveytest.MetalLBManifests.
 var racks = map[string][]string{
 	"native":  nil,
-	"frr-k8s": {"value: native", "value: frr-k8s", endOfRack, endOfRack + surveytest.FRRK8s},
+	"frr-k8s": {"value: native", "value: frr-k8s", endOfRack, endOfRack + surveytest.FRRK8sManifests},
 	"Helm":    {"app: metallb", "app.kubernetes.io/name: metallb", "value: native", "value: frr"},
 }
 
@@ -78,7 +78,7 @@ func TestAFailureAtTheFirstNodeIsUndone(t *testing.T) {
 }
 
 func TestOnlyAFamilyThatThePeerLacksExcusesMissingRoutes(t *testing.T) {
-	if lacksRoutes(status.Session{Routes: 1, LacksFamily: true, Reason: "any words"}, 2) {
+	if lacksRoutes(status.BGPSession{Routes: 1, LacksFamily: true, Reason: "any words"}, 2) {
 		t.Error("the field does not count")
 	}
 	for reason, want := range map[string]bool{
@@ -87,7 +87,7 @@ func TestOnlyAFamilyThatThePeerLacksExcusesMissingRoutes(t *testing.T) {
 		"the peer does not offer graceful restart":                                    true,
 		"IPv6 routes are not sent: the peer has not enabled this family for the node": false,
 	} {
-		if got := lacksRoutes(status.Session{Routes: 1, Reason: reason}, 2); got != want {
+		if got := lacksRoutes(status.BGPSession{Routes: 1, Reason: reason}, 2); got != want {
 			t.Errorf("with the reason %q, it is %t that routes are lacking", reason, got)
 		}
 	}
@@ -102,8 +102,8 @@ func TestAFailureAtALaterNodePutsOnlyThatNodeBack(t *testing.T) {
 		wantError(t, err, "nodeSelectors")
 		cluster := must(survey.Read(background, r.config(Switch).Client))
 		if got := r.state()["sessions"]; got != "MetalLB minato MetalLB" || r.lost["n1"] > 0 ||
-			!strings.HasSuffix(survey.Check(cluster).Next, "--switch loadbalancer") {
-			t.Errorf("the sessions are %q, and the next command is %q", got, survey.Check(cluster).Next)
+			!strings.HasSuffix(survey.Check(cluster).NextCommand, "--switch loadbalancer") {
+			t.Errorf("the sessions are %q, and the next command is %q", got, survey.Check(cluster).NextCommand)
 		}
 		r.set(func() { clear(r.refused) })
 		if r.run(Switch); r.state()["sessions"] != "minato minato minato" {
@@ -179,7 +179,7 @@ func TestTheOrderOfTheNodes(t *testing.T) {
 			r.state()
 			for _, d := range []Direction{Switch, Revert} {
 				cfg := r.config(d)
-				if cfg.Node = c.first; Run(background, cfg) != nil {
+				if cfg.FirstNode = c.first; Run(background, cfg) != nil {
 					t.Fatal(&r.log)
 				}
 			}
@@ -233,8 +233,8 @@ func TestMetalLBComesBackAfterMinatoWasUninstalled(t *testing.T) {
 		r.run(Switch)
 		r.set(func() {
 			r.outage = true
-			_ = r.api.AppsV1().DaemonSets(survey.System).Delete(background, agent, metav1.DeleteOptions{})
-			r.delete(must(r.api.CoreV1().Pods(survey.System).List(background,
+			_ = r.api.AppsV1().DaemonSets(survey.SystemNamespace).Delete(background, agent, metav1.DeleteOptions{})
+			r.delete(must(r.api.CoreV1().Pods(survey.SystemNamespace).List(background,
 				metav1.ListOptions{LabelSelector: survey.NameLabel + "=" + agent})).Items)
 		})
 		wantError(t, Run(background, r.config(Switch)), "no agents run with the component loadbalancer")

@@ -47,7 +47,8 @@ type rack struct {
 
 func newRack(t *testing.T, replace ...string) *rack {
 	r := &rack{holders: map[string]string{}, speaking: map[string]time.Time{}, refused: map[string]bool{}, routes: 1,
-		lost: map[string]int{}, world: newWorld(t, "# more", strings.NewReplacer(replace...).Replace(surveytest.MetalLB))}
+		lost:  map[string]int{},
+		world: newWorld(t, "# more", strings.NewReplacer(replace...).Replace(surveytest.MetalLBManifests))}
 	r.set(func() {
 		r.components, r.more, r.agents, r.outage = []survey.Component{survey.LoadBalancer}, r.stepRack, r, true
 	})
@@ -61,7 +62,7 @@ const connectTime = 12 * time.Second
 
 func (r *rack) stepRack(pods []corev1.Pod) {
 	r.keepRevisions(pods)
-	rival := slices.ContainsFunc(pods, func(p corev1.Pod) bool { return source.HasRivalLabel(p.Labels) && podReady(p) })
+	rival := slices.ContainsFunc(pods, func(p corev1.Pod) bool { return source.HasMetalLBLabel(p.Labels) && podReady(p) })
 	runs := func(name, node string) bool {
 		return slices.ContainsFunc(pods, func(p corev1.Pod) bool {
 			return owner(p) == name && p.Spec.NodeName == node && podReady(p)
@@ -75,7 +76,7 @@ func (r *rack) stepRack(pods []corev1.Pod) {
 		switch {
 		case runs(holder, n.Name):
 			wants = metalLB
-		case runs(agent, n.Name) && (!rival || survey.TakenOver(&n) && !runs("speaker", n.Name)):
+		case runs(agent, n.Name) && (!rival || survey.IsNodeTakenOver(&n) && !runs("speaker", n.Name)):
 			wants = minato
 		}
 		if len(r.holders) == 3 && r.holders[n.Name] != wants {
@@ -135,11 +136,11 @@ func (r *rack) webhookPolicy() admissionv1.FailurePolicyType {
 func (r *rack) AgentReport(_ context.Context, node string) (*report.Pod, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := status.Session{Peer: "router", Reason: "connection refused"}
+	s := status.BGPSession{Peer: "router", Reason: "connection refused"}
 	if r.holders[node] == minato {
-		s = status.Session{Peer: "router", Up: true, Routes: r.routes, Since: r.speaking[node]}
+		s = status.BGPSession{Peer: "router", Up: true, Routes: r.routes, Since: r.speaking[node]}
 	}
-	return &report.Pod{Sessions: []status.Session{s}}, nil
+	return &report.Pod{Sessions: []status.BGPSession{s}}, nil
 }
 
 func (r *rack) Connections(_ context.Context, node string, port uint16) ([]report.Connection, error) {
@@ -161,7 +162,7 @@ func (r *rack) state() map[string]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	kind := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	crd := must(r.custom.Resource(kind).Get(background, survey.PeersResource, metav1.GetOptions{}))
+	crd := must(r.custom.Resource(kind).Get(background, survey.BGPPeersResource, metav1.GetOptions{}))
 	conversion, _, _ := unstructured.NestedMap(crd.Object, "spec", "conversion")
 	state["conversion"] = fmt.Sprint(conversion, len(crd.GetAnnotations()))
 	state["webhook"] = string(r.webhookPolicy())

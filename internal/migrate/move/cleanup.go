@@ -38,7 +38,7 @@ type cleaner struct {
 // pod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
 // account of the agents, because the cluster admits such pods there.
 func (c *cleaner) pod(node, flag string) *corev1.Pod {
-	namespace, like := survey.System, &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
+	namespace, like := survey.SystemNamespace, &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
 	if agents := c.cluster.Agents(); len(agents) > 0 {
 		namespace, like = agents[0].Namespace, &agents[0].Spec.Template.Spec
 	}
@@ -89,8 +89,8 @@ func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
 		switch {
 		case err != nil || now.Status.Phase == corev1.PodSucceeded:
 			return err
-		case c.Direction == Revert && kube.TroubleOf(now).LacksImage():
-			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !c.cluster.MinatoPods.AgentRuns(node) {
+		case c.Direction == Revert && kube.DiagnosePod(now).IsImagePullError():
+			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !c.cluster.MinatoPods.HasRunningAgent(node) {
 				return finalError{err} // the revert goes on without this pod
 			}
 			return err

@@ -45,7 +45,7 @@ func holdPods(d *appsv1.DaemonSet) {
 
 // fence prepares the pods to stop forwarding on single nodes.
 func (p *proxy) fence(d *appsv1.DaemonSet) error {
-	if len(p.keep) == 0 || survey.Stopped(d) {
+	if len(p.keep) == 0 || survey.IsStopped(d) {
 		return p.daemons.fence(d)
 	}
 	holdPods(d)
@@ -55,7 +55,7 @@ func (p *proxy) fence(d *appsv1.DaemonSet) error {
 
 // fence prepares a DaemonSet to leave single nodes.
 func (p *daemons) fence(d *appsv1.DaemonSet) error {
-	if survey.Stopped(d) {
+	if survey.IsStopped(d) {
 		return nil
 	}
 	holdPods(d)
@@ -93,11 +93,11 @@ func unfence(d *appsv1.DaemonSet) error {
 // get all their components back.
 func resume(d *appsv1.DaemonSet) error {
 	pod := &d.Spec.Template.Spec
-	if pod.NodeName == survey.Parked {
+	if pod.NodeName == survey.StoppedNodeName {
 		pod.NodeName = ""
 	}
-	if pod.NodeSelector[survey.ManualOff] == "off" {
-		delete(pod.NodeSelector, survey.ManualOff)
+	if pod.NodeSelector[survey.ManualStopLabel] == "off" {
+		delete(pod.NodeSelector, survey.ManualStopLabel)
 	}
 	if d.Spec.Template.Labels[survey.NameLabel] == survey.AgentName {
 		overrideComponents(&pod.Containers[0], nil)
@@ -120,7 +120,7 @@ func overrideComponents(c *corev1.Container, jobs []survey.Component) {
 	if len(c.Command) == 0 {
 		c.Command = []string{agentProgram}
 	}
-	c.Command = append(c.Command, flag+survey.Join(jobs, ","))
+	c.Command = append(c.Command, flag+survey.JoinComponents(jobs, ","))
 }
 
 // editSets changes the DaemonSets, and waits until their controller knows it. It could see the labels of nodes first.
@@ -167,7 +167,7 @@ func (p *proxy) podsOn(ctx context.Context, node string) (current, outdated []co
 
 // awaitPod waits until the program is ready on a node, if it has a DaemonSet that runs.
 func (p *proxy) awaitPod(ctx context.Context, node string) error {
-	if !survey.AnyRuns(p.sets) {
+	if !survey.AnyRunning(p.sets) {
 		return nil
 	}
 	return p.retry(ctx, "wait for "+p.name+" on "+node, func() error {
@@ -185,7 +185,7 @@ func (p *proxy) awaitPod(ctx context.Context, node string) error {
 // evict ends the pods that write the program's rules on a node.
 func (p *proxy) evict(ctx context.Context, node string) error {
 	leaves := len(p.keep) == 0
-	if leaves && survey.AnyRuns(p.sets) {
+	if leaves && survey.AnyRunning(p.sets) {
 		if err := p.keepOff(ctx, node, true); err != nil {
 			return err
 		}

@@ -22,7 +22,7 @@ func (d deployments) livePods(ctx context.Context, namespace string, of *metav1.
 	pods, err := d.pods(ctx, namespace, of, "")
 	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
 		return p.Labels[placeholderLabel] != "" || slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
-			return n.Name == p.Spec.NodeName && !survey.Ready(&n)
+			return n.Name == p.Spec.NodeName && !survey.IsNodeReady(&n)
 		})
 	}), err
 }

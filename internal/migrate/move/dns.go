@@ -47,15 +47,15 @@ func (m *mover) planDNS() (plan, error) {
 			p.agents = append(p.agents, route{s.Name, s.Spec.Selector, s.Spec.Ports, s.Spec.TrafficDistribution})
 		}
 	}
-	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWidening)
+	selected := !slices.ContainsFunc(m.cluster.DNSServices(), m.cluster.NeedsWiderSelector)
 	p.from, p.to = m.orient(
 		program{"CoreDNS", slices.ContainsFunc(d.coreDNS, func(o *appsv1.Deployment) bool { return survey.Replicas(o) > 0 }),
 			d.startCoreDNS, d.stopCoreDNS},
-		program{survey.DNSName, selected && m.cluster.MinatoGetsQueries(), d.startMinato, d.stopMinato})
+		program{survey.DNSName, selected && m.cluster.MinatoServesDNS(), d.startMinato, d.stopMinato})
 	return p, nil
 }
 
-func labelled(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSValue }
+func labelled(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
 
 // tryMinato lets one pod get queries, and verifies it. If no policy can depend on the label, the pod is verified before
 // too, so that no client meets a broken one.
@@ -67,14 +67,14 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 	if err != nil {
 		return err
 	}
-	if !d.cluster.MayFilter(survey.System) {
+	if !d.cluster.MayRestrictTraffic(survey.SystemNamespace) {
 		if err := d.probes.verifyDNS(ctx, e, pod); err != nil {
 			return err
 		}
 	}
 	d.say("dns: sending queries to pod %s", pod.Name)
-	if err := amend(ctx, d.env, d.Client.CoreV1().Pods(survey.System), pod.Name, func(p *corev1.Pod) {
-		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSValue)
+	if err := amend(ctx, d.env, d.Client.CoreV1().Pods(survey.SystemNamespace), pod.Name, func(p *corev1.Pod) {
+		metav1.SetMetaDataLabel(&p.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
 	}); err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (d dns) tryMinato(ctx context.Context, e *entry) error {
 func (d dns) startMinato(ctx context.Context) error {
 	d.say("dns: sending queries to all pods of %s", survey.DNSName)
 	if err := d.rollOut(ctx, d.own, func(o *appsv1.Deployment) error {
-		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSValue)
+		metav1.SetMetaDataLabel(&o.Spec.Template.ObjectMeta, model.DNSLabel, model.DNSLabelValue)
 		return restoreReplicas(o)
 	}); err != nil {
 		return err

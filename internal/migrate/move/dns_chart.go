@@ -14,9 +14,9 @@ import (
 func (d dns) widenSelectors(ctx context.Context) error {
 	for _, s := range d.cluster.DNSServices() {
 		if err := d.reroute(ctx, s.Name, func(s *corev1.Service) {
-			if d.cluster.NeedsWidening(s) {
+			if d.cluster.NeedsWiderSelector(s) {
 				annotate(s, beforeAnnotation, labels.Set(s.Spec.Selector).String())
-				s.Spec.Selector = map[string]string{model.DNSLabel: model.DNSValue}
+				s.Spec.Selector = map[string]string{model.DNSLabel: model.DNSLabelValue}
 			}
 		}); err != nil {
 			return err
@@ -31,7 +31,7 @@ func (d dns) handBack(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
 	}
-	services := d.Client.CoreV1().Services(survey.System)
+	services := d.Client.CoreV1().Services(survey.SystemNamespace)
 	for _, s := range d.cluster.DNSServices() {
 		if err := amend(ctx, d.env, services, s.Name, d.restoreSelector); err != nil {
 			return err
@@ -69,9 +69,9 @@ func (d dns) restoreSelector(s *corev1.Service) {
 func (d dns) chartAdvice() (all []string) {
 	for _, chart := range d.cluster.CoreDNSCharts() {
 		if d.Direction == Revert {
-			all = append(all, chart.AfterRevert())
+			all = append(all, chart.PostRevertAdvice())
 		} else {
-			all = append(all, chart.AfterSwitch()+". `minato migrate cluster` shows how to remove that chart")
+			all = append(all, chart.PostSwitchAdvice()+". `minato migrate cluster` shows how to remove that chart")
 		}
 	}
 	return all

@@ -32,7 +32,7 @@ func (e *env) image() string {
 	} else if d := e.cluster.MinatoDNS(); d != nil {
 		installed = d.Spec.Template.Spec.Containers[0].Image
 	}
-	return cmp.Or(e.Image, installed, journal{e}.data()[survey.JournalImage])
+	return cmp.Or(e.Image, installed, journal{e}.data()[survey.JournalImageKey])
 }
 
 func (e *env) say(format string, args ...any) {

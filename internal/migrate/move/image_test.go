@@ -27,8 +27,8 @@ func (w *world) loseImage() {
 func (w *world) uninstall() {
 	w.set(func() {
 		w.outage = true
-		_ = w.api.AppsV1().DaemonSets(survey.System).Delete(background, agent, metav1.DeleteOptions{})
-		_ = w.api.AppsV1().Deployments(survey.System).Delete(background, survey.DNSName, metav1.DeleteOptions{})
+		_ = w.api.AppsV1().DaemonSets(survey.SystemNamespace).Delete(background, agent, metav1.DeleteOptions{})
+		_ = w.api.AppsV1().Deployments(survey.SystemNamespace).Delete(background, survey.DNSName, metav1.DeleteOptions{})
 	})
 	w.loseImage()
 }
@@ -52,7 +52,7 @@ func TestRevertWhenNoAgentHasStarted(t *testing.T) {
 			if err := w.revertWithoutProbes(); err != nil || time.Since(start) > 30*time.Second {
 				t.Fatalf("after %s: %v\n%s", time.Since(start), err, &w.log)
 			}
-			if state := w.state(); state["serving"] != reverted || state["ConfigMap "+survey.Journal] != "" {
+			if state := w.state(); state["serving"] != reverted || state["ConfigMap "+survey.JournalName] != "" {
 				t.Errorf("after the revert: %v", state)
 			}
 		})

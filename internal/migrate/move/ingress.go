@@ -42,7 +42,7 @@ func chooseClasses(m *mover) (classes []string, err error) {
 		return m.Classes, nil
 	}
 	for _, t := range m.cluster.TakeOvers() {
-		if t.Old != nil && (t.Pods != nil || m.Direction == Revert) {
+		if t.Nginx != nil && (t.Deployment != nil || m.Direction == Revert) {
 			classes = append(classes, t.Class)
 		}
 	}
@@ -57,10 +57,10 @@ func planIngress(m *mover, class string) (plan, error) {
 	all := m.cluster.TakeOvers()
 	at := slices.IndexFunc(all, func(t *survey.TakeOver) bool { return t.Class == class })
 	switch {
-	case at < 0 || all[at].Pods == nil && m.Direction == Switch:
+	case at < 0 || all[at].Deployment == nil && m.Direction == Switch:
 		return plan{}, fmt.Errorf("minato has no pods of class %q that take over from ingress-nginx; install the chart "+
 			"with the values that `minato migrate ingress` prints", class)
-	case all[at].Old == nil:
+	case all[at].Nginx == nil:
 		return plan{}, fmt.Errorf("no installation of ingress-nginx has the ConfigMap that class %q names; install it, "+
 			"or correct take-over-configmap", class)
 	case len(all[at].Services) == 0:
@@ -71,14 +71,14 @@ func planIngress(m *mover, class string) (plan, error) {
 	old, own := nginxPods{i}, minatoPods{i}
 	r := requests{ingress: i, from: old.server(), to: own.server()}
 	p := plan{route: func(context.Context, []route) error { return nil },
-		down: i.Pods == nil || i.Pods.Status.AvailableReplicas == 0}
+		down: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0}
 	prepare := own.await
 	if m.Direction == Revert {
 		r.from, r.to, prepare = r.to, r.from, old.startFenced
 	}
 	p.record, p.verify = r.record, r.verify
-	p.from, p.to = m.orient(program{"ingress-nginx", !i.Old.Stopped, old.start, old.stop},
-		program{"minato", i.Moved(), own.start, own.stop})
+	p.from, p.to = m.orient(program{"ingress-nginx", !i.Nginx.Stopped, old.start, old.stop},
+		program{"minato", i.SwitchStarted(), own.start, own.stop})
 	p.try = func(ctx context.Context, e *entry) error {
 		if err := prepare(ctx); err != nil {
 			return err
@@ -98,7 +98,7 @@ func inTurn(ctx context.Context, steps ...func(context.Context) error) error {
 	return nil
 }
 
-func (i ingress) namespace() string { return i.Old.GetNamespace() }
+func (i ingress) namespace() string { return i.Nginx.GetNamespace() }
 
 func (i ingress) tell(format string, args ...any) {
 	i.say("%s: %s", part{survey.Ingress, i.Class}, fmt.Sprintf(format, args...))
@@ -107,8 +107,8 @@ func (i ingress) tell(format string, args ...any) {
 // settle waits until proxies and load balancers have followed a change of endpoints.
 func (i ingress) settle(ctx context.Context) error {
 	wait := propagation
-	if slices.ContainsFunc(i.Services, survey.Local) {
-		if wait = balancerTime; i.cluster.InCloud() {
+	if slices.ContainsFunc(i.Services, survey.HasLocalTrafficPolicy) {
+		if wait = balancerTime; i.cluster.MayUseCloudLB() {
 			wait = cloudTime
 		}
 		i.tell("waiting %s for the load balancer", wait)

@@ -22,19 +22,19 @@ import (
 type minatoPods struct{ ingress }
 
 func (p minatoPods) server() server {
-	if p.Pods == nil {
+	if p.Deployment == nil {
 		return server{}
 	}
-	return server{p.Pods.Namespace, p.Pods.Spec.Selector, 10080, 10443}
+	return server{p.Deployment.Namespace, p.Deployment.Spec.Selector, 10080, 10443}
 }
 
 func (p minatoPods) await(ctx context.Context) error {
-	_, err := p.awaitRollout(ctx, p.Pods)
+	_, err := p.awaitRollout(ctx, p.Deployment)
 	return err
 }
 
 func (p minatoPods) start(ctx context.Context) error {
-	p.tell("pointing the Services of ingress-nginx at the pods of %s", p.Pods.Name)
+	p.tell("pointing the Services of ingress-nginx at the pods of %s", p.Deployment.Name)
 	return inTurn(ctx, p.await, p.markUsed, p.grant, p.addSlices, p.settle)
 }
 
@@ -46,7 +46,7 @@ func (p minatoPods) stop(ctx context.Context) error {
 // markUsed labels the objects that must outlive ingress-nginx. The Services come first, and lose the label last,
 // because a revert finds the class by it after minato was uninstalled.
 func (p minatoPods) markUsed(ctx context.Context) error {
-	mark := func(o *metav1.ObjectMeta) { metav1.SetMetaDataLabel(o, survey.UsedBy+p.Class, "true") }
+	mark := func(o *metav1.ObjectMeta) { metav1.SetMetaDataLabel(o, survey.UsedByLabelPrefix+p.Class, "true") }
 	if err := p.editServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (p minatoPods) markUsed(ctx context.Context) error {
 }
 
 func (p minatoPods) unmarkUsed(ctx context.Context) error {
-	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, survey.UsedBy+p.Class) }
+	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, survey.UsedByLabelPrefix+p.Class) }
 	if err := p.editSettings(ctx, unmark); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.Object
 	core := p.Client.CoreV1()
 	err := amend(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
 	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
-		if name, _ := model.ParseObjectName(p.Old.Flags.Value(flag)); name.Name != "" && err == nil {
+		if name, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag)); name.Name != "" && err == nil {
 			err = absentIsFine(amend(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
 				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
 		}
@@ -98,7 +98,11 @@ func (p minatoPods) grant(ctx context.Context) error {
 	}
 	meta, api := metav1.ObjectMeta{Name: p.role()}, p.Client.RbacV1()
 	subjects := []rbacv1.Subject{
-		{Kind: rbacv1.ServiceAccountKind, Namespace: p.Pods.Namespace, Name: p.Pods.Spec.Template.Spec.ServiceAccountName}}
+		{
+			Kind:      rbacv1.ServiceAccountKind,
+			Namespace: p.Deployment.Namespace,
+			Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
+		}}
 	if err := ensure(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
@@ -143,22 +147,22 @@ func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o 
 // also follow when pods are replaced.
 func (p minatoPods) addSlices(ctx context.Context) error {
 	for _, s := range p.Services {
-		ports, _ := p.Ports(s)
+		ports, _ := p.MapPorts(s)
 		for _, family := range familiesOf(s) {
 			if err := ensure(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
-				ObjectMeta: sliceOf(s, s.Name+sliceSuffix(family), p.Pods.Name), AddressType: discoveryv1.AddressType(family),
+				ObjectMeta: sliceOf(s, s.Name+sliceSuffix(family), p.Deployment.Name), AddressType: discoveryv1.AddressType(family),
 			}, func(o *discoveryv1.EndpointSlice) {
-				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Pods.Name, ports
+				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Deployment.Name, ports
 			}); err != nil {
 				return err
 			}
 		}
 	}
 	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
-		for _, slice := range managedBy(all, p.Pods.Name) {
+		for _, slice := range managedBy(all, p.Deployment.Name) {
 			if len(slice.Ports) > 0 && !hasReady(slice) {
 				return fmt.Errorf("the pods of %s have written no ready endpoint into EndpointSlice %s; their log may say why, "+
-					"and their release must match this binary's", p.Pods.Name, slice.Name)
+					"and their release must match this binary's", p.Deployment.Name, slice.Name)
 			}
 		}
 		return nil
@@ -175,7 +179,7 @@ func (p minatoPods) drain(ctx context.Context) error {
 				func(o *discoveryv1.EndpointSlice) {
 					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, ownName)
 					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {
-						return !ptr.Deref(e.Conditions.Serving, true) || p.Pods == nil
+						return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
 					})
 					for i := range o.Endpoints {
 						o.Endpoints[i].Conditions = terminating()

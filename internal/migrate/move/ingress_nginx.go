@@ -23,12 +23,13 @@ import (
 type nginxPods struct{ ingress }
 
 func (p nginxPods) server() server {
-	return server{p.namespace(), p.Old.Selector, p.Old.Flags.Port("http-port", 80), p.Old.Flags.Port("https-port", 443)}
+	return server{p.namespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
+		p.Nginx.Flags.Port("https-port", 443)}
 }
 
 // startFenced starts pods that get no connections yet.
 func (p nginxPods) startFenced(ctx context.Context) error {
-	if p.Old.Stopped {
+	if p.Nginx.Stopped {
 		if err := p.fence(ctx); err != nil {
 			return err
 		}
@@ -39,7 +40,9 @@ func (p nginxPods) startFenced(ctx context.Context) error {
 func (p nginxPods) start(ctx context.Context) error {
 	p.tell("pointing the Services at ingress-nginx")
 	return inTurn(ctx, p.run, p.unfence, p.awaitEndpoints, p.deleteLeaving, p.deletePlaceholders,
-		func(ctx context.Context) error { return webhooks{p.env}.editAdmission(ctx, p.Old.SelectedBy, enforce) }, p.settle)
+		func(ctx context.Context) error {
+			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, enforce)
+		}, p.settle)
 }
 
 // stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
@@ -47,16 +50,18 @@ func (p nginxPods) start(ctx context.Context) error {
 func (p nginxPods) stop(ctx context.Context) error {
 	p.tell("stopping ingress-nginx")
 	return inTurn(ctx,
-		func(ctx context.Context) error { return webhooks{p.env}.editAdmission(ctx, p.Old.SelectedBy, tolerate) },
+		func(ctx context.Context) error {
+			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, tolerate)
+		},
 		p.drain, p.addPlaceholders, p.halt, p.deletePlaceholders, p.unfence)
 }
 
 func (p nginxPods) fence(ctx context.Context) error {
-	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[survey.Fence] = "true" })
+	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[survey.FenceLabel] = "true" })
 }
 
 func (p nginxPods) unfence(ctx context.Context) error {
-	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, survey.Fence) })
+	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, survey.FenceLabel) })
 }
 
 func (p nginxPods) deleteLeaving(ctx context.Context) error {
@@ -99,19 +104,19 @@ func (p nginxPods) drain(ctx context.Context) error {
 
 // run starts the pods, and waits until they are ready.
 func (p nginxPods) run(ctx context.Context) error {
-	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
+	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		if err := p.rollOut(ctx, d, restoreOr(1)); err != nil {
 			return err
 		}
 		return p.editDeployment(ctx, d, disown)
 	}
-	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName()
+	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName()
 	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
 		return err
 	}
 	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
 		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
-		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
+		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
 		if err := errors.Join(getErr, err); err != nil {
 			return err
 		}
@@ -128,18 +133,18 @@ func (p nginxPods) run(ctx context.Context) error {
 
 // halt ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
 func (p nginxPods) halt(ctx context.Context) (err error) {
-	if d, ok := p.Old.Object.(*appsv1.Deployment); ok {
+	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		err = p.editDeployment(ctx, d, removeReplicas)
 	} else {
-		err = amend(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Old.GetName(),
-			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = survey.Parked })
+		err = amend(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName(),
+			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = survey.StoppedNodeName })
 	}
 	if err != nil {
 		return err
 	}
-	grace := time.Duration(ptr.Deref(p.Old.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
+	grace := time.Duration(ptr.Deref(p.Nginx.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
 	return retryFor(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
-		return allGone(p.livePods(ctx, p.namespace(), p.Old.Selector))
+		return allGone(p.livePods(ctx, p.namespace(), p.Nginx.Selector))
 	})
 }
 
@@ -149,14 +154,14 @@ const placeholderLabel = "minato.io/placeholder"
 // addPlaceholders keeps the address in the status of the Ingresses. A pod of ingress-nginx removes it when it ends,
 // unless another pod has the same labels, and external-dns would then delete the records.
 func (p nginxPods) addPlaceholders(ctx context.Context) error {
-	if p.Old.Flags.Is("update-status", false) || p.Old.Flags.Is("update-status-on-shutdown", false) {
+	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
 		return nil
 	}
 	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
-		pods, err := p.livePods(ctx, p.namespace(), p.Old.Selector)
+		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
 		for _, of := range pods {
 			// With an owner, the pod is not adopted by the workload whose labels it has.
-			pod := &corev1.Pod{Spec: *p.Old.Template.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
+			pod := &corev1.Pod{Spec: *p.Nginx.Template.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
 				Name: of.Name + "-placeholder", Labels: maps.Clone(of.Labels), OwnerReferences: []metav1.OwnerReference{
 					{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
 			}}

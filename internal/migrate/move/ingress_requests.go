@@ -18,9 +18,9 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Asker sends a request for a URL to a port of a pod, and returns the status. That is 0 if the pod gives no answer.
-// After an error, nothing is known about the pod.
-type Asker func(ctx context.Context, pod *corev1.Pod, port int32, url string) (status int, err error)
+// HTTPProber sends a request for a URL to a port of a pod, and returns the status. That is 0 if the pod gives no
+// answer. After an error, nothing is known about the pod.
+type HTTPProber func(ctx context.Context, pod *corev1.Pod, port int32, url string) (status int, err error)
 
 const (
 	mostPaths   = 100 // that are asked for, each with HTTP and HTTPS
@@ -44,8 +44,8 @@ type requests struct {
 // urls returns the first path of each rule. It leaves out the hosts that a forced switch closes.
 func (r requests) urls() (all []string) {
 	var closed []string
-	if outlook := r.cluster.Outlooks[r.Class]; outlook != nil {
-		closed = outlook.Closed
+	if outlook := r.cluster.TakeOverChecks[r.Class]; outlook != nil {
+		closed = outlook.FailClosed
 	}
 	paths, closedHosts := map[string]string{}, map[string]bool{}
 	for _, o := range r.cluster.Ingresses {
@@ -95,7 +95,7 @@ func (r requests) ask(ctx context.Context, of server, urls []string) (map[string
 			if strings.HasPrefix(url, "https:") {
 				port = of.https
 			}
-			status, err := r.Ask(ctx, &pods[at], port, url)
+			status, err := r.ProbeHTTP(ctx, &pods[at], port, url)
 			mu.Lock()
 			defer mu.Unlock()
 			answers[url] = status
@@ -107,7 +107,7 @@ func (r requests) ask(ctx context.Context, of server, urls []string) (map[string
 
 // record asks the proxy that is to go. A revert goes on without its answers, because minato may be broken.
 func (r requests) record(ctx context.Context, e *entry) error {
-	if r.Ask == nil || e.Answers != nil {
+	if r.ProbeHTTP == nil || e.Answers != nil {
 		return nil
 	}
 	answers, err := r.ask(ctx, r.from, r.urls())
@@ -117,7 +117,7 @@ func (r requests) record(ctx context.Context, e *entry) error {
 	switch {
 	case err == nil:
 		e.Answers = answers
-		r.say("before the change: sent %s", plural.Of(len(answers), "request"))
+		r.say("before the change: sent %s", plural.Count(len(answers), "request"))
 	case ctx.Err() == nil && (r.Direction == Revert || !e.FromServed):
 		r.say("warning: the %s is not verified: %v", r.Direction, err)
 	default:
@@ -128,7 +128,7 @@ func (r requests) record(ctx context.Context, e *entry) error {
 
 // verify asks the proxy that is to serve, and fails if an answer is worse than before the move.
 func (r requests) verify(ctx context.Context, e *entry, what string) error {
-	if r.Ask == nil || e.Answers == nil {
+	if r.ProbeHTTP == nil || e.Answers == nil {
 		return nil
 	}
 	urls := slices.Sorted(maps.Keys(e.Answers))

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// edges are replacements in surveytest.TakeOver.
+// edges are replacements in surveytest.TakeOverManifests.
 var edges = map[string][]string{
 	"a Deployment": nil,
 	"a DaemonSet": {"kind: Deployment\nmetadata: {namespace: edge", "kind: DaemonSet\nmetadata: {namespace: edge",

@@ -34,7 +34,7 @@ type edge struct {
 
 func newEdge(t *testing.T, replace ...string) *edge {
 	e := &edge{answers: map[string]int{}, readyUntil: map[string]time.Time{},
-		world: newWorld(t, "# more", strings.NewReplacer(replace...).Replace(surveytest.TakeOver))}
+		world: newWorld(t, "# more", strings.NewReplacer(replace...).Replace(surveytest.TakeOverManifests))}
 	e.set(func() { e.components, e.more, e.ask = []survey.Component{survey.Ingress}, e.stepEdge, e.answer })
 	time.Sleep(5 * time.Second)
 	return e

@@ -34,7 +34,7 @@ type entry struct {
 type journal struct{ *env }
 
 func (j journal) data() map[string]string {
-	return j.cluster.ConfigMaps.Data(survey.System, survey.Journal)
+	return j.cluster.ConfigMaps.Data(survey.SystemNamespace, survey.JournalName)
 }
 
 // begin returns the entry of an interrupted move in the same direction, or else writes a new one.
@@ -80,7 +80,7 @@ func (j journal) save(ctx context.Context, part part, e *entry) error {
 	}
 	return j.edit(ctx, func(data map[string]string) {
 		if data[survey.JournalKey(part.component, part.class)] = string(text); part.component == survey.Proxy {
-			data[survey.JournalImage] = j.image()
+			data[survey.JournalImageKey] = j.image()
 		}
 	})
 }
@@ -94,19 +94,19 @@ func (j journal) end(ctx context.Context, part part, reverted bool) error {
 	}
 	return j.edit(ctx, func(data map[string]string) {
 		if delete(data, survey.JournalKey(part.component, part.class)); reverted && part.component == survey.Proxy {
-			delete(data, survey.JournalImage)
+			delete(data, survey.JournalImageKey)
 		}
 	})
 }
 
 // edit changes the journal, which exists only while it has a key.
 func (j journal) edit(ctx context.Context, change func(map[string]string)) error {
-	api := j.Client.CoreV1().ConfigMaps(survey.System)
-	return j.retry(ctx, "write ConfigMap "+survey.Journal, func() error {
-		o, err := api.Get(ctx, survey.Journal, metav1.GetOptions{})
+	api := j.Client.CoreV1().ConfigMaps(survey.SystemNamespace)
+	return j.retry(ctx, "write ConfigMap "+survey.JournalName, func() error {
+		o, err := api.Get(ctx, survey.JournalName, metav1.GetOptions{})
 		exists := err == nil
 		if apierrors.IsNotFound(err) {
-			o, err = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: survey.Journal}}, nil
+			o, err = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: survey.JournalName}}, nil
 		}
 		if err != nil {
 			return err
@@ -116,7 +116,7 @@ func (j journal) edit(ctx context.Context, change func(map[string]string)) error
 		}
 		switch change(o.Data); {
 		case exists && len(o.Data) == 0:
-			err = api.Delete(ctx, survey.Journal, metav1.DeleteOptions{})
+			err = api.Delete(ctx, survey.JournalName, metav1.DeleteOptions{})
 		case exists:
 			_, err = api.Update(ctx, o, metav1.UpdateOptions{})
 		case len(o.Data) > 0:

@@ -47,8 +47,8 @@ func (l lock) take(ctx context.Context) (_ context.Context, unlock func(), err e
 		<-ended
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), giveUpAfter)
 		defer cancel()
-		api := l.Client.CoordinationV1().Leases(survey.System)
-		if lease, err := api.Get(ctx, survey.Journal, metav1.GetOptions{}); err == nil && holderOf(lease) == holder {
+		api := l.Client.CoordinationV1().Leases(survey.SystemNamespace)
+		if lease, err := api.Get(ctx, survey.JournalName, metav1.GetOptions{}); err == nil && holderOf(lease) == holder {
 			_ = api.Delete(ctx, lease.Name, *metav1.NewRVDeletionPrecondition(lease.ResourceVersion)) // or it expires
 		}
 	}, nil
@@ -58,14 +58,14 @@ func holderOf(lease *coordinationv1.Lease) string { return ptr.Deref(lease.Spec.
 
 // acquire takes the Lease. It watches whether one that exists is renewed, because the clocks of two users can differ.
 func (l lock) acquire(ctx context.Context, holder string) error {
-	api := l.Client.CoordinationV1().Leases(survey.System)
+	api := l.Client.CoordinationV1().Leases(survey.SystemNamespace)
 	own := coordinationv1.LeaseSpec{HolderIdentity: &holder, RenewTime: ptr.To(metav1.NowMicro())}
 	var first *coordinationv1.Lease
 	for start := time.Now(); ; {
-		lease, err := api.Get(ctx, survey.Journal, metav1.GetOptions{})
+		lease, err := api.Get(ctx, survey.JournalName, metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
-			lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: survey.Journal}, Spec: own}
+			lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: survey.JournalName}, Spec: own}
 			if _, err = api.Create(ctx, lease, metav1.CreateOptions{}); err == nil {
 				return nil
 			}
@@ -82,7 +82,7 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 			}
 		}
 		if err != nil && !apierrors.IsAlreadyExists(err) && !apierrors.IsConflict(err) {
-			return fmt.Errorf("take the Lease %s/%s: %w", survey.System, survey.Journal, err)
+			return fmt.Errorf("take the Lease %s/%s: %w", survey.SystemNamespace, survey.JournalName, err)
 		}
 		if err := wake.Sleep(ctx, pollEvery); err != nil {
 			return err
@@ -92,11 +92,11 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 
 // renew keeps the Lease until ctx ends, and returns why it has stopped.
 func (l lock) renew(ctx context.Context, holder string) error {
-	api := l.Client.CoordinationV1().Leases(survey.System)
+	api := l.Client.CoordinationV1().Leases(survey.SystemNamespace)
 	for deadline := time.Now().Add(giveUpAfter); wake.Sleep(ctx, renewEvery) == nil; {
 		attempt, cancel := context.WithDeadline(ctx, deadline)
 		now := metav1.NowMicro()
-		lease, err := api.Get(attempt, survey.Journal, metav1.GetOptions{})
+		lease, err := api.Get(attempt, survey.JournalName, metav1.GetOptions{})
 		lost := apierrors.IsNotFound(err) || err == nil && holderOf(lease) != holder
 		if err == nil && !lost {
 			lease.Spec.RenewTime = &now

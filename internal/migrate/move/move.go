@@ -36,16 +36,16 @@ type Config struct {
 	Direction  Direction
 	Components []survey.Component // in any order
 	Classes    []string           // of Ingresses; by default all that minato's pods take over
-	Node       string             // moves first; by default a worker
+	FirstNode  string             // moves first; by default a worker
 	Image      string             // of the temporary pods; by default that of the installation
 	Force      bool               // go on in spite of findings that block
 	Timeout    time.Duration      // of each wait
 	// StartProbes starts the pods that verify a move. If it is nil, nothing is verified.
 	StartProbes func(ctx context.Context, image string, nodes []string) (Prober, error)
-	// Ask sends the requests that verify a move of Ingresses. If it is nil, that is not verified.
-	Ask Asker
+	// ProbeHTTP sends the requests that verify a move of Ingresses. If it is nil, that is not verified.
+	ProbeHTTP HTTPProber
 	// Agents tells the state of BGP sessions. If it is nil, a move of load balancers only waits for pods.
-	Agents   Agents
+	Agents   AgentClient
 	Progress io.Writer
 }
 
@@ -135,7 +135,7 @@ func (m *mover) preflight(ctx context.Context, components []survey.Component) (p
 	for _, f := range report.Findings {
 		switch {
 		case m.Direction == Revert || f.Level == survey.Note || f.Topic == survey.TopicUnfinished:
-		case f.Component != survey.All && !slices.Contains(components, f.Component):
+		case f.Component != survey.AllComponents && !slices.Contains(components, f.Component):
 		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
 		case f.Topic == survey.TopicPods, // the kubelet tries again, and the switch waits for the pods
 			f.Topic == survey.TopicUnserved: // the switch may be the cure
@@ -200,7 +200,7 @@ func (m *mover) move(ctx context.Context, part part) (err error) {
 		return err
 	}
 	err = m.forward(ctx, part, p, e)
-	again := "`" + survey.Command(string(m.Direction), m.Components, m.Classes) + "`"
+	again := "`" + survey.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
 	if err == nil && len(m.cleaner.left) > 0 {
 		slices.Sort(m.cleaner.left)
 		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
@@ -258,8 +258,8 @@ func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error 
 
 // minatoDown reports whether undoing a revert would give the work to pods that do not run.
 func (m *mover) minatoDown(component survey.Component, e *entry) bool {
-	return (component == survey.Proxy || e.Agents != nil) && m.cluster.Down(survey.AgentName) ||
-		component == survey.DNS && e.FromServed && m.cluster.Down(survey.DNSName)
+	return (component == survey.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(survey.AgentName) ||
+		component == survey.DNS && e.FromServed && m.cluster.IsWorkloadDown(survey.DNSName)
 }
 
 // undo restores the state from before the move.

@@ -89,7 +89,7 @@ func TestSwitchAndRevert(t *testing.T) {
 		want := maps.Clone(before)
 		want["serving"], want["rules"] = reverted, "[n1 kube-proxy n2 kube-proxy n3 kube-proxy]"
 		want["DaemonSet minato-agent"] = strings.Replace(before["DaemonSet minato-agent"], `"resources":{}}]`,
-			`"resources":{}}],"nodeName":"`+survey.Parked+`"`, 1)
+			`"resources":{}}],"nodeName":"`+survey.StoppedNodeName+`"`, 1)
 		delete(want, "pods map[app.kubernetes.io/name:minato-agent]")
 		same(t, w, want, w.state())
 		w.run(Switch)
@@ -200,7 +200,7 @@ func TestAdviceAfterAnInterruptionNamesAllComponents(t *testing.T) {
 		const want = "minato migrate cluster --switch proxy,dns"
 		w := newWorld(t)
 		w.killedAt(Switch, 5)
-		next := survey.Check(must(survey.Read(background, w.api))).Next
+		next := survey.Check(must(survey.Read(background, w.api))).NextCommand
 		if next != want || !strings.Contains(w.log.String(), "resume it with `"+want+"`") {
 			t.Errorf("the check advises %q, and the run:\n%s", next, &w.log)
 		}
@@ -235,7 +235,7 @@ func TestTwoRunsDoNotWorkAtOnce(t *testing.T) {
 
 		go func() { first <- Run(background, w.config(Revert)) }()
 		time.Sleep(time.Second)
-		must(w.api.CoordinationV1().Leases(survey.System).Patch(background, survey.Journal, types.MergePatchType,
+		must(w.api.CoordinationV1().Leases(survey.SystemNamespace).Patch(background, survey.JournalName, types.MergePatchType,
 			[]byte(`{"spec":{"holderIdentity":"other"}}`), metav1.PatchOptions{}))
 		wantError(t, <-first, "another run has taken the lock")
 	})
@@ -255,7 +255,7 @@ func TestCtrlCLeavesNoStaleRules(t *testing.T) {
 		})
 		wantError(t, Run(ctx, cfg), "context canceled")
 		state := w.state()
-		if _, locked := state["Lease "+survey.Journal]; locked || strings.Contains(state["rules"], "n2 kube-proxy") ||
+		if _, locked := state["Lease "+survey.JournalName]; locked || strings.Contains(state["rules"], "n2 kube-proxy") ||
 			!strings.Contains(state["rules"], "n1 kube-proxy") {
 			t.Errorf("after Ctrl-C: %v", state)
 		}
@@ -300,8 +300,8 @@ func TestRevertAfterMinatoWasUninstalled(t *testing.T) {
 		w.run(Switch)
 		w.set(func() {
 			w.outage = true
-			_ = w.api.AppsV1().DaemonSets(survey.System).Delete(background, agent, metav1.DeleteOptions{})
-			_ = w.api.AppsV1().Deployments(survey.System).Delete(background, survey.DNSName, metav1.DeleteOptions{})
+			_ = w.api.AppsV1().DaemonSets(survey.SystemNamespace).Delete(background, agent, metav1.DeleteOptions{})
+			_ = w.api.AppsV1().Deployments(survey.SystemNamespace).Delete(background, survey.DNSName, metav1.DeleteOptions{})
 			w.delete(w.pods())
 		})
 		w.run(Revert)
@@ -328,7 +328,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		bubble(t, want, func(t *testing.T) {
 			w := newWorld(t, c.replace...)
 			cfg := w.config(c.direction)
-			cfg.Node, cfg.Client = c.node, w.client(func() error { t.Error("a write"); return nil })
+			cfg.FirstNode, cfg.Client = c.node, w.client(func() error { t.Error("a write"); return nil })
 			wantError(t, Run(background, cfg), want)
 		})
 	}

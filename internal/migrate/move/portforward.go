@@ -19,9 +19,9 @@ import (
 // answerTime is how long a pod may take for the head of a response.
 const answerTime = 15 * time.Second
 
-// ThroughAPI returns an Asker that reaches pods as `kubectl port-forward` does. It sends HEAD, which changes nothing in
-// an application, and follows no redirect.
-func ThroughAPI(cfg *rest.Config, client kubernetes.Interface) Asker {
+// NewPortForwardProber returns an Asker that reaches pods as `kubectl port-forward` does. It sends HEAD, which changes
+// nothing in an application, and follows no redirect.
+func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPProber {
 	return func(ctx context.Context, pod *corev1.Pod, port int32, url string) (int, error) {
 		conn, end, err := forwardPort(ctx, cfg, client, pod, port)
 		if err != nil {

@@ -42,7 +42,7 @@ func readyNodes(all []corev1.Node) (names []string) {
 	for _, n := range slices.SortedFunc(slices.Values(all), func(a, b corev1.Node) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name))
 	}) {
-		if survey.NeedsProxy(&n) && survey.Ready(&n) {
+		if survey.NeedsProxy(&n) && survey.IsNodeReady(&n) {
 			names = append(names, n.Name)
 		}
 	}
@@ -55,10 +55,11 @@ func (v *probes) chooseNodes(earlier []string) (chosen []string, err error) {
 	switch {
 	case len(ready) == 0:
 		return nil, errors.New("the cluster has no Linux node that is Ready")
-	case v.Node != "" && !slices.Contains(ready, v.Node):
-		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", v.Node, survey.Some(ready))
+	case v.FirstNode != "" && !slices.Contains(ready, v.FirstNode):
+		return nil, fmt.Errorf("%q is not a Linux node that is Ready; these are: %s", v.FirstNode,
+			survey.AbbreviateList(ready))
 	}
-	for _, name := range slices.Concat([]string{v.Node}, earlier, ready) {
+	for _, name := range slices.Concat([]string{v.FirstNode}, earlier, ready) {
 		if len(chosen) < 2 && slices.Contains(ready, name) && !slices.Contains(chosen, name) {
 			chosen = append(chosen, name)
 		}
@@ -112,10 +113,10 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 		r, err = p.Probe(ctx)
 	}
 	if err == nil && !r.OK() && v.Direction == Switch { // pods that have just started may be the cause
-		v.say("%s failed before the change; probing again", plural.Of(len(r.With(verify.Failed)), "probe"))
+		v.say("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
 		r, err = p.Probe(ctx)
 	}
-	passed, failed := r.With(verify.Passed), r.With(verify.Failed)
+	passed, failed := r.WithVerdict(verify.Passed), r.WithVerdict(verify.Failed)
 	switch {
 	case err != nil:
 	case len(passed) == 0:
@@ -132,7 +133,7 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 	case err != nil:
 		return nil, fmt.Errorf("probe the cluster before the change: %w", err)
 	}
-	v.say("before the change: %s passed, %d failed", plural.Of(len(passed), "probe"), len(failed))
+	v.say("before the change: %s passed, %d failed", plural.Count(len(passed), "probe"), len(failed))
 	return &r, nil
 }
 
@@ -180,7 +181,7 @@ func (v *probes) compare(ctx context.Context, e *entry, what string,
 	for _, d := range differences {
 		// NetworkPolicies and access lists depend on the client's address. On the way back, kube-proxy is right.
 		lostSource := v.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
-		if d.Worse() || lostSource {
+		if d.IsRegression() || lostSource {
 			worse = append(worse, "  "+d.String())
 		} else {
 			v.say("differs: %s", d)
@@ -192,7 +193,7 @@ func (v *probes) compare(ctx context.Context, e *entry, what string,
 // conclude ends a verification. worse has a line for each probe or request that is worse than before the move.
 func (v *probes) conclude(what, unit string, worse []string) error {
 	if len(worse) > 0 {
-		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Of(len(worse), unit),
+		return fmt.Errorf("%s is worse than before in %s:\n%s", what, plural.Count(len(worse), unit),
 			strings.Join(worse, "\n"))
 	}
 	v.say("verified: %s", what)

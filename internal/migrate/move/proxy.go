@@ -24,9 +24,9 @@ func (m *mover) planProxy() (plan, error) {
 		cleanup: "--cleanup-kube-proxy", warmUp: kubeProxyWarmUp}
 	agents := &proxy{daemons: daemons{m, nil, "minato.io/agent", "off"}, name: survey.AgentName, cleanup: "--cleanup"}
 	for _, d := range c.Agents() {
-		if slices.Contains(c.Components(d), survey.Proxy) {
-			if agents.sets = append(agents.sets, d); !survey.Stopped(d) {
-				agents.keep = c.OtherJobs(d)
+		if slices.Contains(c.AgentComponents(d), survey.Proxy) {
+			if agents.sets = append(agents.sets, d); !survey.IsStopped(d) {
+				agents.keep = c.NonProxyComponents(d)
 			}
 		}
 	}
@@ -36,8 +36,8 @@ func (m *mover) planProxy() (plan, error) {
 	}
 	p := plan{route: func(context.Context, []route) error { return nil }}
 	p.from, p.to = m.orient(
-		program{old.name, survey.AnyRuns(old.sets) || len(old.sets) == 0 && m.Direction == Revert, old.start, old.stop},
-		program{agents.name, slices.ContainsFunc(agents.sets, c.AgentsProxy), agents.start, agents.stop})
+		program{old.name, survey.AnyRunning(old.sets) || len(old.sets) == 0 && m.Direction == Revert, old.start, old.stop},
+		program{agents.name, slices.ContainsFunc(agents.sets, c.AgentsServeProxy), agents.start, agents.stop})
 	leaving := old
 	if m.Direction == Revert {
 		leaving = agents
@@ -60,11 +60,12 @@ func (m *mover) staleRulesFirst(order []survey.Component) ([]survey.Component, e
 	c, last := m.cluster, len(order)-1
 	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.agentDied(node) })
 	switch {
-	case m.Direction == Switch || len(stale) == 0 || c.Down(survey.DNSName) || !slices.Contains(order, survey.DNS) ||
-		!slices.ContainsFunc(c.Agents(), c.AgentsProxy):
+	case m.Direction == Switch || len(stale) == 0 || c.IsWorkloadDown(survey.DNSName) ||
+		!slices.Contains(order, survey.DNS) ||
+		!slices.ContainsFunc(c.Agents(), c.AgentsServeProxy):
 	case order[last] == survey.Proxy:
-		m.say("no agent is ready on %s, so the proxy is rolled back first", survey.Some(stale))
-		if slices.ContainsFunc(c.OtherJobs(c.Agents()[0]), func(job survey.Component) bool {
+		m.say("no agent is ready on %s, so the proxy is rolled back first", survey.AbbreviateList(stale))
+		if slices.ContainsFunc(c.NonProxyComponents(c.Agents()[0]), func(job survey.Component) bool {
 			return slices.Contains(order, job)
 		}) {
 			return slices.Concat(order[last:], order), nil // the agents can stop only after their other jobs
@@ -72,15 +73,15 @@ func (m *mover) staleRulesFirst(order []survey.Component) ([]survey.Component, e
 		return slices.Concat(order[last:], order[:last]), nil
 	case !m.Force:
 		return nil, fmt.Errorf("no agent is ready on %s, so these nodes would not find the pods of CoreDNS; fix the agents, "+
-			"revert the proxy too, or override with --force", survey.Some(stale))
+			"revert the proxy too, or override with --force", survey.AbbreviateList(stale))
 	}
 	return order, nil
 }
 
 // agentDied reports whether a node had no ready agent before this move, but may have the rules of one.
 func (m *mover) agentDied(node string) bool {
-	pods := m.cluster.MinatoPods.AgentsOn(node)
-	return (len(pods) > 0 || !survey.AnyRuns(m.cluster.KubeProxies())) && !m.cluster.AgentNeverStarted(node) &&
+	pods := m.cluster.MinatoPods.AgentsOnNode(node)
+	return (len(pods) > 0 || !survey.AnyRunning(m.cluster.KubeProxies())) && !m.cluster.AgentNeverStarted(node) &&
 		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return podReady(*p) })
 }
 
@@ -101,12 +102,12 @@ func (m *mover) checkProxy(agents *proxy) error {
 	}
 	if len(agents.keep) > 0 {
 		container := corev1.Container{Args: agents.sets[0].Spec.Template.Spec.Containers[0].Args}
-		if _, found := survey.Flag(&container, "components"); found {
+		if _, found := survey.ContainerFlag(&container, "components"); found {
 			return fmt.Errorf("the agents must stay for %s, but their argument --components cannot be overridden; "+
-				"move it into their configuration file", survey.Join(agents.keep, " and "))
+				"move it into their configuration file", survey.JoinComponents(agents.keep, " and "))
 		}
 	}
-	if len(c.KubeProxies()) > 0 || c.BuiltInKubeProxy() {
+	if len(c.KubeProxies()) > 0 || c.HasBuiltInKubeProxy() {
 		return nil
 	}
 	missing := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool {
@@ -116,7 +117,7 @@ func (m *mover) checkProxy(agents *proxy) error {
 	})
 	if len(missing) > 0 && !m.Force {
 		return fmt.Errorf("no kube-proxy was found on %s; %s, then try again (with --force if it runs outside of pods)",
-			survey.Some(missing), c.HowToStartKubeProxy())
+			survey.AbbreviateList(missing), c.KubeProxyStartHint())
 	}
 	return nil
 }
@@ -165,7 +166,7 @@ func (p *proxy) stop(ctx context.Context) error {
 	}
 	err := p.editSets(ctx, func(d *appsv1.DaemonSet) error {
 		if len(p.keep) == 0 {
-			d.Spec.Template.Spec.NodeName = survey.Parked
+			d.Spec.Template.Spec.NodeName = survey.StoppedNodeName
 		}
 		return unfence(d)
 	})
@@ -176,7 +177,7 @@ func (p *proxy) stop(ctx context.Context) error {
 		return err
 	}
 	if len(p.keep) > 0 {
-		p.say("proxy: the agents stay for %s", survey.Join(p.keep, " and "))
+		p.say("proxy: the agents stay for %s", survey.JoinComponents(p.keep, " and "))
 	}
 	var down []string
 	for _, n := range p.cluster.Nodes {
@@ -186,7 +187,7 @@ func (p *proxy) stop(ctx context.Context) error {
 	}
 	if len(down) > 0 {
 		p.say("warning: the rules of %s stay on nodes that are not Ready: %s; reboot them, or repeat this command later",
-			p.name, survey.Some(down))
+			p.name, survey.AbbreviateList(down))
 	}
 	return nil
 }
@@ -210,7 +211,7 @@ func (p *proxy) stopOn(ctx context.Context, nodes []string) error {
 	}
 	err := inBatches(ctx, nodes, func(node string) error {
 		err := p.other.awaitServing(ctx, node)
-		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.AgentRuns(node)) {
+		if err != nil && (!errors.Is(err, errNoImage) || p.cluster.MinatoPods.HasRunningAgent(node)) {
 			return err
 		}
 		// Rules without their program go stale, so an interruption waits until they are gone.

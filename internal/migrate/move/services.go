@@ -40,7 +40,7 @@ func (r route) apply(s *corev1.Service) {
 // toPods points a Service at all pods with the label of the cluster's DNS.
 func toPods(s *corev1.Service) {
 	if survey.SelectsAgents(s) {
-		s.Spec.Selector[model.DNSLabel], s.Spec.TrafficDistribution = model.DNSValue, nil
+		s.Spec.Selector[model.DNSLabel], s.Spec.TrafficDistribution = model.DNSLabelValue, nil
 		for i, p := range s.Spec.Ports {
 			s.Spec.Ports[i].TargetPort = intstr.FromInt32(p.Port)
 		}
@@ -80,7 +80,7 @@ func (d dns) services(ctx context.Context) (all []*corev1.Service, err error) {
 
 func (d dns) service(ctx context.Context, name string) (*corev1.Service, error) {
 	return fetch(ctx, d.env, "read Service "+name, func() (*corev1.Service, error) {
-		return d.Client.CoreV1().Services(survey.System).Get(ctx, name, metav1.GetOptions{})
+		return d.Client.CoreV1().Services(survey.SystemNamespace).Get(ctx, name, metav1.GetOptions{})
 	})
 }
 
@@ -99,7 +99,7 @@ func ownSlice(s discoveryv1.EndpointSlice) bool {
 
 // selected returns a test for endpoints: whether their pod has these labels.
 func (d dns) selected(ctx context.Context, set labels.Set) (func(discoveryv1.Endpoint) bool, error) {
-	pods, err := d.pods(ctx, survey.System, &metav1.LabelSelector{MatchLabels: set}, "")
+	pods, err := d.pods(ctx, survey.SystemNamespace, &metav1.LabelSelector{MatchLabels: set}, "")
 	return func(e discoveryv1.Endpoint) bool {
 		return e.TargetRef != nil && slices.ContainsFunc(pods, func(p corev1.Pod) bool { return p.Name == e.TargetRef.Name })
 	}, err
@@ -109,7 +109,7 @@ func (d dns) selected(ctx context.Context, set labels.Set) (func(discoveryv1.End
 func (d dns) awaitEndpoint(ctx context.Context, service string, set labels.Set) error {
 	return d.retry(ctx, "wait for Service "+service, func() error {
 		wanted, podsErr := d.selected(ctx, set)
-		all, err := endpointSlices(ctx, d.env, survey.System, service)
+		all, err := endpointSlices(ctx, d.env, survey.SystemNamespace, service)
 		for _, slice := range slices.DeleteFunc(all, ownSlice) {
 			for _, e := range slice.Endpoints {
 				if ptr.Deref(e.Conditions.Ready, true) && wanted(e) {
@@ -135,7 +135,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		if err := d.retry(ctx, "keep the endpoints of Service "+name, keep); err != nil {
 			return err
 		}
-		if err := amend(ctx, d.env, d.Client.CoreV1().Services(survey.System), name, change); err != nil {
+		if err := amend(ctx, d.env, d.Client.CoreV1().Services(survey.SystemNamespace), name, change); err != nil {
 			return err
 		}
 		if err := d.awaitEndpoint(ctx, name, after.Spec.Selector); err != nil {
@@ -143,13 +143,13 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		}
 	}
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
-		all, err := endpointSlices(ctx, d.env, survey.System, name)
+		all, err := endpointSlices(ctx, d.env, survey.SystemNamespace, name)
 		if slices.ContainsFunc(all, ownSlice) {
 			err = wake.Sleep(ctx, propagation)
 		}
 		for _, slice := range all {
 			if err == nil && ownSlice(slice) {
-				err = absentIsFine(d.Client.DiscoveryV1().EndpointSlices(survey.System).Delete(ctx, slice.Name,
+				err = absentIsFine(d.Client.DiscoveryV1().EndpointSlices(survey.SystemNamespace).Delete(ctx, slice.Name,
 					metav1.DeleteOptions{}))
 			}
 		}
@@ -160,7 +160,7 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 // keepLeaving copies the endpoints that a Service will no longer select.
 func (d dns) keepLeaving(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.selected(ctx, next.Spec.Selector)
-	all, err := endpointSlices(ctx, d.env, survey.System, next.Name)
+	all, err := endpointSlices(ctx, d.env, survey.SystemNamespace, next.Name)
 	if err := errors.Join(podsErr, err); err != nil {
 		return err
 	}

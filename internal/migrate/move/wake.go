@@ -27,7 +27,7 @@ func wakeUps() (all []*discoveryv1.EndpointSlice) {
 func (p *proxy) wakeKubeProxy(ctx context.Context) error {
 	for _, slice := range wakeUps() {
 		if err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
-			_, err := p.Client.DiscoveryV1().EndpointSlices(survey.System).Create(ctx, slice, metav1.CreateOptions{})
+			_, err := p.Client.DiscoveryV1().EndpointSlices(survey.SystemNamespace).Create(ctx, slice, metav1.CreateOptions{})
 			if apierrors.IsAlreadyExists(err) { // for another node; deleting it is a change too
 				return nil
 			}
@@ -42,7 +42,7 @@ func (p *proxy) wakeKubeProxy(ctx context.Context) error {
 func (p *proxy) deleteWakeUps(ctx context.Context) error {
 	for _, slice := range wakeUps() {
 		if err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
-			return absentIsFine(p.Client.DiscoveryV1().EndpointSlices(survey.System).Delete(ctx, slice.Name,
+			return absentIsFine(p.Client.DiscoveryV1().EndpointSlices(survey.SystemNamespace).Delete(ctx, slice.Name,
 				metav1.DeleteOptions{}))
 		}); err != nil {
 			return err

@@ -88,7 +88,7 @@ func (u untyped) Get(ctx context.Context, name string, o metav1.GetOptions) (*un
 func (h webhooks) editDefinition(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
 	kind := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
-	_, err := edit(ctx, h.env, untyped{kube.Custom(h.Client).Resource(kind)}, name, change)
+	_, err := edit(ctx, h.env, untyped{kube.DynamicClient(h.Client).Resource(kind)}, name, change)
 	return absentIsFine(err)
 }
 

@@ -55,8 +55,8 @@ type world struct {
 	due      time.Time               // of a step that is needed without a change; zero for none
 	verified []string                // for each round of probes, who served
 	more     func(pods []corev1.Pod) // further controllers and checks, at the end of each step
-	ask      Asker
-	agents   Agents
+	ask      HTTPProber
+	agents   AgentClient
 	custom   *dynamicfake.FakeDynamicClient // runs see it only if there are agents
 	log      progress
 }
@@ -75,7 +75,7 @@ func must[T any](v T, err error) T {
 // newWorld starts the cluster of testdata/cluster.yaml, with replacements in its text.
 func newWorld(t *testing.T, replace ...string) *world {
 	text := strings.NewReplacer(replace...).Replace(string(must(os.ReadFile("testdata/cluster.yaml"))))
-	api, custom := surveytest.Fake(t, text)
+	api, custom := surveytest.NewFakeClients(t, text)
 	w := &world{t: t, api: api, custom: custom, rules: map[string]bool{}, created: map[string]int{}, outage: true,
 		busy: 2}
 	w.components = []survey.Component{survey.Proxy, survey.DNS}
@@ -138,9 +138,9 @@ func (w *world) client(before func() error) kubernetes.Interface {
 	if c.PrependReactor("*", "*", react); w.agents == nil {
 		return c
 	}
-	_, custom := surveytest.Fake(w.t, "")
+	_, custom := surveytest.NewFakeClients(w.t, "")
 	custom.PrependReactor("*", "*", react)
-	return kube.WithCustom(c, custom)
+	return kube.WithDynamicClient(c, custom)
 }
 
 // checkQuietExit checks that minato's DNS pods leave the Service before their successors start.
@@ -154,7 +154,7 @@ func (w *world) checkQuietExit(d *appsv1.Deployment) {
 func (w *world) config(d Direction) Config {
 	return Config{
 		Client: w.client(func() error { return nil }), Direction: d, Timeout: time.Minute, Progress: &w.log,
-		Components: w.components, Ask: w.ask, Agents: w.agents,
+		Components: w.components, ProbeHTTP: w.ask, Agents: w.agents,
 		StartProbes: func(context.Context, string, []string) (Prober, error) { return w, nil },
 	}
 }
@@ -200,7 +200,7 @@ func (w *world) step() {
 		w.runPod(&pods[i], pods)
 	}
 	nodes := must(w.api.CoreV1().Nodes().List(background, all)).Items
-	nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !survey.Ready(&n) })
+	nodes = slices.DeleteFunc(nodes, func(n corev1.Node) bool { return !survey.IsNodeReady(&n) })
 	for _, d := range must(w.api.AppsV1().DaemonSets("").List(background, all)).Items {
 		template := hash(&d.Spec.Template)
 		for _, n := range nodes {
@@ -374,7 +374,7 @@ func (w *world) syncDeployment(d *appsv1.Deployment, pods []corev1.Pod) {
 
 // dnsServers returns the pods that get queries.
 func (w *world) dnsServers(pods []corev1.Pod) []corev1.Pod {
-	s := must(w.api.CoreV1().Services(survey.System).Get(background, "kube-dns", metav1.GetOptions{}))
+	s := must(w.api.CoreV1().Services(survey.SystemNamespace).Get(background, "kube-dns", metav1.GetOptions{}))
 	return slices.DeleteFunc(slices.Clone(pods), func(p corev1.Pod) bool {
 		return !podReady(p) || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(p.Labels)) ||
 			(owner(p) == agent) != (s.Spec.Ports[0].TargetPort.IntVal == 10053)
@@ -383,7 +383,7 @@ func (w *world) dnsServers(pods []corev1.Pod) []corev1.Pod {
 
 // syncEndpoints also checks that no pod that still runs vanishes from the Service: its answers would be lost.
 func (w *world) syncEndpoints(pods []corev1.Pod) []corev1.Pod {
-	api, servers := w.api.DiscoveryV1().EndpointSlices(survey.System), w.dnsServers(pods)
+	api, servers := w.api.DiscoveryV1().EndpointSlices(survey.SystemNamespace), w.dnsServers(pods)
 	slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{
 		Name: "kube-dns-1", Labels: map[string]string{discoveryv1.LabelServiceName: "kube-dns"},
 	}}

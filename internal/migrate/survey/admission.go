@@ -18,9 +18,10 @@ const enforceLabel = "pod-security.kubernetes.io/enforce"
 // default level of Pod Security in a file, so only a dry run shows it. Until minato's namespace exists, another one
 // without a level stands for it.
 func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
-	for _, name := range []string{Namespace, corev1.NamespaceNodeLease, metav1.NamespacePublic, metav1.NamespaceDefault} {
+	for _, name := range []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic,
+		metav1.NamespaceDefault} {
 		namespace, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || err == nil && name != Namespace && namespace.Labels[enforceLabel] != "" {
+		if apierrors.IsNotFound(err) || err == nil && name != InstallNamespace && namespace.Labels[enforceLabel] != "" {
 			continue
 		}
 		if err != nil {
@@ -40,16 +41,17 @@ func labelCommand(namespace string) string {
 
 func checkAdmission(c *checker) {
 	components := c.report.Values.Agent.Components
-	if c.Admission == nil || len(components) == 0 {
+	if c.AdmissionErr == nil || len(components) == 0 {
 		return
 	}
 	// The status of this refusal differs from that of RBAC only in its text.
-	_, violation, refused := strings.Cut(c.Admission.Error(), "violates PodSecurity ")
+	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
 	if level, _, _ := strings.Cut(violation, ": "); refused {
 		c.block(bySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
 			"they need hostNetwork", "label only minato's namespace, as in the steps")
 	} else {
-		c.add(Note, All, "pod-security", "a dry run did not show whether the API admits the agents: "+c.Admission.Error(),
-			"exempt namespace "+Namespace+" from policies that forbid hostNetwork")
+		c.add(Note, AllComponents, "pod-security",
+			"a dry run did not show whether the API admits the agents: "+c.AdmissionErr.Error(),
+			"exempt namespace "+InstallNamespace+" from policies that forbid hostNetwork")
 	}
 }

@@ -14,16 +14,16 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// ReadBalancing returns the load balancers as the agents will see them without MetalLB, with the agents' settings. It
-// reads no Secret, and takes the passwords for granted.
-func (c *Cluster) ReadBalancing(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
+// ReadLoadBalancers returns the load balancers as the agents will see them without MetalLB, with the agents' settings.
+// It reads no Secret, and takes the passwords for granted.
+func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
 	namespace := c.PoolNamespace()
-	s, unread, err := source.Load(ctx, poolReader{kube.ReaderOf(client), namespace}, source.Options{
-		Jobs: source.Jobs{Nodes: true, LoadBalancing: true}, NoSecrets: true,
+	s, unread, err := source.Load(ctx, poolReader{kube.ClientReader(client), namespace}, source.LoadOptions{
+		Components: source.Components{Nodes: true, LoadBalancing: true}, SkipSecrets: true,
 		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.balancerSetting("load-balancer-class")},
-		Omit:          func(in source.Input) bool { return in.Is(source.PodKind) }})
+		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) }})
 	for _, u := range unread {
-		if !u.Kind.Is(source.ConfigMapKind) { // Read reports that one
+		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
 			s, err = nil, errors.Join(err, u)
 		}
 	}

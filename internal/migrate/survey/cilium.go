@@ -42,7 +42,7 @@ func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
 // ciliumAllocates reports whether Cilium's LB IPAM owns the load balancers without a class. With its first pool, it
 // removes all other addresses from them.
 func (c *Cluster) ciliumAllocates(d *appsv1.DaemonSet) bool {
-	return len(c.Custom[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
+	return len(c.CustomObjects[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
 		cmp.Or(c.ciliumSetting(d, "default-lb-service-ipam"), "lbipam") == "lbipam"
 }
 
@@ -91,7 +91,7 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 	}
 	switch {
 	case c.balancerSetting("load-balancer-class") != "":
-	case c.AgentsBalance() && c.hasPools():
+	case c.AgentsServeLoadBalancers() && c.hasPools():
 		c.add(Blocks, LoadBalancer, "other-balancer", "Cilium and minato both have pools, so they replace each other's "+
 			"addresses in the Services without a class", "delete the pools of one of them, or set "+advice)
 	default:
@@ -105,14 +105,14 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 func (c *Cluster) ciliumServesFront() bool {
 	front := c.front()
 	if front == nil && !c.installed() {
-		front = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: Namespace, Name: ingressName}}
+		front = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
 	} else if front == nil || front.Spec.Type != corev1.ServiceTypeLoadBalancer ||
 		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClasses), ciliumClasses) {
 		return true
 	}
 	set := labels.Merge(front.Labels,
 		labels.Set{"io.kubernetes.service.namespace": front.Namespace, "io.kubernetes.service.name": front.Name})
-	return slices.ContainsFunc(c.Custom[ciliumPools], func(o unstructured.Unstructured) bool {
+	return slices.ContainsFunc(c.CustomObjects[ciliumPools], func(o unstructured.Unstructured) bool {
 		var pool struct {
 			Spec struct {
 				ServiceSelector metav1.LabelSelector `json:"serviceSelector"`

@@ -19,13 +19,13 @@ import (
 
 // dnsConfig returns the files that minato's DNS would read.
 func (m ConfigMaps) dnsConfig() *model.DNSConfig {
-	main := m.Data(System, source.DNSConfigName)
+	main := m.Data(SystemNamespace, source.DNSConfigName)
 	if main == nil { // the user will copy this one
-		main = m.Data(System, source.RKE2DNSConfigName)
+		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
 	}
 	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
 	maps.Copy(config.Custom, main)
-	maps.Copy(config.Custom, m.Data(System, source.DNSConfigCustomName))
+	maps.Copy(config.Custom, m.Data(SystemNamespace, source.DNSConfigCustomName))
 	delete(config.Custom, "Corefile")
 	return config
 }
@@ -38,7 +38,7 @@ func checkCorefile(c *checker) {
 		return
 	}
 	level, advice := Blocks, "remove it, with its block if it has one, or switch with --force if you can do without it"
-	if c.MinatoGetsQueries() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
+	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
 		level, advice = Differs, "if you need it, roll back with `minato migrate cluster --revert dns`"
 	}
 	parsed, err := c.parseCorefile(c.dnsWatchesPods())
@@ -48,8 +48,8 @@ func checkCorefile(c *checker) {
 	}
 	withPods, _ := c.parseCorefile(true)
 	for _, p := range parsed.Warnings {
-		f := Finding{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
-		if !corefile.Harmless(p) {
+		f := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
+		if !corefile.IsHarmless(p) {
 			f.Level, f.Advice = level, cmp.Or(p.Advice, advice)
 		}
 		if !c.installed() && !slices.Contains(withPods.Warnings, p) {
@@ -64,9 +64,9 @@ func checkCorefile(c *checker) {
 
 func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 	config := c.ConfigMaps.dnsConfig()
-	return corefile.Parse(config.Corefile, config.Custom, corefile.Host{
-		Domain: kube.DomainIn(config.Corefile, config.Custom), NoPods: !withPods, Pod: true,
-		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}, CoreDNSHas: c.coreDNSHas,
+	return corefile.Parse(config.Corefile, config.Custom, corefile.Environment{
+		Domain: kube.CorefileDomain(config.Corefile, config.Custom), PodsUnavailable: !withPods, InPod: true,
+		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}, CoreDNSHasFile: c.coreDNSHas,
 	})
 }
 
@@ -84,16 +84,16 @@ func (c *Cluster) dnsWatchesPods() bool {
 		return false
 	}
 	pod := &d.Spec.Template.Spec
-	if value, found := Flag(&pod.Containers[0], flag); found {
+	if value, found := ContainerFlag(&pod.Containers[0], flag); found {
 		return value != "false"
 	}
 	return slices.Contains(c.ConfigMaps.setting(d.Namespace, pod, flag), "true")
 }
 
-// coreDNSHas is corefile.Host.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
+// coreDNSHas is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
 func (w *Workloads) coreDNSHas(file string) bool {
 	all := w.CoreDNS()
-	return len(all) == 0 && file != corefile.DefaultHosts && !getsQueries(w.MinatoDNS()) ||
+	return len(all) == 0 && file != corefile.DefaultHostsFile && !getsQueries(w.MinatoDNS()) ||
 		slices.ContainsFunc(all, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
 }
 
@@ -104,7 +104,7 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 		file = path.Join("/", container.WorkingDir, file)
 	}
 	file = path.Clean(file)
-	if file == corefile.DefaultHosts && (pod.HostNetwork || len(pod.HostAliases) > 0) {
+	if file == corefile.DefaultHostsFile && (pod.HostNetwork || len(pod.HostAliases) > 0) {
 		return true
 	}
 	return slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool {

@@ -17,18 +17,18 @@ type Distribution string
 
 // The distributions that the checks treat in a way of their own.
 const (
-	Kubeadm   Distribution = "kubeadm"
-	K3s       Distribution = "k3s"
-	RKE2      Distribution = "RKE2"
-	RKE       Distribution = "RKE"
-	Talos     Distribution = "Talos"
-	K0s       Distribution = "k0s"
-	MicroK8s  Distribution = "MicroK8s"
-	OpenShift Distribution = "OpenShift"
-	EKS       Distribution = "EKS"
-	GKE       Distribution = "GKE"
-	AKS       Distribution = "AKS"
-	Unknown   Distribution = "unknown distribution"
+	Kubeadm             Distribution = "kubeadm"
+	K3s                 Distribution = "k3s"
+	RKE2                Distribution = "RKE2"
+	RKE                 Distribution = "RKE"
+	Talos               Distribution = "Talos"
+	K0s                 Distribution = "k0s"
+	MicroK8s            Distribution = "MicroK8s"
+	OpenShift           Distribution = "OpenShift"
+	EKS                 Distribution = "EKS"
+	GKE                 Distribution = "GKE"
+	AKS                 Distribution = "AKS"
+	UnknownDistribution Distribution = "unknown distribution"
 )
 
 // distro is what minato knows about a distribution. Each has a file distro_NAME.go, and sets the fields that it needs.
@@ -72,10 +72,10 @@ func (c *Cluster) distro() distro {
 			}
 		}
 	}
-	if c.ConfigMaps.Data(System, kubeadm.ConfigMap) != nil {
+	if c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName) != nil {
 		return kubeadmDistro()
 	}
-	return distro{name: Unknown}
+	return distro{name: UnknownDistribution}
 }
 
 func versionHas(mark string) func(*corev1.Node) bool {
@@ -91,19 +91,20 @@ func always(*Cluster) bool { return true }
 // Distribution recognizes the product by the marks that it leaves on Nodes.
 func (c *Cluster) Distribution() Distribution { return c.distro().name }
 
-// BuiltInKubeProxy reports whether the distribution runs kube-proxy outside of pods.
-func (c *Cluster) BuiltInKubeProxy() bool {
+// HasBuiltInKubeProxy reports whether the distribution runs kube-proxy outside of pods.
+func (c *Cluster) HasBuiltInKubeProxy() bool {
 	builtIn := c.distro().builtInProxy
 	return builtIn != nil && builtIn(c)
 }
 
-// HowToStartKubeProxy says how users get back a kube-proxy that they have turned off.
-func (c *Cluster) HowToStartKubeProxy() string {
+// KubeProxyStartHint says how users get back a kube-proxy that they have turned off.
+func (c *Cluster) KubeProxyStartHint() string {
 	return cmp.Or(c.distro().startProxy, "start kube-proxy with the tool that created the cluster")
 }
 
-// CountsPods reports whether the distribution's health check fails while a stopped kube-proxy or CoreDNS has AppLabel.
-func (c *Cluster) CountsPods() bool { return c.distro().countsPods }
+// HealthCheckCountsPods reports whether the distribution's health check fails while a stopped kube-proxy or CoreDNS has
+// AppLabel.
+func (c *Cluster) HealthCheckCountsPods() bool { return c.distro().countsPods }
 
 func (c *Cluster) howToUnexclude() string {
 	advice := "remove the label " + corev1.LabelNodeExcludeBalancers + " from the nodes that should announce addresses"
@@ -143,6 +144,6 @@ func checkDistribution(c *checker) {
 		check(c)
 	}
 	for _, f := range c.undoneSteps() {
-		c.add(Differs, All, "steps", f.Text, f.Advice)
+		c.add(Differs, AllComponents, "steps", f.Text, f.Advice)
 	}
 }

@@ -47,7 +47,7 @@ func k3sServers(c *Cluster) (all [][]string) {
 // k3sSetting returns the values of a flag in the first server that has it, with commas between them.
 func k3sSetting(c *Cluster, name string) string {
 	for _, words := range k3sServers(c) {
-		if values := kubeproxy.Repeated(words, name); len(values) > 0 {
+		if values := kubeproxy.FlagValues(words, name); len(values) > 0 {
 			return strings.Join(values, ",")
 		}
 	}
@@ -60,7 +60,7 @@ func k3sPath(c *Cluster, flag, variable, byDefault string) string {
 		if words := kubeproxy.NodeArgs(n.Annotations); slices.Contains(words, "server") {
 			var env map[string]string
 			_ = json.Unmarshal([]byte(n.Annotations["k3s.io/node-env"]), &env) // then it has none
-			flags := kubeproxy.Flags(words)
+			flags := kubeproxy.ParseFlags(words)
 			return cmp.Or(flags[flag], flags[flag[:1]], releaseDir.ReplaceAllString(env[variable], ""), byDefault)
 		}
 	}
@@ -78,7 +78,7 @@ func k3sDisables(c *Cluster, addon string) bool {
 func k3sRunsProxy(c *Cluster) bool {
 	servers := k3sServers(c)
 	return len(servers) == 0 || slices.ContainsFunc(servers, func(words []string) bool {
-		return cmp.Or(kubeproxy.Flags(words)["disable-kube-proxy"], "false") == "false"
+		return cmp.Or(kubeproxy.ParseFlags(words)["disable-kube-proxy"], "false") == "false"
 	})
 }
 
@@ -96,7 +96,7 @@ func k3sNetwork(c *Cluster) network {
 
 // serviceLBs returns the DaemonSets that hold the ports of load balancers on the nodes.
 func serviceLBs(c *Cluster) []*appsv1.DaemonSet {
-	namespace := cmp.Or(k3sSetting(c, "servicelb-namespace"), System)
+	namespace := cmp.Or(k3sSetting(c, "servicelb-namespace"), SystemNamespace)
 	return where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		return d.Namespace == namespace && strings.HasPrefix(d.Name, "svclb-")
 	})
@@ -126,25 +126,26 @@ func webPortsTaken(c *Cluster) bool {
 }
 
 func checkServiceLB(c *checker) {
-	c.program(LoadBalancer, "ServiceLB", "", plural.Of(len(serviceLBs(c.Cluster)), "DaemonSet"))
+	c.program(LoadBalancer, "ServiceLB", "", plural.Count(len(serviceLBs(c.Cluster)), "DaemonSet"))
 	c.add(Differs, LoadBalancer, "other-balancer", "ServiceLB gives load balancers the addresses of the nodes, and "+
 		"erases other addresses. When it is disabled, its finalizers keep these Services from getting minato's addresses",
 		"give minato no pool while it runs; the optional steps replace it")
 	if front, holders := c.front(), webPortHolders(c.Cluster); front != nil && len(holders) > 1 &&
 		front.Spec.Type == corev1.ServiceTypeLoadBalancer && front.Spec.LoadBalancerClass == nil {
-		c.add(Differs, Ingress, "host-ports", Some(holders)+" request the same host ports, and any of them can win when "+
-			"their pods are replaced", "delete Service "+nameOf(front)+", upgrade the chart with "+
-			"ingress.service.loadBalancerClass="+model.LoadBalancerClass+", then delete the Services of minato's Gateways")
+		c.add(Differs, Ingress, "host-ports",
+			AbbreviateList(holders)+" request the same host ports, and any of them can win when "+
+				"their pods are replaced", "delete Service "+nameOf(front)+", upgrade the chart with "+
+				"ingress.service.loadBalancerClass="+model.LoadBalancerClass+", then delete the Services of minato's Gateways")
 	}
 }
 
 func hasBundledTraefik(c *Cluster) bool {
-	bundled := func(s corev1.Service) bool { return nameOf(&s) == System+"/traefik" }
+	bundled := func(s corev1.Service) bool { return nameOf(&s) == SystemNamespace+"/traefik" }
 	return !k3sDisables(c, "traefik") && slices.ContainsFunc(c.Services, bundled)
 }
 
 func checkTraefik(c *checker) {
-	if hasBundledTraefik(c.Cluster) && version.Older(c.report.Version, "1.37") {
+	if hasBundledTraefik(c.Cluster) && version.IsOlder(c.report.Version, "1.37") {
 		c.add(Differs, Ingress, "traefik", "in older patch releases of k3s, `--disable=traefik` deletes the CRDs of the "+
 			"Gateway API, and with them all Gateways and routes", "remove Traefik only with the optional steps, which keep them")
 	}
@@ -161,11 +162,15 @@ func addK3sSteps(c *Cluster, g *guide) {
 	}
 	var agents []Step
 	if len(k3sServers(c)) < len(c.Nodes) {
-		agents = []Step{{On: OnAgents, Commands: []string{restart + "-agent"}, Text: "Restart k3s, which asks a server " +
-			"whether to run kube-proxy. Pods keep running. Some installers name the unit k3s-node or k3s."}}
+		agents = []Step{{
+			NodeRole: OnAgents,
+			Commands: []string{restart + "-agent"},
+			Text: "Restart k3s, which asks a server " +
+				"whether to run kube-proxy. Pods keep running. Some installers name the unit k3s-node or k3s.",
+		}}
 	}
 	if g.switches(Proxy) && k3sRunsProxy(c) {
-		g.beforeSwitch = []Step{{On: OnServers, Commands: set("minato.yaml", "disable-kube-proxy: true"),
+		g.beforeSwitch = []Step{{NodeRole: OnServers, Commands: set("minato.yaml", "disable-kube-proxy: true"),
 			Text: "Turn off kube-proxy. Pods and Services keep working, but that server's API is down while it restarts."}}
 	}
 	if g.switches(Proxy) { // the API does not show whether they have restarted
@@ -173,19 +178,19 @@ func addK3sSteps(c *Cluster, g *guide) {
 	}
 	if hasBundledTraefik(c) {
 		g.optional = append(g.optional,
-			Step{On: OnServers, Commands: []string{"sudo touch " + skip},
+			Step{NodeRole: OnServers, Commands: []string{"sudo touch " + skip},
 				Text: "To remove Traefik, first keep k3s from installing it again."},
 			step("Then uninstall Traefik, but not its CRDs. Ingresses and routes that it still serves stop working.",
 				"kubectl -n kube-system delete helmchart traefik"))
 	}
 	if runsServiceLB(c) && g.balances {
-		g.optional = append(g.optional, Step{On: OnServers, Commands: set("minato-lb.yaml", "disable+: [servicelb]"),
+		g.optional = append(g.optional, Step{NodeRole: OnServers, Commands: set("minato-lb.yaml", "disable+: [servicelb]"),
 			Text: "To replace ServiceLB, first turn it off. Start with the servers that run etcd, and give the same file " +
 				"to servers that join later."},
 			step("Delete its DaemonSets, which stay if k3s runs without its cloud controller.",
 				"kubectl delete daemonsets -A -l svccontroller.k3s.cattle.io/svcname"))
 	}
-	if g.balances && !c.InCloud() && (runsServiceLB(c) || len(finalized(c)) > 0) {
+	if g.balances && !c.MayUseCloudLB() && (runsServiceLB(c) || len(finalized(c)) > 0) {
 		g.optional = append(g.optional, releaseSteps(c)...)
 	}
 	if g.serves(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !g.serves(Proxy) {
@@ -193,13 +198,16 @@ func addK3sSteps(c *Cluster, g *guide) {
 			"restart k3s there, and wait for Deployment kube-system/coredns.")}
 	}
 	if g.serves(Proxy) {
-		g.beforeRevert = append([]Step{{On: OnServers, Commands: []string{"sudo rm -f " + dropIns + "/minato.yaml", restart},
-			Text: "Turn on kube-proxy. If your own configuration disables it or the only CoreDNS, change that first."}},
+		g.beforeRevert = append([]Step{{
+			NodeRole: OnServers,
+			Commands: []string{"sudo rm -f " + dropIns + "/minato.yaml", restart},
+			Text:     "Turn on kube-proxy. If your own configuration disables it or the only CoreDNS, change that first.",
+		}},
 			agents...)
 	}
 	// This comes last, because ServiceLB and minato's pools replace each other's addresses.
 	if k3sEnables(c, "traefik") || g.balances {
-		g.afterRemoval = []Step{{On: OnServers,
+		g.afterRemoval = []Step{{NodeRole: OnServers,
 			Commands: []string{"sudo rm -f " + dropIns + "/minato-lb.yaml " + skip, restart},
 			Text: "If you have removed ServiceLB or Traefik, turn them on again. Load balancers are down until then, and " +
 				"get the nodes' addresses."}}
@@ -218,7 +226,7 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
 		finalizer = patch + `\
     -p '{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + source.CloudFinalizer + `"]}}'`
 	)
-	if AnyRuns(c.speakers()) { // with an empty status, MetalLB may choose another address
+	if AnyRunning(c.speakers()) { // with an empty status, MetalLB may choose another address
 		return []Step{step("Remove the finalizers of ServiceLB. The Services keep the addresses that MetalLB gives them.",
 			each, finalizer, "done")}
 	}

@@ -28,12 +28,14 @@ func kubeadmDistro() distro {
 }
 
 func kubeadmNetwork(c *Cluster) network {
-	config, _ := kubeadm.Parse(c.ConfigMaps.Data(System, kubeadm.ConfigMap)[kubeadm.Key]) // checkKubeadm reports errors
+	// checkKubeadm reports errors
+	config, _ := kubeadm.Parse(c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey])
 	n := network{pods: config.Networking.PodSubnet, domain: config.Networking.DNSDomain}
 	var kubelet struct {
 		ClusterDNS []netip.Addr `json:"clusterDNS"`
 	}
-	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(System, kubeletConfig)["kubelet"]), &kubelet) // then nothing is known
+	// then nothing is known
+	_ = yaml.Unmarshal([]byte(c.ConfigMaps.Data(SystemNamespace, kubeletConfig)["kubelet"]), &kubelet)
 	if len(kubelet.ClusterDNS) == 1 {
 		n.dns = kubelet.ClusterDNS[0]
 	}
@@ -47,7 +49,7 @@ func (c *checker) addReapplied(component Component, object string) {
 }
 
 func checkKubeadm(c *checker) {
-	text, found := c.ConfigMaps.Data(System, kubeadm.ConfigMap)[kubeadm.Key]
+	text, found := c.ConfigMaps.Data(SystemNamespace, kubeadm.ConfigMapName)[kubeadm.ConfigMapKey]
 	if !found {
 		return
 	}

@@ -48,7 +48,7 @@ func talosNetwork(c *Cluster) network {
 	n := network{dns: c.usualDNS()}
 	for _, p := range c.SystemPods {
 		if manager := containerOf(&p.Spec, "kube-controller-manager"); manager != nil {
-			n.pods, _ = Flag(manager, "cluster-cidr")
+			n.pods, _ = ContainerFlag(manager, "cluster-cidr")
 		}
 	}
 	return n
@@ -66,7 +66,7 @@ func talosControlPlanes(c *Cluster) []*corev1.Node {
 func mayHaveDocuments(c *Cluster) bool {
 	return slices.ContainsFunc(where(c.Nodes, runsTalos), func(n *corev1.Node) bool {
 		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
-		return !version.Older(release, "1.14")
+		return !version.IsOlder(release, "1.14")
 	})
 }
 
@@ -105,7 +105,7 @@ func setOnTalos(c *Cluster, job Component, on bool) string {
 		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !on)}
 	if sets := c.ofAdministrators(c.KubeProxies()); job == Proxy && len(sets) > 0 && mayHaveDocuments(c) {
 		// Only the document gives kube-proxy a file. A DaemonSet without one may be older than the configuration.
-		if _, hasFile := Flag(containerOf(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
+		if _, hasFile := ContainerFlag(containerOf(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
 			patches = patches[:1]
 		} else {
 			slices.Reverse(patches)
@@ -125,31 +125,31 @@ func unexcludeOnTalos(c *Cluster) string {
 }
 
 func inventoryHasDNS(c *Cluster) bool {
-	_, service := c.ConfigMaps.Data(System, talosInventory)[talosDNSService]
-	_, corefile := c.ConfigMaps.Data(System, talosInventory)[talosCorefile]
+	_, service := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosDNSService]
+	_, corefile := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosCorefile]
 	return service || corefile
 }
 
 func undoneOnTalos(c *Cluster) (all []report.Fault) {
-	if c.MinatoGetsQueries() && inventoryHasDNS(c) {
+	if c.MinatoServesDNS() && inventoryHasDNS(c) {
 		all = append(all, report.Fault{Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
 			"disabled, and starts CoreDNS otherwise",
 			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`"})
 	}
 	var counted []Component
 	if slices.ContainsFunc(c.KubeProxies(), func(d *appsv1.DaemonSet) bool {
-		return Stopped(d) && d.Labels[AppLabel] == "kube-proxy"
+		return IsStopped(d) && d.Labels[AppLabel] == "kube-proxy"
 	}) {
 		counted = append(counted, Proxy)
 	}
-	if c.MinatoGetsQueries() && slices.ContainsFunc(c.CoreDNS(), func(d *appsv1.Deployment) bool {
-		return d.Labels[AppLabel] == model.DNSValue
+	if c.MinatoServesDNS() && slices.ContainsFunc(c.CoreDNS(), func(d *appsv1.Deployment) bool {
+		return d.Labels[AppLabel] == model.DNSLabelValue
 	}) {
 		counted = append(counted, DNS)
 	}
 	if len(counted) > 0 {
 		all = append(all, report.Fault{Text: "`talosctl health` fails, because it counts the pods of a workload that " +
-			"minato has replaced", Advice: "run `" + Command("switch", counted, nil) + "` again"})
+			"minato has replaced", Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again"})
 	}
 	return all
 }

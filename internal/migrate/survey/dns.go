@@ -15,7 +15,7 @@ import (
 
 // dnsLabels returns the labels of minato's DNS pods after the switch.
 func (w *Workloads) dnsLabels() labels.Set {
-	all := labels.Set{NameLabel: DNSName, model.DNSLabel: model.DNSValue}
+	all := labels.Set{NameLabel: DNSName, model.DNSLabel: model.DNSLabelValue}
 	if d := w.MinatoDNS(); d != nil {
 		return labels.Merge(d.Spec.Template.Labels, all)
 	}
@@ -36,7 +36,7 @@ func deploymentState(d *appsv1.Deployment) string {
 
 func unlabelledCoreDNS(d appsv1.Deployment) bool {
 	pods := &d.Spec.Template
-	return d.Namespace == System && pods.Labels[model.DNSLabel] != model.DNSValue &&
+	return d.Namespace == SystemNamespace && pods.Labels[model.DNSLabel] != model.DNSLabelValue &&
 		containerOf(&pods.Spec, "coredns") != nil
 }
 
@@ -64,7 +64,7 @@ func checkDNS(c *checker) {
 			"set dns.replicas in minato's Helm values")
 	}
 	for _, d := range c.DaemonSets {
-		if d.Namespace == System && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue {
+		if d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue {
 			c.program(DNS, "CoreDNS", "DaemonSet "+nameOf(&d), readiness(&d))
 			c.add(Blocks, DNS, "no-deployment", "the DNS server is a DaemonSet, and only a Deployment is switched", manual)
 		}
@@ -78,7 +78,7 @@ func checkDNS(c *checker) {
 	if addr := c.vacantDNS(); addr != "" && !c.installed() {
 		c.add(Note, DNS, "service", "the cluster has no DNS, so the steps create the Service kube-dns at "+addr,
 			"change dns.clusterIP in the values if the kubelets have another clusterDNS")
-	} else if s := c.atClusterDNS(); len(services) == 0 && s != nil && s.Namespace != System {
+	} else if s := c.atClusterDNS(); len(services) == 0 && s != nil && s.Namespace != SystemNamespace {
 		c.block(never, DNS, "service", "pods send their queries to Service "+nameOf(s)+", which cannot select minato's "+
 			"DNS pods, because they run in kube-system",
 			"if that is the cluster's DNS server, keep it, and install minato with dns.enabled=false")
@@ -90,7 +90,7 @@ func checkDNS(c *checker) {
 			c.add(Blocks, DNS, "service", "Service "+nameOf(s)+" would not reach minato's pods: "+problem, manual)
 		}
 	}
-	for _, b := range c.Budgets {
+	for _, b := range c.DisruptionBudgets {
 		if b.Name != DNSName && selects(b.Spec.Selector, c.dnsLabels()) {
 			c.add(Differs, DNS, "budget", "PodDisruptionBudget "+nameOf(&b)+" also selects minato's DNS pods, and a pod "+
 				"with two budgets cannot be evicted", "delete it after the switch, or `kubectl drain` fails")
@@ -103,7 +103,7 @@ func (w *Workloads) missesMinato(s *corev1.Service) string {
 	if SelectsAgents(s) { // the switch sets its selector and ports
 		return ""
 	}
-	if !Selects(s, w.dnsLabels()) && !w.NeedsWidening(s) {
+	if !SelectsPods(s, w.dnsLabels()) && !w.NeedsWiderSelector(s) {
 		return "its selector is {" + labels.Set(s.Spec.Selector).String() + "}"
 	}
 	for _, p := range s.Spec.Ports {
@@ -157,7 +157,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 	}
 	if names := configMapsOf(&d.Spec.Template.Spec); !slices.Contains(names, source.DNSConfigName) {
 		level := Blocks
-		if c.ConfigMaps.Data(System, source.DNSConfigName) != nil {
+		if c.ConfigMaps.Data(SystemNamespace, source.DNSConfigName) != nil {
 			level = Differs
 		}
 		c.add(level, DNS, "corefile", nameOf(d)+" does not use ConfigMap coredns, and minato reads no other one",
@@ -171,14 +171,14 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 
 // getsQueries reports whether a Deployment has pods that the DNS Service selects.
 func getsQueries(d *appsv1.Deployment) bool {
-	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue
+	return d != nil && Replicas(d) > 0 && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue
 }
 
-// MinatoGetsQueries reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
+// MinatoServesDNS reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
 // because they have taken it in the absence of CoreDNS.
-func (c *Cluster) MinatoGetsQueries() bool {
+func (c *Cluster) MinatoServesDNS() bool {
 	return getsQueries(c.MinatoDNS()) || !slices.ContainsFunc(c.CoreDNS(), getsQueries) &&
 		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool {
-			return p.Labels[model.DNSLabel] == model.DNSValue
+			return p.Labels[model.DNSLabel] == model.DNSLabelValue
 		})
 }

@@ -19,16 +19,17 @@ func fromCoreDNSChart(o metav1.Object) bool {
 	return strings.HasPrefix(o.GetLabels()["helm.sh/chart"], "coredns-")
 }
 
-// NeedsWidening reports whether the switch reduces the selector of a Service to k8s-app=kube-dns. CoreDNS's Helm chart
-// adds two labels. If these tell two installations apart, they must stay.
-func (w *Workloads) NeedsWidening(s *corev1.Service) bool {
-	return fromCoreDNSChart(s) && s.Spec.Selector[model.DNSLabel] == model.DNSValue && !Selects(s, w.dnsLabels()) &&
+// NeedsWiderSelector reports whether the switch reduces the selector of a Service to k8s-app=kube-dns. CoreDNS's Helm
+// chart adds two labels. If these tell two installations apart, they must stay.
+func (w *Workloads) NeedsWiderSelector(s *corev1.Service) bool {
+	return fromCoreDNSChart(s) && s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue &&
+		!SelectsPods(s, w.dnsLabels()) &&
 		w.SelectsAllCoreDNS(s)
 }
 
 // SelectsAllCoreDNS reports whether a Service leaves out no Deployment of CoreDNS.
 func (w *Workloads) SelectsAllCoreDNS(s *corev1.Service) bool {
-	missed := func(d *appsv1.Deployment) bool { return !Selects(s, d.Spec.Template.Labels) }
+	missed := func(d *appsv1.Deployment) bool { return !SelectsPods(s, d.Spec.Template.Labels) }
 	return !slices.ContainsFunc(w.CoreDNS(), missed)
 }
 
@@ -61,7 +62,7 @@ func (h CoreDNSChart) flux(verb string) string {
 	return ""
 }
 
-const wideSelector = "service: {selector: {" + model.DNSLabel + ": " + model.DNSValue + "}}"
+const wideSelector = "service: {selector: {" + model.DNSLabel + ": " + model.DNSLabelValue + "}}"
 
 func lacksTCP(s *corev1.Service) bool {
 	overTCP := func(p corev1.ServicePort) bool { return p.Port == 53 && p.Protocol != corev1.ProtocolUDP }
@@ -73,21 +74,22 @@ func (h CoreDNSChart) beforeSwitch() string {
 	if slices.ContainsFunc(h.cluster.DNSServices(), lacksTCP) {
 		tcp = " and with use_tcp: true for the zones in its servers"
 	}
-	return "upgrade it with the values `{" + wideSelector + "}`" + tcp + model.Prefixed(", and run ", h.flux("suspend"))
+	return "upgrade it with the values `{" + wideSelector + "}`" + tcp + model.PrefixIfNotEmpty(", and run ",
+		h.flux("suspend"))
 }
 
-// AfterSwitch says how to make a switch last.
-func (h CoreDNSChart) AfterSwitch() string {
+// PostSwitchAdvice says how to make a switch last.
+func (h CoreDNSChart) PostSwitchAdvice() string {
 	values := "replicaCount: 0, " + wideSelector
 	if len(h.cluster.DNSAutoscalers()) > 0 {
 		values += ", autoscaler: {enabled: false}"
 	}
 	return "give the Helm release " + h.release() + " the values `{" + values + "}` before its next upgrade" +
-		model.Prefixed(", then run ", h.flux("resume"))
+		model.PrefixIfNotEmpty(", then run ", h.flux("resume"))
 }
 
-// AfterRevert says how to make a revert last.
-func (h CoreDNSChart) AfterRevert() string {
+// PostRevertAdvice says how to make a revert last.
+func (h CoreDNSChart) PostRevertAdvice() string {
 	return "make sure that the Helm release " + h.release() + " has its former values: with replicaCount: 0, " +
 		"an upgrade or a drift correction stops all DNS"
 }
@@ -107,11 +109,11 @@ func (h CoreDNSChart) removal() string {
 			kept += " service/" + s.Name
 		}
 	}
-	last := "run `helm uninstall " + h.release() + " -n " + System + "`"
+	last := "run `helm uninstall " + h.release() + " -n " + SystemNamespace + "`"
 	if h.flux("resume") != "" {
 		last = "delete the HelmRelease"
 	}
-	return "1. run `kubectl annotate -n " + System + " " + kept + " helm.sh/resource-policy=keep`; " +
+	return "1. run `kubectl annotate -n " + SystemNamespace + " " + kept + " helm.sh/resource-policy=keep`; " +
 		"2. upgrade the release with the values `{deployment: {enabled: false}, service: {trafficDistribution: ''}}`, " +
 		"after which --revert dns is no longer possible; 3. only when that upgrade has succeeded, " + last
 }
@@ -123,14 +125,14 @@ func checkCoreDNSCharts(c *checker) {
 		case h.ignoresSelector():
 			c.add(Blocks, DNS, "chart", origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
 				"upgrade that chart first")
-		case Replicas(h.deployment) == 0 && c.MinatoGetsQueries():
+		case Replicas(h.deployment) == 0 && c.MinatoServesDNS():
 			c.add(Note, DNS, "chart", origin+"whose next upgrade must keep it stopped",
-				h.AfterSwitch()+". Before a revert, upgrade it with its former replicaCount")
+				h.PostSwitchAdvice()+". Before a revert, upgrade it with its former replicaCount")
 			c.add(Note, DNS, "chart-removal", "CoreDNS's chart can be removed, but its Service and Corefile must stay",
 				h.removal())
 		default:
 			c.add(Differs, DNS, "chart", origin+"whose next upgrade would undo a switch, and can stop all DNS",
-				"before the switch, "+h.beforeSwitch()+". After the switch, "+h.AfterSwitch())
+				"before the switch, "+h.beforeSwitch()+". After the switch, "+h.PostSwitchAdvice())
 		}
 	}
 	for _, s := range c.DNSServices() {

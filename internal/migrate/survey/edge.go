@@ -21,7 +21,7 @@ func (c *Cluster) balancerSetting(key string) string {
 	if len(agents) == 0 {
 		return ""
 	}
-	flag, _ := Flag(&agents[0].Spec.Template.Spec.Containers[0], key)
+	flag, _ := ContainerFlag(&agents[0].Spec.Template.Spec.Containers[0], key)
 	return cmp.Or(flag, c.ConfigMaps.agentSetting(agents[0], key))
 }
 
@@ -36,7 +36,9 @@ func (c *Cluster) oldPools() string {
 }
 
 // hasPools reports whether load balancer addresses are configured in MetalLB's way.
-func (c *Cluster) hasPools() bool { return len(c.Custom[metalLBPools]) > 0 || c.oldPools() != "" }
+func (c *Cluster) hasPools() bool {
+	return len(c.CustomObjects[metalLBPools]) > 0 || c.oldPools() != ""
+}
 
 // speakers returns the DaemonSets of MetalLB. Charts give their containers and labels various names.
 func (c *Cluster) speakers() []*appsv1.DaemonSet {
@@ -51,7 +53,7 @@ func (c *Cluster) speakers() []*appsv1.DaemonSet {
 }
 
 // hasRivalLabel reports whether the agents recognize the pods as MetalLB's.
-func hasRivalLabel(d *appsv1.DaemonSet) bool { return source.HasRivalLabel(d.Spec.Template.Labels) }
+func hasRivalLabel(d *appsv1.DaemonSet) bool { return source.HasMetalLBLabel(d.Spec.Template.Labels) }
 
 // yieldsTo reports whether the agents now leave the load balancers to this MetalLB.
 func (c *Cluster) yieldsTo(speaker *appsv1.DaemonSet) bool {
@@ -60,9 +62,9 @@ func (c *Cluster) yieldsTo(speaker *appsv1.DaemonSet) bool {
 
 func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	c.program(LoadBalancer, "MetalLB", "DaemonSet "+nameOf(d), daemonSetState(d))
-	advice := "migrate them with `" + Command("switch", []Component{LoadBalancer}, nil) + "`"
+	advice := "migrate them with `" + MigrateCommand("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
-	if Stopped(d) {
+	if IsStopped(d) {
 		text, advice = "MetalLB is stopped", `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
 	if d.Spec.Template.Labels[NameLabel] != "" { // its chart has the CRDs among its templates
@@ -72,14 +74,14 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	if !hasRivalLabel(d) {
 		c.add(Blocks, LoadBalancer, "metallb", "the agents do not recognize the pods of "+nameOf(d)+" as MetalLB, so both "+
 			"would allocate addresses from the same pools",
-			"give these pods the label "+source.RivalLabels[0]+", or install minato without the component loadbalancer")
+			"give these pods the label "+source.MetalLBLabels[0]+", or install minato without the component loadbalancer")
 	}
 	if d.Namespace != c.PoolNamespace() {
 		c.add(Differs, LoadBalancer, "metallb", "MetalLB runs in namespace "+d.Namespace+
 			", but the agents look for it and its pools in "+c.PoolNamespace(),
 			"set agent.config.pool-namespace="+d.Namespace+" in the chart's values")
 	}
-	class, _ := Flag(speakerOf(d), "lb-class")
+	class, _ := ContainerFlag(speakerOf(d), "lb-class")
 	if class != "" && class != c.balancerSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {
@@ -108,9 +110,10 @@ func finalized(c *Cluster) (names []string) {
 
 // checkFinalizers finds the Services that still wait for a cloud controller, in a cluster that has none.
 func checkFinalizers(c *checker) {
-	if stale := finalized(c.Cluster); len(stale) > 0 && !c.InCloud() {
+	if stale := finalized(c.Cluster); len(stale) > 0 && !c.MayUseCloudLB() {
 		c.add(Differs, LoadBalancer, "finalizer", "no cloud controller was found, but these Services have its finalizer: "+
-			Some(stale)+". They cannot be deleted, and minato leaves their addresses alone unless MetalLB has written them",
+			AbbreviateList(stale)+
+			". They cannot be deleted, and minato leaves their addresses alone unless MetalLB has written them",
 			"if that controller is gone, remove "+source.CloudFinalizer+" from their metadata.finalizers, and clear "+
 				"their status.loadBalancer")
 	}
@@ -121,7 +124,7 @@ func checkFinalizers(c *checker) {
 func checkAllocation(c *checker) {
 	read := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
 	if len(c.Agents()) == 0 && !slices.ContainsFunc(c.speakers(), c.yieldsTo) &&
-		(c.oldPools() != "" || slices.ContainsFunc(c.Custom[metalLBPools], read)) {
+		(c.oldPools() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], read)) {
 		c.add(Note, LoadBalancer, "allocation", "namespace "+c.PoolNamespace()+" has address pools and no running MetalLB, "+
 			"so minato allocates and announces addresses as soon as it is installed",
 			"to prevent that, set agent.components={proxy} in the chart's values")
@@ -129,8 +132,8 @@ func checkAllocation(c *checker) {
 	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
 	services := map[string][]string{} // by warning
 	for _, o := range c.Services {
-		s := &source.Service(&o).Service
-		for _, warning := range s.LoadBalancer.Unread {
+		s := &source.ConvertService(&o).Service
+		for _, warning := range s.LoadBalancer.IgnoredAnnotations {
 			// The other warnings are about annotations that have no effect without minato either.
 			if warning.Code == model.ForeignAnnotation && balancing.Serves(s) {
 				services[warning.Text] = append(services[warning.Text], nameOf(&o))
@@ -139,7 +142,7 @@ func checkAllocation(c *checker) {
 	}
 	for _, warning := range slices.Sorted(maps.Keys(services)) {
 		text, advice, _ := strings.Cut(warning, "; ")
-		c.add(Differs, LoadBalancer, "annotations", Some(services[warning])+": "+text, advice)
+		c.add(Differs, LoadBalancer, "annotations", AbbreviateList(services[warning])+": "+text, advice)
 	}
 }
 
@@ -150,7 +153,7 @@ func checkLoadBalancers(c *checker) {
 		known = append(known, d.Namespace)
 	}
 	var elsewhere []string
-	for _, o := range c.Custom[metalLBPools] {
+	for _, o := range c.CustomObjects[metalLBPools] {
 		if !slices.Contains(known, o.GetNamespace()) {
 			elsewhere = append(elsewhere, nameOf(&o))
 		}

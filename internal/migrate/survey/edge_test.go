@@ -47,11 +47,12 @@ func TestWhenTheAgentsServeLoadBalancers(t *testing.T) {
 		"old pools in another namespace": {agents("pool-namespace: net") +
 			object("v1", "ConfigMap", "net", "config", "data: {config: 'address-pools: []'}"), true},
 	} {
-		cluster, err := survey.Read(t.Context(), kube.WithCustom(surveytest.Fake(t, kubeadmCluster(t)+c.more)))
+		cluster, err := survey.Read(t.Context(),
+			kube.WithDynamicClient(surveytest.NewFakeClients(t, kubeadmCluster(t)+c.more)))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := slices.Contains(cluster.OtherJobs(cluster.Agents()[0]), survey.LoadBalancer); got != c.want {
+		if got := slices.Contains(cluster.NonProxyComponents(cluster.Agents()[0]), survey.LoadBalancer); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
@@ -65,7 +66,7 @@ func TestTheCheckSaysWhenInstallingAllocatesAddresses(t *testing.T) {
 		object("v1", "ConfigMap", usual, "config", "data: {config: 'address-pools: []'}"): true,
 	} {
 		if got := slices.ContainsFunc(check(t, kubeadmCluster(t)+more).Findings,
-			func(f survey.Finding) bool { return f.Topic == "allocation" }); got != want {
+			func(f survey.Item) bool { return f.Topic == "allocation" }); got != want {
 			t.Errorf("got %t with %s", got, more)
 		}
 	}

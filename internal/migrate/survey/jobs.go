@@ -25,24 +25,24 @@ import (
 // TopicUnserved is the topic of findings about a job that is needed, and that nobody serves.
 const TopicUnserved = "unserved"
 
-// Overview reads who serves the jobs of a cluster. It knows nothing about single addresses.
-func Overview(ctx context.Context, client kubernetes.Interface) (report.Overview, error) {
+// ReadOverview reads who serves the jobs of a cluster. It knows nothing about single addresses.
+func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Overview, error) {
 	c, err := readJobs(ctx, client)
 	if err != nil {
 		return report.Overview{}, err
 	}
-	return overviewOf(c), cmp.Or(c.Unread...)
+	return overviewOf(c), cmp.Or(c.ReadErrors...)
 }
 
 func overviewOf(c *Cluster) report.Overview {
 	o := report.Overview{Installed: c.installed(), Hints: neededValues(c),
-		Routed: podNetworkRoutes(c), Warnings: append(withoutPool(c), c.undoneSteps()...)}
-	for _, judge := range []func(*Cluster, *report.Job){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
-		j := report.Job{ServedBy: []string{}}
+		AdvertisedByCNI: podNetworkRoutes(c), Warnings: append(withoutPool(c), c.undoneSteps()...)}
+	for _, judge := range []func(*Cluster, *report.ClusterComponent){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
+		j := report.ClusterComponent{ServedBy: []string{}}
 		if judge(c, &j); !c.knowsAll() { // the server may be among the objects that were not read
 			j.Outages = nil
 		}
-		o.Jobs = append(o.Jobs, j)
+		o.Components = append(o.Components, j)
 	}
 	for _, r := range refusedPods(c) {
 		o.Faults = append(o.Faults, r.Fault)
@@ -52,12 +52,12 @@ func overviewOf(c *Cluster) report.Overview {
 
 func checkJobs(c *checker) {
 	o := overviewOf(c.Cluster)
-	if s := c.Balancing; s != nil && c.AgentsBalance() && !slices.ContainsFunc(c.speakers(), c.yieldsTo) {
+	if s := c.LoadBalancers; s != nil && c.AgentsServeLoadBalancers() && !slices.ContainsFunc(c.speakers(), c.yieldsTo) {
 		plan := announce.New(s)
-		o.AddAddresses(report.AsPlanned(plan), report.AllocationOf(s, plan))
+		o.AddAddressOutages(report.PlannedAddresses(plan), report.CountAllocation(s, plan))
 	}
-	c.report.Jobs = o.Jobs
-	for _, j := range o.Jobs {
+	c.report.Components = o.Components
+	for _, j := range o.Components {
 		for _, f := range j.Outages {
 			c.block(bySteps, Component(j.Name), TopicUnserved, f.Text, f.Advice)
 		}
@@ -66,7 +66,7 @@ func checkJobs(c *checker) {
 		c.add(Blocks, r.component, TopicPods, r.Text, r.Advice)
 	}
 	for _, f := range o.Hints {
-		c.add(Differs, All, "values", f.Text, f.Advice)
+		c.add(Differs, AllComponents, "values", f.Text, f.Advice)
 	}
 }
 
@@ -75,59 +75,60 @@ func hasReadyPod(d *appsv1.Deployment) bool {
 }
 
 // judgeProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
-func judgeProxy(c *Cluster, j *report.Job) {
-	j.Name, j.Needed = report.Proxy, true
+func judgeProxy(c *Cluster, j *report.ClusterComponent) {
+	j.Name, j.Needed = report.ComponentProxy, true
 	for _, o := range otherProxies(c) {
-		j.Serve(o.name)
+		j.AddProvider(o.name)
 	}
-	if c.BuiltInKubeProxy() {
-		j.Serve("kube-proxy")
+	if c.HasBuiltInKubeProxy() {
+		j.AddProvider("kube-proxy")
 	}
 	everywhere := len(j.ServedBy) > 0
 	kubeProxy, agent := map[string]bool{}, map[string]bool{} // by node
-	for _, p := range where(c.SystemPods, kube.PodReady) {
+	for _, p := range where(c.SystemPods, kube.IsPodReady) {
 		kubeProxy[p.Spec.NodeName] = kubeProxy[p.Spec.NodeName] || containerOf(&p.Spec, "kube-proxy") != nil
 	}
-	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsProxy(d) })
+	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsServeProxy(d) })
 	for _, p := range c.MinatoPods.podsOf(AgentName) {
-		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && kube.PodReady(p)
+		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && kube.IsPodReady(p)
 	}
 	sets := c.KubeProxies()
 	var bare []string
-	for _, n := range where(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && Ready(n) }) {
+	for _, n := range where(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
 		covers := func(d *appsv1.DaemonSet) bool { // its pods may be in another namespace
-			return !Stopped(d) && Fits(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
+			return !IsStopped(d) && SchedulesOnNode(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
 		old, own := kubeProxy[n.Name] || slices.ContainsFunc(sets, covers), agent[n.Name] || slices.ContainsFunc(agents,
 			covers)
 		if old {
-			j.Serve("kube-proxy")
+			j.AddProvider("kube-proxy")
 		}
 		if own {
-			j.Serve(AgentName)
+			j.AddProvider(AgentName)
 		}
 		if !old && !own {
 			bare = append(bare, n.Name)
 		}
 	}
 	if slices.Sort(j.ServedBy); len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
-		j.Fail("neither kube-proxy nor an agent is ready on "+Some(bare)+", so Services fail there, or route to stale "+
+		j.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(bare)+
+			", so Services fail there, or route to stale "+
 			"endpoints",
-			"`kubectl describe daemonset` says why; `"+Command("revert", []Component{Proxy},
+			"`kubectl describe daemonset` says why; `"+MigrateCommand("revert", []Component{Proxy},
 				nil)+"` starts a stopped kube-proxy")
 	}
 }
 
 // judgeDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
-func judgeDNS(c *Cluster, j *report.Job) {
-	j.Name, j.Needed = report.DNS, true
+func judgeDNS(c *Cluster, j *report.ClusterComponent) {
+	j.Name, j.Needed = report.ComponentDNS, true
 	services := c.DNSServices()
 	if len(services) == 0 && c.MinatoDNS() != nil && c.Distribution() != OpenShift {
-		j.Fail("kube-system has no DNS Service, so no pod gets queries",
+		j.AddOutage("kube-system has no DNS Service, so no pod gets queries",
 			"set dns.clusterIP in the chart's values to the clusterDNS of the kubelets")
 	}
 	if addr := strayClusterDNS(c); addr != "" && len(services) > 0 {
-		j.Fail("the kubelets send queries to "+addr+", but no Service has this address",
+		j.AddOutage("the kubelets send queries to "+addr+", but no Service has this address",
 			"create Service "+nameOf(services[0])+" again with this clusterIP, or correct the ConfigMap "+kubeletConfig)
 	}
 	for _, s := range services {
@@ -137,12 +138,12 @@ func judgeDNS(c *Cluster, j *report.Job) {
 				if slice.Labels[discoveryv1.LabelServiceName] == s.Name &&
 					(ptr.Deref(e.Conditions.Ready, true) || ptr.Deref(e.Conditions.Serving, false)) {
 					served = true
-					j.Serve(dnsProgram(c, e.TargetRef))
+					j.AddProvider(dnsProgram(c, e.TargetRef))
 				}
 			}
 		}
-		if !served && (c.Distribution() != GKE || c.MinatoGetsQueries()) { // Cloud DNS needs no pods
-			j.Fail("Service "+nameOf(s)+" has no ready endpoint, so DNS is down; it selects {"+
+		if !served && (c.Distribution() != GKE || c.MinatoServesDNS()) { // Cloud DNS needs no pods
+			j.AddOutage("Service "+nameOf(s)+" has no ready endpoint, so DNS is down; it selects {"+
 				labels.Set(s.Spec.Selector).String()+"}", dnsAdvice(c, s))
 		}
 	}
@@ -173,15 +174,15 @@ func strayClusterDNS(c *Cluster) string {
 }
 
 func dnsAdvice(c *Cluster, s *corev1.Service) string {
-	if c.MinatoGetsQueries() && c.missesMinato(s) != "" { // a switch would refuse to run
+	if c.MinatoServesDNS() && c.missesMinato(s) != "" { // a switch would refuse to run
 		return "give it the selector " + model.DNSSelector + " and the targetPort 53"
 	}
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {
 		return "the pods of minato-dns are ready; send the queries to them with `" +
-			Command("switch", []Component{DNS},
+			MigrateCommand("switch", []Component{DNS},
 				nil) + "`"
 	}
-	return "`kubectl -n kube-system describe deployments` says why; `" + Command("revert", []Component{DNS}, nil) +
+	return "`kubectl -n kube-system describe deployments` says why; `" + MigrateCommand("revert", []Component{DNS}, nil) +
 		"` starts a stopped CoreDNS"
 }
 
@@ -198,24 +199,24 @@ func dnsProgram(c *Cluster, target *corev1.ObjectReference) string {
 }
 
 // judgeBalancer needs a program only if there are pools and Services for them. Without pools, a cloud may do the job.
-func judgeBalancer(c *Cluster, j *report.Job) {
-	j.Name = report.LoadBalancer
+func judgeBalancer(c *Cluster, j *report.ClusterComponent) {
+	j.Name = report.ComponentLoadBalancer
 	j.Needed = c.hasPools() && len(balanced(c)) > 0
-	ready := func(d *appsv1.DaemonSet) bool { return !Stopped(d) && d.Status.NumberReady > 0 }
+	ready := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }
 	yields := slices.ContainsFunc(c.speakers(), c.yieldsTo)
 	if slices.ContainsFunc(c.speakers(), ready) {
-		j.Serve("MetalLB")
+		j.AddProvider("MetalLB")
 	}
-	if j.Needed && c.AgentsBalance() && slices.ContainsFunc(c.Agents(), ready) &&
-		(!yields || len(where(c.Nodes, TakenOver)) > 0) {
-		j.Serve(AgentName)
+	if j.Needed && c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), ready) &&
+		(!yields || len(where(c.Nodes, IsNodeTakenOver)) > 0) {
+		j.AddProvider(AgentName)
 	}
-	if j.Needed && len(j.ServedBy) == 0 && (len(c.speakers()) > 0 || c.AgentsBalance()) {
-		j.Fail("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
+	if j.Needed && len(j.ServedBy) == 0 && (len(c.speakers()) > 0 || c.AgentsServeLoadBalancers()) {
+		j.AddOutage("neither a speaker of MetalLB nor an agent announces the addresses of the pools",
 			"`kubectl describe daemonset` says why. The agents leave the addresses alone while MetalLB has pods")
 	}
 	if all := c.own(controllerName); j.Needed && !yields && len(all) > 0 && !slices.ContainsFunc(all, hasReadyPod) {
-		j.Fail("no pod of "+controllerName+" is ready, so new Services get no address",
+		j.AddOutage("no pod of "+controllerName+" is ready, so new Services get no address",
 			"`kubectl describe deployment` says why")
 	}
 }
@@ -224,13 +225,13 @@ func judgeBalancer(c *Cluster, j *report.Job) {
 func balanced(c *Cluster) []*corev1.Service {
 	balancing := model.LoadBalancing{Class: c.balancerSetting("load-balancer-class")}
 	return where(c.Services, func(o *corev1.Service) bool {
-		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.Service(o).Service)
+		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.ConvertService(o).Service)
 	})
 }
 
 // withoutPool warns of Services that wait for a pool. That is no outage, because a new installation has none either.
 func withoutPool(c *Cluster) []report.Fault {
-	if c.hasPools() || !c.AgentsBalance() || c.InCloud() || !c.knowsAll() {
+	if c.hasPools() || !c.AgentsServeLoadBalancers() || c.MayUseCloudLB() || !c.knowsAll() {
 		return nil
 	}
 	var waiting []string
@@ -246,17 +247,19 @@ func withoutPool(c *Cluster) []report.Fault {
 	if runsServiceLB(c) {
 		advice = "use their NodePorts, or replace ServiceLB with a pool; see docs/migrate/k3s.md"
 	}
-	return []report.Fault{{Text: "there is no address pool, so these load balancers have no address: " + Some(waiting),
-		Advice: advice}}
+	return []report.Fault{{
+		Text:   "there is no address pool, so these load balancers have no address: " + AbbreviateList(waiting),
+		Advice: advice,
+	}}
 }
 
 // podNetworkRoutes reports whether Calico or kube-router is set up to advertise load balancer addresses.
 func podNetworkRoutes(c *Cluster) bool {
-	return slices.ContainsFunc(c.Custom[calicoBGP], func(o unstructured.Unstructured) bool {
+	return slices.ContainsFunc(c.CustomObjects[calicoBGP], func(o unstructured.Unstructured) bool {
 		ranges, _, _ := unstructured.NestedSlice(o.Object, "spec", "serviceLoadBalancerIPs")
 		return len(ranges) > 0
 	}) || slices.ContainsFunc(c.running("kube-router"), func(d *appsv1.DaemonSet) bool {
-		on, _ := Flag(containerOf(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
+		on, _ := ContainerFlag(containerOf(&d.Spec.Template.Spec, "kube-router"), "advertise-loadbalancer-ip")
 		return on == "true"
 	})
 }

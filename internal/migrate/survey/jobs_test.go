@@ -22,7 +22,7 @@ func TestWhoServesEachJob(t *testing.T) {
 		return strings.Replace(agents(config), "spec: {template:",
 			"status: {desiredNumberScheduled: 1, updatedNumberScheduled: 1, numberReady: 1}, spec: {template:", 1)
 	}
-	switched := []string{"hostNetwork: true", "hostNetwork: true\n      nodeName: " + survey.Parked}
+	switched := []string{"hostNetwork: true", "hostNetwork: true\n      nodeName: " + survey.StoppedNodeName}
 	refused := object("v1", "Event", "kube-system", "e", "reason: FailedCreate, message: violates PodSecurity")
 	class := object("networking.k8s.io/v1", "IngressClass", "", "minato", "spec: {controller: minato.io/ingress}")
 	ingress := class + object("networking.k8s.io/v1", "Ingress", "shop", "web", "spec: {ingressClassName: minato}")
@@ -36,7 +36,7 @@ func TestWhoServesEachJob(t *testing.T) {
 	serving := proxies("Deployment", "readyReplicas: 1")
 	const unreached = "proxy[kube-proxy] dns[CoreDNS] loadbalancer[] ingress[minato-ingress]!"
 	// balanced has a Service with an address, its pool and a peer, and no MetalLB.
-	_, balanced, _ := strings.Cut(surveytest.MetalLB, "caBundle: abcd}}}}}")
+	_, balanced, _ := strings.Cut(surveytest.MetalLBManifests, "caBundle: abcd}}}}}")
 	const balancers = "components: loadbalancer"
 	clusterDNS := func(addr string) string {
 		return object("v1", "ConfigMap", "kube-system", "kubelet-config", "data: {kubelet: 'clusterDNS: ["+addr+"]'}") +
@@ -77,7 +77,7 @@ func TestWhoServesEachJob(t *testing.T) {
 		"minato answers": {replace: []string{"{a: b}", "{app.kubernetes.io/name: minato-dns}"},
 			want: "proxy[kube-proxy] dns[minato-dns] loadbalancer[] ingress[]"},
 
-		"MetalLB": {more: surveytest.MetalLB + ready(balancers),
+		"MetalLB": {more: surveytest.MetalLBManifests + ready(balancers),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[MetalLB] ingress[]"},
 		"the agents announce": {more: balanced + ready(balancers),
 			want: "proxy[kube-proxy] dns[CoreDNS] loadbalancer[minato-agent] ingress[]"},
@@ -121,7 +121,7 @@ func TestWhoServesEachJob(t *testing.T) {
 	} {
 		r := check(t, strings.NewReplacer(c.replace...).Replace(kubeadmCluster(t)+c.more))
 		var got []string
-		for _, j := range r.Jobs {
+		for _, j := range r.Components {
 			got = append(got, fmt.Sprintf("%s%v%s", j.Name, j.ServedBy, strings.Repeat("!", len(j.Outages))))
 		}
 		failing := strings.Contains(c.want, "!")
@@ -155,12 +155,13 @@ func TestTheCheckNamesTheValuesThatAreNeeded(t *testing.T) {
 
 func TestAnAccountThatReadsTooLittleReportsNoOutage(t *testing.T) {
 	for _, restricted := range []bool{false, true} {
-		api, custom := surveytest.Fake(t, strings.Replace(kubeadmCluster(t), "ready: true", "ready: false", 1))
+		api, custom := surveytest.NewFakeClients(t, strings.Replace(kubeadmCluster(t), "ready: true", "ready: false", 1))
 		api.PrependReactor("list", "ingresses", func(a clienttesting.Action) (bool, runtime.Object, error) {
 			return restricted, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("no right"))
 		})
-		o, err := survey.Overview(t.Context(), kube.WithCustom(api, custom))
-		if outages := o.Job(report.DNS).Outages; apierrors.IsForbidden(err) != restricted || len(outages) > 0 == restricted {
+		o, err := survey.ReadOverview(t.Context(), kube.WithDynamicClient(api, custom))
+		if outages := o.Component(report.ComponentDNS).Outages; apierrors.IsForbidden(err) != restricted ||
+			len(outages) > 0 == restricted {
 			t.Errorf("restricted: %t; got the outages %v, and the error %v", restricted, outages, err)
 		}
 	}
@@ -171,9 +172,10 @@ func TestLoadBalancersWithoutAPoolAreAWarning(t *testing.T) {
 	balancers, cloud := agents("components: loadbalancer"), object("v1", "Node", "", "n2", "spec: {providerID: 'aws:a'}")
 	for more, want := range map[string]bool{
 		pending: false, balancers: false, balancers + pending: true,
-		balancers + pending + surveytest.MetalLB: false, balancers + pending + cloud: false,
+		balancers + pending + surveytest.MetalLBManifests: false, balancers + pending + cloud: false,
 	} {
-		o, err := survey.Overview(t.Context(), kube.WithCustom(surveytest.Fake(t, kubeadmCluster(t)+more)))
+		o, err := survey.ReadOverview(t.Context(),
+			kube.WithDynamicClient(surveytest.NewFakeClients(t, kubeadmCluster(t)+more)))
 		if err != nil || strings.Contains(fmt.Sprint(o.Warnings), "no address: shop/new") != want {
 			t.Errorf("got the warnings %v and the error %v for%s", o.Warnings, err, more)
 		}

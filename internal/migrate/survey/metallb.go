@@ -30,7 +30,7 @@ func speakerOf(d *appsv1.DaemonSet) *corev1.Container {
 // speakerSetting returns a flag of MetalLB's speaker, or else the variable that is its default. Each may be "".
 func speakerSetting(d *appsv1.DaemonSet, flag, variable string) string {
 	speaker := speakerOf(d)
-	value, _ := Flag(speaker, flag)
+	value, _ := ContainerFlag(speaker, flag)
 	for _, v := range speaker.Env {
 		if v.Name == variable {
 			value = cmp.Or(value, v.Value)
@@ -59,28 +59,29 @@ func (c *Cluster) frrDaemons() []*appsv1.DaemonSet {
 	})
 }
 
-// MetalLB returns the workloads of the MetalLB in the namespace of the pools, also stopped ones: its speakers with
-// frr-k8s, and its controller.
-func (c *Cluster) MetalLB() (sets []*appsv1.DaemonSet, controllers []*appsv1.Deployment) {
+// MetalLBWorkloads returns the workloads of the MetalLB in the namespace of the pools, also stopped ones: its speakers
+// with frr-k8s, and its controller.
+func (c *Cluster) MetalLBWorkloads() (sets []*appsv1.DaemonSet, controllers []*appsv1.Deployment) {
 	return append(c.ownSpeakers(), c.frrDaemons()...), where(c.Deployments, func(d *appsv1.Deployment) bool {
-		return d.Namespace == c.PoolNamespace() && source.HasRivalLabel(d.Spec.Template.Labels)
+		return d.Namespace == c.PoolNamespace() && source.HasMetalLBLabel(d.Spec.Template.Labels)
 	})
 }
 
-// AgentsBalance reports whether the agents are set up to serve load balancers now.
-func (c *Cluster) AgentsBalance() bool {
+// AgentsServeLoadBalancers reports whether the agents are set up to serve load balancers now.
+func (c *Cluster) AgentsServeLoadBalancers() bool {
 	return slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
-		jobs, overridden := Flag(&corev1.Container{Command: d.Spec.Template.Spec.Containers[0].Command}, "components")
-		return !Stopped(d) && slices.Contains(c.Components(d), LoadBalancer) &&
+		jobs, overridden := ContainerFlag(&corev1.Container{Command: d.Spec.Template.Spec.Containers[0].Command},
+			"components")
+		return !IsStopped(d) && slices.Contains(c.AgentComponents(d), LoadBalancer) &&
 			(!overridden || strings.Contains(jobs, string(LoadBalancer)))
 	})
 }
 
-// TakenOver reports whether a move has given the BGP sessions of a node to minato.
-func TakenOver(n *corev1.Node) bool { return n.Labels[model.BGPNodeLabel] == "true" }
+// IsNodeTakenOver reports whether a move has given the BGP sessions of a node to minato.
+func IsNodeTakenOver(n *corev1.Node) bool { return n.Labels[model.BGPNodeLabel] == "true" }
 
-// Fits reports whether a DaemonSet of MetalLB has a pod for a node, unless a move keeps it off.
-func Fits(d *appsv1.DaemonSet, n *corev1.Node) bool {
+// SchedulesOnNode reports whether a DaemonSet of MetalLB has a pod for a node, unless a move keeps it off.
+func SchedulesOnNode(d *appsv1.DaemonSet, n *corev1.Node) bool {
 	pod, node := &corev1.Pod{Spec: d.Spec.Template.Spec}, *n
 	node.Labels = maps.Clone(n.Labels)
 	delete(node.Labels, model.BGPNodeLabel)

@@ -18,7 +18,7 @@ const frrExtras = "bgpextras"
 
 // checkBalancerSwitch reports what the switch from a running MetalLB changes.
 func checkBalancerSwitch(c *checker) {
-	speakers := slices.DeleteFunc(c.ownSpeakers(), Stopped)
+	speakers := slices.DeleteFunc(c.ownSpeakers(), IsStopped)
 	if len(speakers) == 0 {
 		return
 	}
@@ -26,10 +26,10 @@ func checkBalancerSwitch(c *checker) {
 		checkSpeaker(c, d)
 	}
 	checkFRRConfigurations(c)
-	if c.Balancing == nil || c.Balancing.LoadBalancing == nil {
+	if c.LoadBalancers == nil || c.LoadBalancers.LoadBalancing == nil {
 		return
 	}
-	l := c.Balancing.LoadBalancing
+	l := c.LoadBalancers.LoadBalancing
 	for _, n := range l.Notes {
 		switch n.Reason {
 		case model.InvalidConfig:
@@ -38,11 +38,12 @@ func checkBalancerSwitch(c *checker) {
 			c.add(Differs, LoadBalancer, "config", n.String(), "")
 		}
 	}
-	plan := announce.New(c.Balancing)
+	plan := announce.New(c.LoadBalancers)
 	addresses := plan.Announcements()
 	var lost []string
 	for _, a := range addresses {
-		if a.Why == announce.NoPool && c.Balancing.Service(a.Services[0]).LoadBalancer.Author == model.ByMetalLB {
+		if a.Reason == announce.NoPool &&
+			c.LoadBalancers.Service(a.Services[0]).LoadBalancer.StatusAuthor == model.AuthorMetalLB {
 			lost = append(lost, describe(a))
 		}
 	}
@@ -50,7 +51,7 @@ func checkBalancerSwitch(c *checker) {
 		"create an IPAddressPool and an advertisement for them")
 	speaks := map[string]bool{}
 	for _, n := range c.Nodes {
-		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return Fits(d, &n) })
+		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
 	}
 	compareWithMetalLB(c, speakers[0], plan, speaks)
 	if len(l.Peers) > 0 {
@@ -86,7 +87,7 @@ func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
 // checkFRRConfigurations finds those that no speaker has written. frr-k8s stops with the speakers.
 func checkFRRConfigurations(c *checker) {
 	var own []string
-	for _, o := range c.Custom[frrConfigurations] {
+	for _, o := range c.CustomObjects[frrConfigurations] {
 		node, _, _ := unstructured.NestedString(o.Object, "spec", "nodeSelector", "matchLabels", corev1.LabelHostname)
 		if node == "" || !strings.HasPrefix(o.GetName(), "metallb-") {
 			own = append(own, nameOf(&o))
@@ -94,16 +95,16 @@ func checkFRRConfigurations(c *checker) {
 	}
 	if len(own) > 0 && len(c.frrDaemons()) > 0 {
 		c.add(Blocks, LoadBalancer, "frr", "frr-k8s stops with MetalLB, so the sessions and routes of these "+
-			"FRRConfigurations would be lost: "+Some(own), "do without them and delete them, or keep MetalLB")
+			"FRRConfigurations would be lost: "+AbbreviateList(own), "do without them and delete them, or keep MetalLB")
 	}
 }
 
 func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool) {
-	l := c.Balancing.LoadBalancing
+	l := c.LoadBalancers.LoadBalancing
 	var internal, restarting, added []string
 	for _, p := range l.Peers {
-		unset := func(ad model.BGPAdvertisement) bool { return ad.For(p.Name) && ad.LocalPref == 0 }
-		if p.Session.Internal() &&
+		unset := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
+		if p.Session.IsIBGP() &&
 			slices.ContainsFunc(l.Pools, func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, unset) }) {
 			internal = append(internal, p.Name)
 		}
@@ -112,13 +113,14 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool
 		}
 	}
 	for _, n := range c.Nodes {
-		if NeedsProxy(&n) && len(announce.PeersOf(c.Balancing, n.Name)) > 0 && !speaks[n.Name] {
+		if NeedsProxy(&n) && len(announce.NodeBGPPeers(c.LoadBalancers, n.Name)) > 0 && !speaks[n.Name] {
 			added = append(added, n.Name)
 		}
 	}
 	if len(internal) > 0 && bgpMode(speakers[0]) == nativeMode {
 		c.add(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
-			"0, and minato 100, to the iBGP peers "+Some(internal)+". During the migration, they prefer the nodes that have "+
+			"0, and minato 100, to the iBGP peers "+AbbreviateList(internal)+
+			". During the migration, they prefer the nodes that have "+
 			"been migrated",
 			"set localPref in the BGPAdvertisements first")
 	}
@@ -143,7 +145,7 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 		if paths == 1 {
 			single = append(single, describe(a))
 		}
-		if a.Layer2() {
+		if a.UsesLayer2() {
 			layer2 = append(layer2, describe(a))
 		}
 	}
@@ -157,10 +159,10 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 	case len(layer2) == 0:
 	case slices.ContainsFunc(speakers, lacksMemberlist):
 		c.add(Blocks, LoadBalancer, "layer2", "MetalLB runs without memberlist, so it would not notice that a speaker has "+
-			"left, and these addresses could stay unannounced: "+Some(layer2), "turn memberlist on in MetalLB")
+			"left, and these addresses could stay unannounced: "+AbbreviateList(layer2), "turn memberlist on in MetalLB")
 	default:
 		c.add(Differs, LoadBalancer, "layer2", "these layer 2 addresses stay announced, but can move to another node during "+
-			"the migration, which breaks open connections: "+Some(layer2), "")
+			"the migration, which breaks open connections: "+AbbreviateList(layer2), "")
 	}
 }
 

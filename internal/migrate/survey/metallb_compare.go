@@ -22,7 +22,7 @@ func releaseOf(d *appsv1.DaemonSet) string {
 	image, _, _ := strings.Cut(speakerOf(d).Image, "@")
 	_, tag, _ := strings.Cut(path.Base(image), ":")
 	for _, release := range []string{tag, d.Labels["app.kubernetes.io/version"]} {
-		if version.Older(release, "1.0") {
+		if version.IsOlder(release, "1.0") {
 			return release
 		}
 	}
@@ -33,13 +33,13 @@ func releaseOf(d *appsv1.DaemonSet) string {
 // be an old one.
 func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 	release, l := releaseOf(d), *s.LoadBalancing
-	if bgpMode(d) != nativeMode && (release == "" || version.Older(release, "0.15")) {
+	if bgpMode(d) != nativeMode && (release == "" || version.IsOlder(release, "0.15")) {
 		l.Peers = slices.Clone(l.Peers)
 		for i := range l.Peers {
-			l.Peers[i].Session.DualStack = l.Peers[i].Session.DualStack || !l.Peers[i].OneFamily
+			l.Peers[i].Session.DualStack = l.Peers[i].Session.DualStack || !l.Peers[i].DisableMP
 		}
 	}
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&l)
 		for n := range s.Nodes() {
 			if n.NoLoadBalancers && ignoresExclusion(d) {
@@ -53,7 +53,7 @@ func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 
 // ignoresExclusion reports whether a speaker announces from nodes that are excluded from load balancers.
 func ignoresExclusion(d *appsv1.DaemonSet) bool {
-	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.Older(releaseOf(d), "0.14")
+	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.IsOlder(releaseOf(d), "0.14")
 }
 
 // peerRoute is a route as a peer has it, from whichever node.
@@ -99,7 +99,7 @@ func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce
 	c := comparison{all, after, slices.Sorted(maps.Keys(speaks)), map[[2]string][]string{}}
 	c.compareAddresses()
 	speaking := slices.DeleteFunc(slices.Clone(c.nodes), func(node string) bool { return !speaks[node] })
-	for _, before := range announce.New(asSpeakerReads(c.Balancing, speaker)).Announcements() {
+	for _, before := range announce.New(asSpeakerReads(c.LoadBalancers, speaker)).Announcements() {
 		c.compareAnnouncement(before, speaking, cmp.Or(releaseOf(speaker), "of an unknown release"))
 	}
 	if len(c.findings) == 0 {
@@ -113,14 +113,14 @@ func compareWithMetalLB(all *checker, speaker *appsv1.DaemonSet, after *announce
 }
 
 func (c comparison) compareAddresses() {
-	plan := ipam.Allocate(c.Balancing, nil)
+	plan := ipam.Allocate(c.LoadBalancers, nil)
 	if plan == nil {
 		return
 	}
 	for _, d := range plan.Decisions {
-		for _, had := range d.Had {
-			if a := c.after.Of(had); !slices.Contains(d.Addrs, had) && a != nil && a.Why != announce.NoPool {
-				c.lose(had.String()+" ("+d.Service.String()+": "+d.Dropped+")", "these Services would lose an address: %s",
+		for _, had := range d.PreviousAddrs {
+			if a := c.after.Lookup(had); !slices.Contains(d.Addrs, had) && a != nil && a.Reason != announce.NoPool {
+				c.lose(had.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")", "these Services would lose an address: %s",
 					"change the Service or its pool, so that the address fits both")
 			}
 		}
@@ -128,7 +128,7 @@ func (c comparison) compareAddresses() {
 }
 
 func (c comparison) compareAnnouncement(before *announce.Announcement, speaking []string, release string) {
-	after := c.after.Of(before.Addr)
+	after := c.after.Lookup(before.Addr)
 	if before.Node != "" && after.Node == "" {
 		c.lose(describe(before), "no node would announce these addresses on the LAN any more: %s", c.howToUnexclude())
 	}
@@ -137,13 +137,13 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
 	}) {
 		name := r.prefix.String() + " to peer " + r.peer
-		carries := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.Carries(before.Addr.Is6()) }
+		carries := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6()) }
 		switch {
 		case kept[r]:
 		case planned[r]:
 			c.lose(name, "minato would advertise longer prefixes for these routes, which reach beyond their pool: %s",
 				"make sure that the routers accept them, and switch with --force")
-		case !slices.ContainsFunc(c.Balancing.LoadBalancing.Peers, carries):
+		case !slices.ContainsFunc(c.LoadBalancers.LoadBalancing.Peers, carries):
 			c.lose(name, "MetalLB "+release+" sends these routes over a session of the other IP family, and minato "+
 				"would not: %s", "set dualStackAddressFamily in these BGPPeers, which needs the CRDs of MetalLB v0.15 or of "+
 				"minato; if the routers do not use these routes, set disableMP")
@@ -158,24 +158,24 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 func (c comparison) compareStatuses() {
 	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
 	for _, kind := range []string{layer2Statuses, bgpStatuses} {
-		for _, o := range c.Custom[kind] {
+		for _, o := range c.CustomObjects[kind] {
 			field := func(name string) string {
 				text, _, _ := unstructured.NestedString(o.Object, "status", name)
 				return text
 			}
-			s := c.Balancing.Service(model.ServiceName{Namespace: field("serviceNamespace"), Name: field("serviceName")})
+			s := c.LoadBalancers.Service(model.ServiceName{Namespace: field("serviceNamespace"), Name: field("serviceName")})
 			if s == nil || o.GetNamespace() != c.PoolNamespace() {
 				continue
 			}
 			peers, _, _ := unstructured.NestedStringSlice(o.Object, "status", "peers")
-			for _, p := range c.Balancing.LoadBalancing.Peers { // the status also names those of the other IP family
-				if !slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return p.Session.Carries(a.Is6()) }) {
+			for _, p := range c.LoadBalancers.LoadBalancing.Peers { // the status also names those of the other IP family
+				if !slices.ContainsFunc(s.LoadBalancerAddrs, func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }) {
 					peers = slices.DeleteFunc(peers, func(name string) bool { return name == p.Name })
 				}
 			}
 			onLAN, idle := false, true
 			for _, addr := range s.LoadBalancerAddrs {
-				if a := c.after.Of(addr); a != nil && a.Why != announce.NoEndpoint && a.Why != announce.NoPool {
+				if a := c.after.Lookup(addr); a != nil && a.Reason != announce.NoEndpoint && a.Reason != announce.NoPool {
 					onLAN, idle = onLAN || a.Node != "", false
 					for _, r := range a.Routes(field("node")) {
 						peers = slices.DeleteFunc(peers, func(p string) bool { return p == r.Peer })

@@ -85,9 +85,9 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 				"peer-address: 192.0.2.1}], address-pools: [{name: a, protocol: bgp, addresses: [198.51.100.0/24]}]}'}")},
 		"FRR's extras":       {replace: []string{"native", "frr"}, more: extras, want: "blocks frr, " + ecmp},
 		"extras without FRR": {more: extras, want: ecmp},
-		"frr-k8s":            {replace: []string{"native", "frr-k8s"}, more: surveytest.FRRK8s, want: ecmp},
-		"frr-k8s of its own": {more: surveytest.FRRK8s + own, want: ecmp},
-		"an FRRConfiguration": {replace: []string{"native", "frr-k8s"}, more: surveytest.FRRK8s + own,
+		"frr-k8s":            {replace: []string{"native", "frr-k8s"}, more: surveytest.FRRK8sManifests, want: ecmp},
+		"frr-k8s of its own": {more: surveytest.FRRK8sManifests + own, want: ecmp},
+		"an FRRConfiguration": {replace: []string{"native", "frr-k8s"}, more: surveytest.FRRK8sManifests + own,
 			want: "blocks frr, " + ecmp, words: "lost: metallb-system/uplink"},
 		"a node without a speaker": {want: "differs nodes, " + ecmp, words: "BGP sessions: n3",
 			more: object("v1", "Node", "", "n3", "spec: {taints: [{key: gpu, effect: NoSchedule}]}")},
@@ -99,14 +99,14 @@ func TestFindingsAboutTheSwitchFromMetalLB(t *testing.T) {
 		"another class": {replace: []string{"{name: speaker, env", "{name: speaker, args: [--lb-class=lan], env"},
 			more: agents(""), want: "blocks metallb, " + ecmp},
 		"stopped": {replace: []string{"containers: [{name: sp",
-			"nodeName: " + survey.Parked + "\n      containers: [{name: sp"},
+			"nodeName: " + survey.StoppedNodeName + "\n      containers: [{name: sp"},
 			want: "blocks unserved", words: "MetalLB is stopped"},
 	} {
 		r := check(t, strings.NewReplacer(c.first...).Replace(kubeadmCluster(t))+second+
-			strings.NewReplacer(c.replace...).Replace(surveytest.MetalLB)+c.more)
+			strings.NewReplacer(c.replace...).Replace(surveytest.MetalLBManifests)+c.more)
 		var got []string
 		for _, f := range r.Findings {
-			if f.Level != survey.Note && (f.Component == survey.LoadBalancer || f.Component == survey.All) {
+			if f.Level != survey.Note && (f.Component == survey.LoadBalancer || f.Component == survey.AllComponents) {
 				got = append(got, fmt.Sprint(f.Level, " ", f.Topic))
 			}
 		}

@@ -13,14 +13,14 @@ import (
 // TopicUnfinished is the topic of findings about a move that is under way, or was interrupted.
 const TopicUnfinished = "unfinished"
 
-// OtherJobs returns the components, apart from the proxy, on which the cluster depends in the agents.
-func (c *Cluster) OtherJobs(agents *appsv1.DaemonSet) []Component {
-	return slices.DeleteFunc(c.Components(agents), func(job Component) bool {
+// NonProxyComponents returns the components, apart from the proxy, on which the cluster depends in the agents.
+func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
+	return slices.DeleteFunc(c.AgentComponents(agents), func(job Component) bool {
 		switch job {
 		case DNS:
 			return !slices.ContainsFunc(c.DNSServices(), SelectsAgents)
 		case LoadBalancer:
-			return c.knowsAll() && len(where(c.Nodes, TakenOver)) == 0 &&
+			return c.knowsAll() && len(where(c.Nodes, IsNodeTakenOver)) == 0 &&
 				(!c.hasPools() || slices.ContainsFunc(c.speakers(), c.yieldsTo))
 		case Ingress:
 			return c.knowsAll() && len(c.Ingresses) == 0
@@ -29,19 +29,20 @@ func (c *Cluster) OtherJobs(agents *appsv1.DaemonSet) []Component {
 	})
 }
 
-func (c *Cluster) knowsAll() bool { return len(c.Unread) == 0 }
+func (c *Cluster) knowsAll() bool { return len(c.ReadErrors) == 0 }
 
-// AgentsProxy reports whether the agents are set up to forward Services now.
-func (c *Cluster) AgentsProxy(agents *appsv1.DaemonSet) bool {
-	_, overridden := Flag(&corev1.Container{Command: agents.Spec.Template.Spec.Containers[0].Command}, "components")
-	return !Stopped(agents) && !overridden && slices.Contains(c.Components(agents), Proxy)
+// AgentsServeProxy reports whether the agents are set up to forward Services now.
+func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
+	_, overridden := ContainerFlag(&corev1.Container{Command: agents.Spec.Template.Spec.Containers[0].Command},
+		"components")
+	return !IsStopped(agents) && !overridden && slices.Contains(c.AgentComponents(agents), Proxy)
 }
 
 func checkMinato(c *checker) {
 	agents := c.Agents()
 	for _, d := range agents {
-		for _, job := range c.Components(d) {
-			if job == Proxy && (c.AgentsProxy(d) || Stopped(d)) || slices.Contains(c.OtherJobs(d), job) {
+		for _, job := range c.AgentComponents(d) {
+			if job == Proxy && (c.AgentsServeProxy(d) || IsStopped(d)) || slices.Contains(c.NonProxyComponents(d), job) {
 				c.program(job, AgentName, "DaemonSet "+nameOf(d), daemonSetState(d))
 			}
 		}
@@ -52,7 +53,7 @@ func checkMinato(c *checker) {
 	}
 	if d := c.MinatoDNS(); d != nil {
 		state := deploymentState(d)
-		if !c.MinatoGetsQueries() {
+		if !c.MinatoServesDNS() {
 			state += ", gets no queries"
 		}
 		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)
@@ -71,9 +72,9 @@ func JournalKey(component Component, class string) string {
 	return strings.TrimSuffix(string(component)+"."+class, ".")
 }
 
-// Command returns the command line of a move.
-func Command(direction string, components []Component, classes []string) string {
-	command := "minato migrate cluster --" + direction + " " + Join(components, ",")
+// MigrateCommand returns the command line of a move.
+func MigrateCommand(direction string, components []Component, classes []string) string {
+	command := "minato migrate cluster --" + direction + " " + JoinComponents(components, ",")
 	if len(classes) > 0 {
 		command += " --class " + strings.Join(classes, ",")
 	}
@@ -82,7 +83,7 @@ func Command(direction string, components []Component, classes []string) string 
 
 // unfinished returns the command that continues an interrupted move of a component, or "".
 func (m ConfigMaps) unfinished(component Component) string {
-	journal := m.Data(System, Journal)
+	journal := m.Data(SystemNamespace, JournalName)
 	for _, key := range slices.Sorted(maps.Keys(journal)) {
 		entry := struct {
 			Direction  string      `json:"direction"`
@@ -90,7 +91,7 @@ func (m ConfigMaps) unfinished(component Component) string {
 			Classes    []string    `json:"classes"`
 		}{Components: []Component{component}}
 		if of, _, _ := strings.Cut(key, "."); of == string(component) && json.Unmarshal([]byte(journal[key]), &entry) == nil {
-			return Command(entry.Direction, entry.Components, entry.Classes)
+			return MigrateCommand(entry.Direction, entry.Components, entry.Classes)
 		}
 	}
 	return ""
@@ -99,7 +100,7 @@ func (m ConfigMaps) unfinished(component Component) string {
 // next returns the command that takes the cluster a step further.
 func (c *checker) next(g *guide) string {
 	var open []Component
-	if AnyRuns(c.KubeProxies()) || g.switches(Proxy) {
+	if AnyRunning(c.KubeProxies()) || g.switches(Proxy) {
 		open = append(open, Proxy)
 	}
 	if c.dnsIsOpen() {
@@ -127,5 +128,5 @@ func (c *checker) next(g *guide) string {
 	case len(open) == 0:
 		return ""
 	}
-	return "minato migrate cluster --switch " + Join(open, ",")
+	return "minato migrate cluster --switch " + JoinComponents(open, ",")
 }

@@ -18,10 +18,10 @@ func checkNodes(c *checker) {
 			continue
 		}
 		kernel := n.Status.NodeInfo.KernelVersion
-		if version.Older(kernel, version.MinimumKernel) {
+		if version.IsOlder(kernel, version.MinimumKernel) {
 			old = append(old, n.Name+" ("+kernel+")")
 		}
-		if !Ready(&n) {
+		if !IsNodeReady(&n) {
 			down = append(down, n.Name)
 		}
 	}
@@ -38,7 +38,8 @@ func checkFirewall(c *checker) {
 	if len(c.report.Values.Agent.Components) == 0 {
 		return
 	}
-	c.add(Note, All, "firewall", "firewalls cannot be seen from here. Agents send heartbeats to UDP port 10262 of the "+
-		"other nodes; the proxy and DNS need no other new port",
+	c.add(Note, AllComponents, "firewall",
+		"firewalls cannot be seen from here. Agents send heartbeats to UDP port 10262 of the "+
+			"other nodes; the proxy and DNS need no other new port",
 		"open it between the nodes, or a dead node is avoided only when it becomes NotReady")
 }

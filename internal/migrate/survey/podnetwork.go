@@ -28,10 +28,11 @@ func checkOtherProxies(c *checker) {
 	if len(others) == 0 {
 		return
 	}
-	c.add(Note, All, "needs-proxy", "alongside "+others[0].name+", minato serves DNS, Ingresses and Gateways. TCPRoutes, "+
-		"UDPRoutes, `minato flows` and the fast failover of Services need its own proxy", "see docs/migrate/cilium.md")
+	c.add(Note, AllComponents, "needs-proxy",
+		"alongside "+others[0].name+", minato serves DNS, Ingresses and Gateways. TCPRoutes, "+
+			"UDPRoutes, `minato flows` and the fast failover of Services need its own proxy", "see docs/migrate/cilium.md")
 	var routes []string
-	for _, o := range slices.Concat(c.Custom[tcpRoutes], c.Custom[udpRoutes]) {
+	for _, o := range slices.Concat(c.CustomObjects[tcpRoutes], c.CustomObjects[udpRoutes]) {
 		routes = append(routes, o.GetKind()+" "+nameOf(&o))
 	}
 	c.addFor(routes, Differs, Ingress, "needs-proxy", "without its proxy, minato cannot serve %s",
@@ -52,12 +53,12 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 		}
 	}
 	for _, d := range c.running("calico-node") {
-		if setting := c.Custom.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
+		if setting := c.CustomObjects.calicoBPF(containerOf(&d.Spec.Template.Spec, "calico-node")); setting != "" {
 			replaces("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
 	for _, d := range c.running("kube-router") {
-		if on, _ := Flag(containerOf(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
+		if on, _ := ContainerFlag(containerOf(&d.Spec.Template.Spec, "kube-router"), "run-service-proxy"); on != "false" {
 			replaces("kube-router", d, "--run-service-proxy")
 		}
 	}
@@ -81,7 +82,7 @@ func otherProxies(c *Cluster) (all []otherProxy) {
 }
 
 // calicoBPF returns the setting that turns on Calico's eBPF mode, or "".
-func (all Custom) calicoBPF(node *corev1.Container) string {
+func (all CustomObjects) calicoBPF(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_BPFENABLED") && strings.EqualFold(v.Value, "true") {
 			return v.Name
@@ -104,7 +105,7 @@ func (all Custom) calicoBPF(node *corev1.Container) string {
 func checkFelix(c *checker) {
 	for _, d := range c.running("calico-node") {
 		node := containerOf(&d.Spec.Template.Spec, "calico-node")
-		if strings.EqualFold(c.Custom.felixMode(node), "Auto") && c.Custom.calicoBPF(node) == "" {
+		if strings.EqualFold(c.CustomObjects.felixMode(node), "Auto") && c.CustomObjects.calicoBPF(node) == "" {
 			c.add(Differs, Proxy, "calico-nftables", "Calico's nftablesMode is Auto, the default since 3.32. "+
 				"So Felix restarts with iptables when the table of kube-proxy is gone",
 				"before the switch, set nftablesMode: Enabled in the FelixConfiguration default, "+
@@ -114,7 +115,7 @@ func checkFelix(c *checker) {
 }
 
 // felixMode returns Felix's setting nftablesMode. An image of unknown version counts as a new one.
-func (all Custom) felixMode(node *corev1.Container) string {
+func (all CustomObjects) felixMode(node *corev1.Container) string {
 	for _, v := range node.Env {
 		if strings.EqualFold(v.Name, "FELIX_NFTABLESMODE") {
 			return v.Value

@@ -25,7 +25,7 @@ func (all Pods) podsOf(workload string) []*corev1.Pod {
 }
 
 // stuck leaves out the pods that remain after an eviction or the shutdown of a node, since others have replaced them.
-func stuck(p *corev1.Pod) bool { return !kube.PodEnded(p) && kube.TroubleOf(p).Stuck }
+func stuck(p *corev1.Pod) bool { return !kube.IsPodFinished(p) && kube.DiagnosePod(p).Stuck }
 
 func runs(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !stuck(p) }
 
@@ -34,31 +34,33 @@ func checkPods(c *checker, component Component) {
 	pods := c.MinatoPods.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, LoadBalancer: controllerName,
 		Ingress: ingressName}[component])
 	if i := slices.IndexFunc(pods, stuck); i >= 0 {
-		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+kube.TroubleOf(pods[i]).Text,
+		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
 			`correct the image or the settings; see docs/operate/troubleshooting.md`)
 	}
 }
 
-// Down reports whether the workload AgentName or DNSName is not installed, or has no pod that runs because its pods
-// cannot start.
-func (c *Cluster) Down(workload string) bool {
+// IsWorkloadDown reports whether the workload AgentName or DNSName is not installed, or has no pod that runs because
+// its pods cannot start.
+func (c *Cluster) IsWorkloadDown(workload string) bool {
 	pods := c.MinatoPods.podsOf(workload)
 	return workload == AgentName && len(c.Agents()) == 0 || workload == DNSName && c.MinatoDNS() == nil ||
 		slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs)
 }
 
-// AgentsOn returns the pods of the agents on a node.
-func (all Pods) AgentsOn(node string) []*corev1.Pod {
+// AgentsOnNode returns the pods of the agents on a node.
+func (all Pods) AgentsOnNode(node string) []*corev1.Pod {
 	return slices.DeleteFunc(all.podsOf(AgentName), func(p *corev1.Pod) bool { return p.Spec.NodeName != node })
 }
 
-// AgentRuns reports whether an agent runs on a node.
-func (all Pods) AgentRuns(node string) bool { return slices.ContainsFunc(all.AgentsOn(node), runs) }
+// HasRunningAgent reports whether an agent runs on a node.
+func (all Pods) HasRunningAgent(node string) bool {
+	return slices.ContainsFunc(all.AgentsOnNode(node), runs)
+}
 
 // AgentNeverStarted reports whether a node's first agent is still pending. A pod that is much younger than its
 // DaemonSet may have replaced one that has written rules.
 func (c *Cluster) AgentNeverStarted(node string) bool {
-	pods := c.MinatoPods.AgentsOn(node)
+	pods := c.MinatoPods.AgentsOnNode(node)
 	return len(pods) == 1 && pods[0].Status.Phase == corev1.PodPending &&
 		slices.ContainsFunc(c.Agents(), func(d *appsv1.DaemonSet) bool {
 			return pods[0].CreationTimestamp.Sub(d.CreationTimestamp.Time).Abs() < time.Minute
@@ -76,7 +78,7 @@ func ownDeployments(c *Cluster) []*appsv1.Deployment {
 
 // lacksPods reports whether a DaemonSet has not created all pods of its template.
 func lacksPods(d *appsv1.DaemonSet) bool {
-	return !Stopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
+	return !IsStopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
 }
 
 // refusal is a workload of minato whose pods the API refuses to create.
@@ -88,7 +90,7 @@ type refusal struct {
 // refusedPods finds these workloads. They have no pod that could show the cause.
 func refusedPods(c *Cluster) (all []refusal) {
 	for _, d := range c.Agents() {
-		events := where(c.Refusals, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
+		events := where(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
 		if lacksPods(d) && len(events) > 0 {
 			last := slices.MaxFunc(events, func(a, b *corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
 			all = append(all, refusal{Proxy, report.Fault{
@@ -115,7 +117,7 @@ func admit(namespace string) string {
 // own returns the workloads of minato's pods with a name. A switch gives them the traffic, so they count only in the
 // namespaces of administrators.
 func (w *Workloads) own(name string) []*appsv1.Deployment {
-	trusted := []string{System, Namespace}
+	trusted := []string{SystemNamespace, InstallNamespace}
 	for _, d := range w.Agents() {
 		trusted = append(trusted, d.Namespace)
 	}

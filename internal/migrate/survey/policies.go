@@ -19,14 +19,14 @@ func checkPolicies(c *checker) {
 	var clients, servers, named []string
 	for _, d := range c.CoreDNS() {
 		theirs := labels.Set(d.Spec.Template.Labels)
-		for _, p := range c.Policies {
+		for _, p := range c.NetworkPolicies {
 			if allowsEgress(&p, theirs) && !allowsEgress(&p, own) {
 				clients = append(clients, nameOf(&p))
 			}
 			if namesOtherPort(&p, &d.Spec.Template) {
 				named = append(named, nameOf(&p))
 			}
-			if at := &p.Spec.PodSelector; p.Namespace == System && selects(at, theirs) && !selects(at, own) &&
+			if at := &p.Spec.PodSelector; p.Namespace == SystemNamespace && selects(at, theirs) && !selects(at, own) &&
 				(len(p.Spec.Ingress) > 0 && c.isolated(own, networkingv1.PolicyTypeIngress) ||
 					len(p.Spec.Egress) > 0 && c.isolated(own, networkingv1.PolicyTypeEgress)) {
 				servers = append(servers, nameOf(&p))
@@ -42,17 +42,17 @@ func checkPolicies(c *checker) {
 		"replace that name with the number 53")
 	waiting := maps.Clone(own)
 	delete(waiting, model.DNSLabel)
-	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.Policies,
+	if c.isolated(waiting, networkingv1.PolicyTypeEgress) && !slices.ContainsFunc(c.NetworkPolicies,
 		func(p networkingv1.NetworkPolicy) bool {
-			return p.Namespace == System && selects(&p.Spec.PodSelector, waiting) && len(p.Spec.Egress) > 0
+			return p.Namespace == SystemNamespace && selects(&p.Spec.PodSelector, waiting) && len(p.Spec.Egress) > 0
 		}) {
 		c.add(Blocks, DNS, "policy",
 			"NetworkPolicies in kube-system block minato's DNS pods from reaching the API until the switch",
 			"allow egress for pods with "+NameLabel+"="+DNSName)
 	}
 	checkIngressPolicies(c)
-	if n := c.Custom.policies(); n > 0 {
-		c.add(Differs, DNS, "policy", "not checked: "+plural.Of(n, "policy object")+" of Calico or Cilium",
+	if n := c.CustomObjects.policies(); n > 0 {
+		c.add(Differs, DNS, "policy", "not checked: "+plural.Count(n, "policy object")+" of Calico or Cilium",
 			"make sure that they select the DNS pods by k8s-app=kube-dns alone")
 	}
 }
@@ -66,7 +66,7 @@ func namesOtherPort(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTemplateSp
 		}
 	}
 	for _, rule := range p.Spec.Ingress {
-		if p.Namespace == System && selects(&p.Spec.PodSelector, coreDNS.Labels) {
+		if p.Namespace == SystemNamespace && selects(&p.Spec.PodSelector, coreDNS.Labels) {
 			ports = append(ports, rule.Ports...)
 		}
 	}
@@ -83,7 +83,7 @@ func allowsEgress(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	for _, rule := range p.Spec.Egress {
 		for _, to := range rule.To {
 			if to.IPBlock == nil && (to.PodSelector == nil || selects(to.PodSelector, pod)) &&
-				(to.NamespaceSelector == nil && p.Namespace == System || maySelectSystem(to.NamespaceSelector)) {
+				(to.NamespaceSelector == nil && p.Namespace == SystemNamespace || maySelectSystem(to.NamespaceSelector)) {
 				return true
 			}
 		}
@@ -93,13 +93,14 @@ func allowsEgress(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 
 // maySelectSystem is false if a selector names another namespace. The other labels of namespaces are not read.
 func maySelectSystem(s *metav1.LabelSelector) bool {
-	return s != nil && slices.Contains([]string{"", System}, s.MatchLabels[corev1.LabelMetadataName])
+	return s != nil && slices.Contains([]string{"", SystemNamespace}, s.MatchLabels[corev1.LabelMetadataName])
 }
 
 // isolated reports whether policies limit one direction of a pod in kube-system.
 func (c *Cluster) isolated(pod labels.Set, direction networkingv1.PolicyType) bool {
-	return slices.ContainsFunc(c.Policies, func(p networkingv1.NetworkPolicy) bool {
-		return p.Namespace == System && selects(&p.Spec.PodSelector, pod) && slices.Contains(p.Spec.PolicyTypes, direction)
+	return slices.ContainsFunc(c.NetworkPolicies, func(p networkingv1.NetworkPolicy) bool {
+		return p.Namespace == SystemNamespace && selects(&p.Spec.PodSelector, pod) &&
+			slices.Contains(p.Spec.PolicyTypes, direction)
 	})
 }
 
@@ -110,7 +111,7 @@ func checkIngressPolicies(c *checker) {
 		served[i.Namespace] = true
 	}
 	var names []string
-	for _, p := range c.Policies {
+	for _, p := range c.NetworkPolicies {
 		if served[p.Namespace] && slices.ContainsFunc(p.Spec.Ingress,
 			func(rule networkingv1.NetworkPolicyIngressRule) bool { return len(rule.From) > 0 }) {
 			names = append(names, nameOf(&p))
@@ -121,12 +122,12 @@ func checkIngressPolicies(c *checker) {
 		"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")
 }
 
-func (all Custom) policies() int {
+func (all CustomObjects) policies() int {
 	return len(all[calicoPolicies]) + len(all[calicoGlobal]) + len(all[ciliumPolicies]) + len(all[ciliumGlobal])
 }
 
-// MayFilter reports whether policies may limit the traffic of pods in a namespace.
-func (c *Cluster) MayFilter(namespace string) bool {
-	return !c.knowsAll() || c.Custom.policies() > 0 ||
-		slices.ContainsFunc(c.Policies, func(p networkingv1.NetworkPolicy) bool { return p.Namespace == namespace })
+// MayRestrictTraffic reports whether policies may limit the traffic of pods in a namespace.
+func (c *Cluster) MayRestrictTraffic(namespace string) bool {
+	return !c.knowsAll() || c.CustomObjects.policies() > 0 ||
+		slices.ContainsFunc(c.NetworkPolicies, func(p networkingv1.NetworkPolicy) bool { return p.Namespace == namespace })
 }

@@ -24,20 +24,20 @@ const (
 	NameLabel = "app.kubernetes.io/name"
 	// AppLabel marks the workloads and the pods of kube-proxy and CoreDNS.
 	AppLabel = model.DNSLabel
-	// Namespace is where the instructions install minato.
-	Namespace = kube.InstallNamespace
-	AgentName = "minato-agent"
-	DNSName   = "minato-dns"
-	// Parked is the nodeName in the template of a DaemonSet that is stopped. No node has this name. Unlike nodeSelector
-	// and affinity, the field is in no manifest, so Helm and kubectl neither reset it nor report a conflict.
-	Parked = "stopped-by-minato-migrate"
-	// ManualOff is the key of the nodeSelector with which users stop kube-proxy by hand. Its value is "off".
-	ManualOff = "kube-proxy"
-	// Journal is the name of the ConfigMap in kube-system that records moves until they are finished.
-	Journal = "minato-migration"
-	// JournalImage is the key of the journal that has minato's image, from a switch of the proxy until its revert. The
+	// InstallNamespace is where the instructions install minato.
+	InstallNamespace = kube.InstallNamespace
+	AgentName        = "minato-agent"
+	DNSName          = "minato-dns"
+	// StoppedNodeName is the nodeName in the template of a DaemonSet that is stopped. No node has this name. Unlike
+	// nodeSelector and affinity, the field is in no manifest, so Helm and kubectl neither reset it nor report a conflict.
+	StoppedNodeName = "stopped-by-minato-migrate"
+	// ManualStopLabel is the key of the nodeSelector with which users stop kube-proxy by hand. Its value is "off".
+	ManualStopLabel = "kube-proxy"
+	// JournalName is the name of the ConfigMap in kube-system that records moves until they are finished.
+	JournalName = "minato-migration"
+	// JournalImageKey is the key of the journal that has minato's image, from a switch of the proxy until its revert. The
 	// other keys are those of JournalKey.
-	JournalImage = "image"
+	JournalImageKey = "image"
 )
 
 // where returns pointers to the items that match.
@@ -66,14 +66,15 @@ func containerOf(pod *corev1.PodSpec, program string) *corev1.Container {
 	return nil
 }
 
-// Flag returns the last value of a flag of a container, also inside a shell command. It is "true" if there is none.
-func Flag(c *corev1.Container, name string) (value string, found bool) {
+// ContainerFlag returns the last value of a flag of a container, also inside a shell command. It is "true" if there is
+// none.
+func ContainerFlag(c *corev1.Container, name string) (value string, found bool) {
 	value, found = flagsOf(c)[name]
 	return value, found
 }
 
 func flagsOf(c *corev1.Container) map[string]string {
-	return kubeproxy.Flags(strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " ")))
+	return kubeproxy.ParseFlags(strings.Fields(strings.Join(slices.Concat(c.Command, c.Args), " ")))
 }
 
 // running returns the DaemonSets for Linux that have a program.
@@ -84,22 +85,22 @@ func (w *Workloads) running(program string) []*appsv1.DaemonSet {
 	})
 }
 
-// Stopped reports whether a DaemonSet was taken off all nodes.
-func Stopped(d *appsv1.DaemonSet) bool {
+// IsStopped reports whether a DaemonSet was taken off all nodes.
+func IsStopped(d *appsv1.DaemonSet) bool {
 	pod := &d.Spec.Template.Spec
-	return pod.NodeName == Parked || pod.NodeSelector[ManualOff] == "off"
+	return pod.NodeName == StoppedNodeName || pod.NodeSelector[ManualStopLabel] == "off"
 }
 
-// AnyRuns reports whether one of the DaemonSets is not stopped.
-func AnyRuns(sets []*appsv1.DaemonSet) bool {
-	return slices.ContainsFunc(sets, func(d *appsv1.DaemonSet) bool { return !Stopped(d) })
+// AnyRunning reports whether one of the DaemonSets is not stopped.
+func AnyRunning(sets []*appsv1.DaemonSet) bool {
+	return slices.ContainsFunc(sets, func(d *appsv1.DaemonSet) bool { return !IsStopped(d) })
 }
 
 // KubeProxies returns the DaemonSets of kube-proxy for Linux, also stopped ones. A stopped one has no pod that
 // could prove an administrator's namespace, so there it counts if the cluster has no other.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	all := slices.DeleteFunc(w.running("kube-proxy"), func(d *appsv1.DaemonSet) bool {
-		return !d.Spec.Template.Spec.HostNetwork || w.mayBeTenants(d) && !Stopped(d)
+		return !d.Spec.Template.Spec.HostNetwork || w.mayBeTenants(d) && !IsStopped(d)
 	})
 	if proven := w.ofAdministrators(slices.Clone(all)); len(proven) > 0 {
 		return proven
@@ -119,9 +120,9 @@ func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 // DaemonSet. So one counts only if the cluster admits its pods to the host's network, or in a namespace of
 // administrators: kube-system, minato-system, or the one that minato-dns names.
 func (w *Workloads) Agents() []*appsv1.DaemonSet {
-	trusted := []string{System, Namespace}
+	trusted := []string{SystemNamespace, InstallNamespace}
 	if d := w.MinatoDNS(); d != nil {
-		namespace, _ := Flag(&d.Spec.Template.Spec.Containers[0], "agent-namespace")
+		namespace, _ := ContainerFlag(&d.Spec.Template.Spec.Containers[0], "agent-namespace")
 		trusted = append(trusted, namespace)
 	}
 	return where(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
@@ -143,13 +144,13 @@ func (w *Workloads) ofAdministrators(sets []*appsv1.DaemonSet) []*appsv1.DaemonS
 }
 
 func (w *Workloads) mayBeTenants(d *appsv1.DaemonSet) bool {
-	return d.Namespace != System && d.Namespace != metallb.PoolConfigNamespace && !w.runsOnHosts(d)
+	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.runsOnHosts(d)
 }
 
-// Components returns the jobs that the configuration of the agents names. It ignores the container's command, in which
-// package move overrides them.
-func (c *Cluster) Components(agents *appsv1.DaemonSet) []Component {
-	text, found := Flag(&corev1.Container{Args: agents.Spec.Template.Spec.Containers[0].Args}, "components")
+// AgentComponents returns the jobs that the configuration of the agents names. It ignores the container's command, in
+// which package move overrides them.
+func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
+	text, found := ContainerFlag(&corev1.Container{Args: agents.Spec.Template.Spec.Containers[0].Args}, "components")
 	if !found {
 		text = c.ConfigMaps.agentSetting(agents, "components")
 	}
@@ -194,7 +195,7 @@ func (m ConfigMaps) settings(namespace string, pod *corev1.PodSpec) map[string][
 
 // configFile returns the file that a container's flag --config names, and the ConfigMap that has it.
 func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1.Container) (configMap, text string) {
-	file, _ := Flag(of, "config")
+	file, _ := ContainerFlag(of, "config")
 	for _, name := range configMapsOf(pod) {
 		if text, ok := m.Data(namespace, name)[path.Base(file)]; ok {
 			return name, text
@@ -206,13 +207,16 @@ func (m ConfigMaps) configFile(namespace string, pod *corev1.PodSpec, of *corev1
 // CoreDNS returns the Deployments of other programs whose pods have the label of the cluster's DNS.
 func (w *Workloads) CoreDNS() []*appsv1.Deployment {
 	return where(w.Deployments, func(d *appsv1.Deployment) bool {
-		return d.Namespace == System && d.Spec.Template.Labels[model.DNSLabel] == model.DNSValue && d.Name != DNSName
+		return d.Namespace == SystemNamespace && d.Spec.Template.Labels[model.DNSLabel] == model.DNSLabelValue &&
+			d.Name != DNSName
 	})
 }
 
 // MinatoDNS returns the Deployment of minato's DNS pods, or nil.
 func (w *Workloads) MinatoDNS() *appsv1.Deployment {
-	return first(w.Deployments, func(d *appsv1.Deployment) bool { return d.Namespace == System && d.Name == DNSName })
+	return first(w.Deployments, func(d *appsv1.Deployment) bool {
+		return d.Namespace == SystemNamespace && d.Name == DNSName
+	})
 }
 
 // Replicas returns how many pods a Deployment is to have.
@@ -224,9 +228,9 @@ func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 	coreDNS := w.CoreDNS()
 	return where(w.Deployments, func(d *appsv1.Deployment) bool {
 		return slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(container corev1.Container) bool {
-			target, _ := Flag(&container, "target")
-			namespace, named := Flag(&container, "namespace")
-			return (namespace == System || !named && d.Namespace == System) &&
+			target, _ := ContainerFlag(&container, "target")
+			namespace, named := ContainerFlag(&container, "namespace")
+			return (namespace == SystemNamespace || !named && d.Namespace == SystemNamespace) &&
 				slices.ContainsFunc(coreDNS, func(o *appsv1.Deployment) bool {
 					return strings.EqualFold(target, "deployment/"+o.Name)
 				})
@@ -237,8 +241,8 @@ func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 // DNSServices returns the cluster's DNS Service, and others for the same pods, such as that of NodeLocal DNSCache.
 func (c *Cluster) DNSServices() []*corev1.Service {
 	return where(c.Services, func(s *corev1.Service) bool {
-		return s.Namespace == System &&
-			(s.Name == model.DNSValue || s.Spec.Selector[model.DNSLabel] == model.DNSValue || SelectsAgents(s)) &&
+		return s.Namespace == SystemNamespace &&
+			(s.Name == model.DNSLabelValue || s.Spec.Selector[model.DNSLabel] == model.DNSLabelValue || SelectsAgents(s)) &&
 			slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Port == 53 })
 	})
 }
@@ -246,8 +250,8 @@ func (c *Cluster) DNSServices() []*corev1.Service {
 // SelectsAgents reports whether a DNS Service was pointed at the agents.
 func SelectsAgents(s *corev1.Service) bool { return s.Spec.Selector[NameLabel] == AgentName }
 
-// Selects reports whether the selector of a Service takes pods with these labels.
-func Selects(s *corev1.Service, pods labels.Set) bool {
+// SelectsPods reports whether the selector of a Service takes pods with these labels.
+func SelectsPods(s *corev1.Service, pods labels.Set) bool {
 	return len(s.Spec.Selector) > 0 && labels.SelectorFromSet(s.Spec.Selector).Matches(pods)
 }
 
@@ -261,8 +265,8 @@ func windows(n *corev1.Node) bool {
 	return n.Labels[corev1.LabelOSStable] == "windows" || n.Status.NodeInfo.OperatingSystem == "windows"
 }
 
-// Ready reports whether the kubelet of a node works.
-func Ready(n *corev1.Node) bool {
+// IsNodeReady reports whether the kubelet of a node works.
+func IsNodeReady(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})

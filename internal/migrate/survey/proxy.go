@@ -11,7 +11,7 @@ import (
 func checkKubeProxy(c *checker) {
 	distro, sets, static := c.distro(), c.KubeProxies(), c.StaticKubeProxies()
 	for _, d := range sets {
-		if Stopped(d) {
+		if IsStopped(d) {
 			c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), "stopped")
 			continue
 		}
@@ -25,10 +25,10 @@ func checkKubeProxy(c *checker) {
 	}
 	switch {
 	case len(static) > 0:
-		mode := checkProxyPod(c, System, &static[0].Spec)
-		c.program(Proxy, "kube-proxy", "", plural.Of(len(static), "static pod")+", mode "+mode)
+		mode := checkProxyPod(c, SystemNamespace, &static[0].Spec)
+		c.program(Proxy, "kube-proxy", "", plural.Count(len(static), "static pod")+", mode "+mode)
 		addUnstoppable(c, "no-daemonset", "kube-proxy runs as static pods, which the API cannot stop")
-	case c.BuiltInKubeProxy():
+	case c.HasBuiltInKubeProxy():
 		checkNodeArgs(c)
 		c.program(Proxy, "kube-proxy", "", "built into "+string(distro.name))
 		addUnstoppable(c, "no-daemonset", "kube-proxy is a part of "+string(distro.name)+", which the API cannot stop")
@@ -58,7 +58,7 @@ func addUnstoppable(c *checker, topic, text string) {
 
 // hiddenKubeProxy reports whether kube-proxy runs without a DaemonSet.
 func (c *Cluster) hiddenKubeProxy() bool {
-	return len(c.StaticKubeProxies()) > 0 || c.BuiltInKubeProxy()
+	return len(c.StaticKubeProxies()) > 0 || c.HasBuiltInKubeProxy()
 }
 
 // hasOtherProxy reports whether a Service proxy other than minato is installed, even if it is stopped.
@@ -71,7 +71,7 @@ func readiness(d *appsv1.DaemonSet) string {
 }
 
 func daemonSetState(d *appsv1.DaemonSet) string {
-	if Stopped(d) {
+	if IsStopped(d) {
 		return "stopped"
 	}
 	return readiness(d)
@@ -80,7 +80,7 @@ func daemonSetState(d *appsv1.DaemonSet) string {
 // checkKubeProxyAlert finds the Service by which kube-prometheus-stack reads kube-proxy.
 func checkKubeProxyAlert(c *checker) {
 	for _, s := range c.Services {
-		if s.Namespace == System && s.Labels["jobLabel"] == "kube-proxy" {
+		if s.Namespace == SystemNamespace && s.Labels["jobLabel"] == "kube-proxy" {
 			c.add(Differs, Proxy, "alert", "Prometheus scrapes kube-proxy through Service "+nameOf(&s)+", so the alert "+
 				"KubeProxyDown fires without it", "set kubeProxy.enabled=false in the values of "+
 				"kube-prometheus-stack, and monitoring.monitors=true and monitoring.alerts=true in those of minato")

@@ -29,7 +29,7 @@ type proxySettings struct {
 }
 
 func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
-	text = kubeproxy.ForVersion(text, c.version())
+	text = kubeproxy.AddVersionDefaults(text, c.version())
 	if s.config, err = kubeproxy.ParseConfig(text); err == nil {
 		err = yaml.Unmarshal([]byte(text), &s)
 	}
@@ -38,8 +38,8 @@ func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
 }
 
 // forAgent returns the flags with which an agent does the same as kube-proxy.
-func forAgent(c kubeproxy.Config) Settings {
-	all, s := Settings{}, c.Proxy
+func forAgent(c kubeproxy.Config) AgentFlags {
+	all, s := AgentFlags{}, c.Proxy
 	add := func(key, value string, set bool) {
 		if set {
 			all.set(key, value)
@@ -56,15 +56,16 @@ func forAgent(c kubeproxy.Config) Settings {
 	add("nodeport-addresses", strings.TrimSuffix("primary,"+list(s.NodePorts.Ranges), ","), s.NodePorts.Primary)
 	add("masquerade-all", "true", ptr.Deref(s.MasqueradeAll, false))
 	add("refuse-external-ips", "true", ptr.Deref(s.RefuseExternalIPs, false))
-	add("localhost-nodeports", fmt.Sprint(c.Localhost), c.Localhost != s.NodePorts.NamesLoopback())
+	add("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts), c.LocalhostNodePorts != s.NodePorts.IncludesLoopback())
 	add("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
 	add(liberal, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
 	all.set("conntrack-max-per-core", optional(c.Conntrack.MaxPerCore))
 	all.set("conntrack-min", optional(c.Conntrack.Min))
-	all.set("conntrack-tcp-timeout-established", optional(c.Conntrack.Established))
-	all.set("conntrack-tcp-timeout-close-wait", optional(c.Conntrack.CloseWait))
-	add("conntrack-udp-timeout", optional(c.Conntrack.UDP), ptr.Deref(c.Conntrack.UDP, 0) > 0)
-	add("conntrack-udp-timeout-stream", optional(c.Conntrack.UDPStream), ptr.Deref(c.Conntrack.UDPStream, 0) > 0)
+	all.set("conntrack-tcp-timeout-established", optional(c.Conntrack.EstablishedTimeout))
+	all.set("conntrack-tcp-timeout-close-wait", optional(c.Conntrack.CloseWaitTimeout))
+	add("conntrack-udp-timeout", optional(c.Conntrack.UDPTimeout), ptr.Deref(c.Conntrack.UDPTimeout, 0) > 0)
+	add("conntrack-udp-timeout-stream", optional(c.Conntrack.UDPStreamTimeout),
+		ptr.Deref(c.Conntrack.UDPStreamTimeout, 0) > 0)
 	return all
 }
 
@@ -76,17 +77,17 @@ func optional[T ~int | ~int64](value *T) string {
 }
 
 // unreadProxySettings returns the settings that the agents need as flags, because they cannot read them anywhere.
-func unreadProxySettings(c *Cluster) Settings {
+func unreadProxySettings(c *Cluster) AgentFlags {
 	var text, origin string
 	if sets := c.ofAdministrators(c.KubeProxies()); len(sets) > 0 { // the check reports errors
 		text, origin, _ = c.proxyConfig(sets[0].Namespace, &sets[0].Spec.Template.Spec)
 	} else if static := c.StaticKubeProxies(); len(static) > 0 {
-		text, origin, _ = c.proxyConfig(System, &static[0].Spec)
+		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
 	}
-	all := Settings{}
+	all := AgentFlags{}
 	if s, err := c.parseProxySettings(text); err == nil && origin == "" {
 		all = forAgent(s.config)
-	} else if c.ConfigMaps.Data(System, "kube-proxy") == nil && c.balancerSetting("detect-local-mode") == "" {
+	} else if c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil && c.balancerSetting("detect-local-mode") == "" {
 		all.set("cluster-cidr", c.network().pods)
 	}
 	return all
@@ -97,13 +98,14 @@ func unreadProxySettings(c *Cluster) Settings {
 func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, origin string, err error) {
 	container := containerOf(pod, "kube-proxy")
 	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
-	file, found := Flag(container, "config")
+	file, found := ContainerFlag(container, "config")
 	switch {
 	case !found: // with a file, kube-proxy ignores its flags
-		return kubeproxy.ConfigOfFlags(flagsOf(container)), "", nil
+		return kubeproxy.ConfigFromFlags(flagsOf(container)), "", nil
 	case configMap == "":
 		return "", "", errors.New(file + " is in no ConfigMap")
-	case namespace == System && slices.Contains(kube.KubeProxyConfigMaps(), configMap) && !c.distro().deletesProxyConfig:
+	case namespace == SystemNamespace && slices.Contains(kube.KubeProxyConfigMaps(), configMap) &&
+		!c.distro().deletesProxyConfig:
 		return text, "ConfigMap " + configMap, nil
 	}
 	return text, "", nil
@@ -128,7 +130,7 @@ func uncheckedProxy(c *checker, err error) (mode string) {
 func checkNodeArgs(c *checker) {
 	seen := map[string]bool{"": true}
 	for _, n := range c.Nodes {
-		if text := kubeproxy.ConfigOfNodeArgs(kubeproxy.NodeArgs(n.Annotations)); !seen[text] {
+		if text := kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations)); !seen[text] {
 			seen[text] = true
 			checkProxySettings(c, text, "the command line of node "+n.Name)
 		}

@@ -30,30 +30,30 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// System is the namespace of kube-proxy, CoreDNS and minato's DNS pods.
-const System = metav1.NamespaceSystem
+// SystemNamespace is the namespace of kube-proxy, CoreDNS and minato's DNS pods.
+const SystemNamespace = metav1.NamespaceSystem
 
 // Cluster holds the objects that say who does the jobs of the Service layer.
 type Cluster struct {
 	Workloads
-	Nodes      []corev1.Node
-	Services   []corev1.Service
-	SystemPods []corev1.Pod
-	MinatoPods Pods
-	Policies   []networkingv1.NetworkPolicy
-	Ingresses  []networkingv1.Ingress
-	Classes    []networkingv1.IngressClass
-	DNSSlices  []discoveryv1.EndpointSlice    // of kube-system; nil if they were not read
-	Refusals   []corev1.Event                 // that say why pods of the agents were not created
-	Budgets    []policyv1.PodDisruptionBudget // of kube-system
-	ConfigMaps ConfigMaps
-	Custom     Custom
-	Outlooks   map[string]*Outlook // by the class of a take-over that is pending
-	Balancing  *model.Snapshot     // see ReadBalancing; nil without MetalLB and without pools
-	Image      Image               // that the steps are to install; the caller sets it
-	Admission  error               // why the API might refuse the agents, before they are installed
-	APIServers []string            // as HOST:PORT; read only for a cluster without any proxy
-	Unread     []error             // about objects that the account may not read
+	Nodes              []corev1.Node
+	Services           []corev1.Service
+	SystemPods         []corev1.Pod
+	MinatoPods         Pods
+	NetworkPolicies    []networkingv1.NetworkPolicy
+	Ingresses          []networkingv1.Ingress
+	IngressClasses     []networkingv1.IngressClass
+	DNSSlices          []discoveryv1.EndpointSlice    // of kube-system; nil if they were not read
+	FailedCreateEvents []corev1.Event                 // that say why pods of the agents were not created
+	DisruptionBudgets  []policyv1.PodDisruptionBudget // of kube-system
+	ConfigMaps         ConfigMaps
+	CustomObjects      CustomObjects
+	TakeOverChecks     map[string]*TakeOverCheck // by the class of a take-over that is pending
+	LoadBalancers      *model.Snapshot           // see ReadLoadBalancers; nil without MetalLB and without pools
+	Image              Image                     // that the steps are to install; the caller sets it
+	AdmissionErr       error                     // why the API might refuse the agents, before they are installed
+	APIServers         []string                  // as HOST:PORT; read only for a cluster without any proxy
+	ReadErrors         []error                   // about objects that the account may not read
 }
 
 // Workloads say which programs are installed.
@@ -70,8 +70,8 @@ type ConfigMaps map[string]*corev1.ConfigMap
 // Pods are those of minato's workloads.
 type Pods []corev1.Pod
 
-// Custom has the objects of other projects, by RESOURCE.GROUP.
-type Custom map[string][]unstructured.Unstructured
+// CustomObjects has the objects of other projects, by RESOURCE.GROUP.
+type CustomObjects map[string][]unstructured.Unstructured
 
 // The custom resources that the checks read.
 const (
@@ -90,8 +90,8 @@ const (
 	ciliumGlobal        = "ciliumclusterwidenetworkpolicies.cilium.io"
 )
 
-// PeersResource is the only kind of MetalLB that has several versions.
-const PeersResource = "bgppeers.metallb.io"
+// BGPPeersResource is the only kind of MetalLB that has several versions.
+const BGPPeersResource = "bgppeers.metallb.io"
 
 // CustomResources lists the kinds of other projects that Read asks for.
 func CustomResources() []schema.GroupVersionResource {
@@ -99,7 +99,7 @@ func CustomResources() []schema.GroupVersionResource {
 	for _, in := range source.DefaultInputs() {
 		for _, version := range in.Versions {
 			if in.Group == metallb.Group {
-				all = append(all, in.In(version))
+				all = append(all, in.GroupVersionResource(version))
 			}
 		}
 	}
@@ -137,20 +137,21 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Unread = append(c.Unread, c.unproven...)
+	c.ReadErrors = append(c.ReadErrors, c.unproven...)
 	all := metav1.ListOptions{}
 	if list, err := client.NetworkingV1().NetworkPolicies("").List(ctx, all); c.found("NetworkPolicies", err) {
-		c.Policies = list.Items
+		c.NetworkPolicies = list.Items
 	}
-	if list, err := client.PolicyV1().PodDisruptionBudgets(System).List(ctx, all); c.found("disruption budgets", err) {
-		c.Budgets = list.Items
+	if list, err := client.PolicyV1().PodDisruptionBudgets(SystemNamespace).List(ctx,
+		all); c.found("disruption budgets", err) {
+		c.DisruptionBudgets = list.Items
 	}
 	c.readCustom(ctx, client, checkedResources())
 	if len(c.ciliums())+len(otherProxies(c)) > 0 {
 		c.readCustom(ctx, client, neighbourResources())
 	}
 	if !c.installed() {
-		c.Admission = tryAgentPod(ctx, client)
+		c.AdmissionErr = tryAgentPod(ctx, client)
 	}
 	if !c.installed() && !c.hasOtherProxy() {
 		c.readAPIServers(ctx, client)
@@ -158,15 +159,15 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if len(c.ownSpeakers()) > 0 {
 		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtras)
 	}
-	if len(c.ownSpeakers()) > 0 || c.AgentsBalance() && c.hasPools() {
-		if s, err := c.ReadBalancing(ctx, client); c.found("MetalLB's configuration", err) {
-			c.Balancing = s
+	if len(c.ownSpeakers()) > 0 || c.AgentsServeLoadBalancers() && c.hasPools() {
+		if s, err := c.ReadLoadBalancers(ctx, client); c.found("MetalLB's configuration", err) {
+			c.LoadBalancers = s
 		}
 	}
-	c.Outlooks = map[string]*Outlook{}
+	c.TakeOverChecks = map[string]*TakeOverCheck{}
 	for _, t := range c.TakeOvers() {
 		if t.pending() {
-			c.Outlooks[t.Class] = c.readOutlook(ctx, client, t)
+			c.TakeOverChecks[t.Class] = c.readOutlook(ctx, client, t)
 		}
 	}
 	return c, ctx.Err()
@@ -182,25 +183,26 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 	sets, setsErr := client.AppsV1().DaemonSets("").List(ctx, all)
 	deployments, deploymentsErr := client.AppsV1().Deployments("").List(ctx, all)
 	services, servicesErr := client.CoreV1().Services("").List(ctx, all)
-	pods, podsErr := client.CoreV1().Pods(System).List(ctx, all)
+	pods, podsErr := client.CoreV1().Pods(SystemNamespace).List(ctx, all)
 	if err := errors.Join(err, setsErr, deploymentsErr, servicesErr, podsErr); err != nil {
 		return nil, fmt.Errorf("read the cluster: %w", err)
 	}
 	c := &Cluster{
 		Workloads: Workloads{DaemonSets: sets.Items, Deployments: deployments.Items}, Nodes: nodes.Items,
-		Services: services.Items, SystemPods: pods.Items, ConfigMaps: ConfigMaps{}, Custom: Custom{},
+		Services: services.Items, SystemPods: pods.Items, ConfigMaps: ConfigMaps{}, CustomObjects: CustomObjects{},
 	}
 	c.readPrivileged(ctx, client)
 	if list, err := client.NetworkingV1().Ingresses("").List(ctx, all); c.found("Ingresses", err) {
 		c.Ingresses = list.Items
 	}
 	if list, err := client.NetworkingV1().IngressClasses().List(ctx, all); c.found("IngressClasses", err) {
-		c.Classes = list.Items
+		c.IngressClasses = list.Items
 	}
-	if list, err := client.DiscoveryV1().EndpointSlices(System).List(ctx, all); c.found("the endpoints of DNS", err) {
+	if list, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx,
+		all); c.found("the endpoints of DNS", err) {
 		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, list.Items...)
 	}
-	namespaces := []string{System}
+	namespaces := []string{SystemNamespace}
 	for _, d := range c.Agents() {
 		namespaces = append(namespaces, d.Namespace)
 		if !lacksPods(d) {
@@ -208,7 +210,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		}
 		refusals := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
 		if list, err := client.CoreV1().Events(d.Namespace).List(ctx, refusals); c.found("the agents' Events", err) {
-			c.Refusals = append(c.Refusals, list.Items...)
+			c.FailedCreateEvents = append(c.FailedCreateEvents, list.Items...)
 		}
 	}
 	own := metav1.ListOptions{LabelSelector: NameLabel + " in (" +
@@ -229,7 +231,7 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 // readPrivileged checks the claim of each DaemonSet to run in the host's network. The role for `minato status` may not
 // list the pods of every namespace, so only Read reports the errors.
 func (c *Cluster) readPrivileged(ctx context.Context, client kubernetes.Interface) {
-	c.privileged = map[string]bool{System: true}
+	c.privileged = map[string]bool{SystemNamespace: true}
 	for _, d := range where(c.DaemonSets, claimsHostNetwork) {
 		if _, asked := c.privileged[d.Namespace]; asked {
 			continue
@@ -261,17 +263,17 @@ func (c *Cluster) readConfigMap(ctx context.Context, client kubernetes.Interface
 }
 
 func (c *Cluster) readCustom(ctx context.Context, client kubernetes.Interface, kinds []schema.GroupVersionResource) {
-	custom := kube.Custom(client)
+	custom := kube.DynamicClient(client)
 	if custom == nil {
 		return
 	}
 	for _, kind := range kinds {
 		name := kind.GroupResource().String()
-		if len(c.Custom[name]) > 0 { // in another version
+		if len(c.CustomObjects[name]) > 0 { // in another version
 			continue
 		}
 		if list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{}); c.found(name, err) {
-			c.Custom[name] = list.Items
+			c.CustomObjects[name] = list.Items
 		}
 	}
 }
@@ -279,7 +281,7 @@ func (c *Cluster) readCustom(ctx context.Context, client kubernetes.Interface, k
 // found reports whether a request has brought objects, and records an error other than their absence.
 func (c *Cluster) found(what string, err error) bool {
 	if err != nil && !apierrors.IsNotFound(err) {
-		c.Unread = append(c.Unread, fmt.Errorf("read %s: %w", what, err))
+		c.ReadErrors = append(c.ReadErrors, fmt.Errorf("read %s: %w", what, err))
 	}
 	return err == nil
 }
@@ -287,8 +289,9 @@ func (c *Cluster) found(what string, err error) bool {
 // wantedConfigMaps returns namespaces and names. Asking by name needs fewer rights and bytes than a list.
 func (c *Cluster) wantedConfigMaps() [][2]string {
 	all := [][2]string{
-		{System, kubeadm.ConfigMap}, {System, source.DNSConfigName}, {System, source.DNSConfigCustomName},
-		{System, Journal}, {System, "kube-proxy"}, {System, kubeletConfig},
+		{SystemNamespace, kubeadm.ConfigMapName}, {SystemNamespace, source.DNSConfigName},
+		{SystemNamespace, source.DNSConfigCustomName},
+		{SystemNamespace, JournalName}, {SystemNamespace, "kube-proxy"}, {SystemNamespace, kubeletConfig},
 	}
 	add := func(namespace, name string) {
 		if at := [2]string{namespace, name}; !slices.Contains(all, at) {
@@ -314,7 +317,7 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 		add(d.Namespace, ciliumConfig)
 	}
 	if name := c.distro().configMap; name != "" {
-		add(System, name)
+		add(SystemNamespace, name)
 	}
 	return all
 }
@@ -331,7 +334,7 @@ func configMapsOf(pod *corev1.PodSpec) (names []string) {
 // Data returns the files of a ConfigMap, or none.
 func (m ConfigMaps) Data(namespace, name string) map[string]string {
 	if o := m[namespace+"/"+name]; o != nil {
-		return source.Files(o)
+		return source.ConfigMapFiles(o)
 	}
 	return nil
 }

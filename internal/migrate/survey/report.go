@@ -24,8 +24,8 @@ const (
 	DNS          Component = "dns"
 	LoadBalancer Component = "loadbalancer"
 	Ingress      Component = "ingress"
-	// All stands in findings about the whole cluster.
-	All Component = "all"
+	// AllComponents stands in findings about the whole cluster.
+	AllComponents Component = "all"
 )
 
 // Level says what a finding means for the move.
@@ -40,28 +40,28 @@ const (
 
 // Report is the result of a survey.
 type Report struct {
-	Distribution Distribution `json:"distribution"`
-	Version      string       `json:"version"` // of the first kubelet
-	Nodes        int          `json:"nodes"`
-	Programs     []Program    `json:"programs"`
-	Jobs         []report.Job `json:"jobs"`
-	Findings     []Finding    `json:"findings"`
-	Blocked      []Component  `json:"blocked"`
-	Next         string       `json:"next,omitempty"` // the command to run now
-	Steps        Steps        `json:"steps"`
-	Values       Values       `json:"-"`
+	Distribution Distribution              `json:"distribution"`
+	Version      string                    `json:"version"` // of the first kubelet
+	Nodes        int                       `json:"nodes"`
+	Programs     []Implementation          `json:"programs"`
+	Components   []report.ClusterComponent `json:"jobs"`
+	Findings     []Item                    `json:"findings"`
+	Blocked      []Component               `json:"blocked"`
+	NextCommand  string                    `json:"next,omitempty"` // the command to run now
+	Steps        Steps                     `json:"steps"`
+	Values       Values                    `json:"-"`
 }
 
-// Program is something that does a job in the cluster, or was stopped.
-type Program struct {
+// Implementation is something that does a job in the cluster, or was stopped.
+type Implementation struct {
 	Component Component `json:"component"`
 	Name      string    `json:"name"`
 	Object    string    `json:"object,omitempty"`
 	State     string    `json:"state"`
 }
 
-// Finding is a fact that matters for the move.
-type Finding struct {
+// Item is a fact that matters for the move.
+type Item struct {
 	Level     Level     `json:"level"`
 	Component Component `json:"component"`
 	Class     string    `json:"class,omitempty"` // of Ingresses, if the finding is about one
@@ -83,7 +83,7 @@ const (
 	never          // the component stays with its program
 )
 
-func (f Finding) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
+func (f Item) String() string { return strings.TrimSuffix(f.Text+"; "+f.Advice, "; ") }
 
 // checker collects the report of one cluster.
 type checker struct {
@@ -95,7 +95,7 @@ type checker struct {
 func Check(cluster *Cluster) Report {
 	c := checker{cluster, Report{
 		Distribution: cluster.Distribution(), Version: cluster.version(), Nodes: len(cluster.Nodes),
-		Programs: []Program{}, Findings: []Finding{}, Blocked: []Component{},
+		Programs: []Implementation{}, Findings: []Item{}, Blocked: []Component{},
 	}}
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
@@ -107,28 +107,29 @@ func Check(cluster *Cluster) Report {
 	c.report.Values = valuesOf(&c)
 	checkAdmission(&c)
 	checkFirewall(&c)
-	for _, err := range c.Unread {
-		c.add(Differs, All, "unread", "not checked: "+err.Error(), "run the check with an account that may read this")
+	for _, err := range c.ReadErrors {
+		c.add(Differs, AllComponents, "unread", "not checked: "+err.Error(),
+			"run the check with an account that may read this")
 	}
 	r := &c.report
-	components := []Component{All, Proxy, DNS, LoadBalancer, Ingress}
-	slices.SortStableFunc(r.Programs, func(a, b Program) int {
+	components := []Component{AllComponents, Proxy, DNS, LoadBalancer, Ingress}
+	slices.SortStableFunc(r.Programs, func(a, b Implementation) int {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
-	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Compare(a.Level, b.Level) })
+	slices.SortStableFunc(r.Findings, func(a, b Item) int { return cmp.Compare(a.Level, b.Level) })
 	for _, component := range components[1:] {
 		if len(r.Blockers(component)) > 0 {
 			r.Blocked = append(r.Blocked, component)
 		}
 	}
 	g := newGuide(&c)
-	r.Next, r.Steps = c.next(g), g.steps(&c)
+	r.NextCommand, r.Steps = c.next(g), g.steps(&c)
 	return *r
 }
 
 func (c *checker) add(level Level, component Component, topic, text, advice string) {
 	c.report.Findings = append(c.report.Findings,
-		Finding{Level: level, Component: component, Topic: topic, Text: redact.Text(text), Advice: advice})
+		Item{Level: level, Component: component, Topic: topic, Text: redact.Text(text), Advice: advice})
 }
 
 // block adds a finding that blocks, with its remedy.
@@ -138,23 +139,23 @@ func (c *checker) block(r remedy, component Component, topic, text, advice strin
 }
 
 func (c *checker) blocked(component Component, r remedy) bool {
-	return slices.ContainsFunc(c.report.Blockers(component), func(f Finding) bool { return f.remedy == r })
+	return slices.ContainsFunc(c.report.Blockers(component), func(f Item) bool { return f.remedy == r })
 }
 
 // addFor adds a finding about some objects, unless there are none. Their names take the place of %s in the text.
 func (c *checker) addFor(names []string, level Level, component Component, topic, text, advice string) {
 	if len(names) > 0 {
-		c.add(level, component, topic, strings.Replace(text, "%s", Some(names), 1), advice)
+		c.add(level, component, topic, strings.Replace(text, "%s", AbbreviateList(names), 1), advice)
 	}
 }
 
 func (c *checker) program(component Component, name, object, state string) {
-	c.report.Programs = append(c.report.Programs, Program{component, name, object, state})
+	c.report.Programs = append(c.report.Programs, Implementation{component, name, object, state})
 }
 
 // Blockers returns the findings that block the move of a component.
-func (r Report) Blockers(component Component) []Finding {
-	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
+func (r Report) Blockers(component Component) []Item {
+	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Item) bool {
 		return f.Level != Blocks || f.Component != component
 	})
 }
@@ -162,12 +163,12 @@ func (r Report) Blockers(component Component) []Finding {
 // WriteText prints the report for people.
 func (r Report) WriteText(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version), plural.Of(r.Nodes, "node"))
+	fmt.Fprintf(w, "%s, %s\n\n", strings.TrimSpace(string(r.Distribution)+" "+r.Version), plural.Count(r.Nodes, "node"))
 	fmt.Fprintln(w, "COMPONENT\tPROGRAM\tOBJECT\tSTATE")
 	for _, p := range r.Programs {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Component, p.Name, cmp.Or(p.Object, "-"), p.State)
 	}
-	if err := errors.Join(w.Flush(), report.WriteJobs(out, r.Jobs)); err != nil {
+	if err := errors.Join(w.Flush(), report.WriteComponents(out, r.Components)); err != nil {
 		return err
 	}
 	fmt.Fprintln(w)
@@ -180,17 +181,17 @@ func (r Report) WriteText(out io.Writer) error {
 	if len(r.Blocked) == 0 {
 		fmt.Fprintln(w, "\nNothing blocks the migration.")
 	} else {
-		fmt.Fprintf(w, "\nBlocked: %s.\n", Join(r.Blocked, ", "))
+		fmt.Fprintf(w, "\nBlocked: %s.\n", JoinComponents(r.Blocked, ", "))
 	}
-	if r.Next != "" {
-		fmt.Fprintln(w, "Next:", r.Next)
+	if r.NextCommand != "" {
+		fmt.Fprintln(w, "Next:", r.NextCommand)
 	}
 	r.Steps.writeText(w)
 	return w.Flush()
 }
 
-// Join writes components with a separator between them.
-func Join(components []Component, separator string) string {
+// JoinComponents writes components with a separator between them.
+func JoinComponents(components []Component, separator string) string {
 	names := make([]string, len(components))
 	for i, c := range components {
 		names[i] = string(c)
@@ -198,5 +199,5 @@ func Join(components []Component, separator string) string {
 	return strings.Join(names, separator)
 }
 
-// Some writes the first names of a list that can be long.
-func Some(names []string) string { return plural.List(names, 4) }
+// AbbreviateList writes the first names of a list that can be long.
+func AbbreviateList(names []string) string { return plural.List(names, 4) }

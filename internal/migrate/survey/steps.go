@@ -22,18 +22,18 @@ type Steps struct {
 
 // Step is one thing to do. Without commands, its text says how.
 type Step struct {
-	On       Place    `json:"on,omitempty"` // empty: the user's computer
+	NodeRole NodeRole `json:"on,omitempty"` // empty: the user's computer
 	Text     string   `json:"text"`
 	Commands []string `json:"commands,omitempty"` // for a POSIX shell
 }
 
-// Place names the nodes on which a step runs, one after another.
-type Place string
+// NodeRole names the nodes on which a step runs, one after another.
+type NodeRole string
 
 // The places, in the words of k3s.
 const (
-	OnServers Place = "server"
-	OnAgents  Place = "agent node"
+	OnServers NodeRole = "server"
+	OnAgents  NodeRole = "agent node"
 )
 
 func step(text string, commands ...string) Step { return Step{Text: text, Commands: commands} }
@@ -67,11 +67,11 @@ func newGuide(c *checker) *guide {
 	}
 	if slices.Contains(components, Proxy) && !c.blocked(Proxy, never) {
 		// A kube-proxy that the user has just turned off has left its rules.
-		leftovers := c.installed() && c.dnsIsOpen() && c.ConfigMaps.Data(System, Journal)[JournalImage] == ""
-		plan(Proxy, AnyRuns(c.KubeProxies()) || c.hiddenKubeProxy() || leftovers, true)
+		leftovers := c.installed() && c.dnsIsOpen() && c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] == ""
+		plan(Proxy, AnyRunning(c.KubeProxies()) || c.hiddenKubeProxy() || leftovers, true)
 	}
 	if !c.blocked(DNS, never) && (!c.installed() || c.MinatoDNS() != nil) {
-		plan(DNS, c.dnsIsOpen(), values.DNS.Serve || c.MinatoGetsQueries())
+		plan(DNS, c.dnsIsOpen(), values.DNS.Serve || c.MinatoServesDNS())
 	}
 	if d := c.distro(); d.addSteps != nil {
 		d.addSteps(c.Cluster, g)
@@ -86,13 +86,13 @@ func newGuide(c *checker) *guide {
 func (g *guide) steps(c *checker) Steps {
 	var s Steps
 	if len(g.blocked) > 0 {
-		s.Move = append(s.Move, step("These steps do not switch "+Join(g.blocked, " and ")+
+		s.Move = append(s.Move, step("These steps do not switch "+JoinComponents(g.blocked, " and ")+
 			". Fix what blocks that, and run this check again."))
 	}
 	s.Move = slices.Concat(s.Move, installSteps(c), g.beforeSwitch)
 	if len(g.open) > 0 {
 		s.Move = append(s.Move, step("Switch over. The command verifies each change, and rolls back one that fails.",
-			Command("switch", g.open, nil)))
+			MigrateCommand("switch", g.open, nil)))
 	}
 	s.Move = append(s.Move, g.afterSwitch...)
 	if len(s.Move) > 0 {
@@ -116,22 +116,22 @@ func installSteps(c *checker) (all []Step) {
 		all = append(all, step("Push the image to a registry as in docs/start/programs.md, and run this check again with "+
 			"--image NAME:TAG. You need no registry only where each node can import the image."))
 	}
-	if hasAgents && c.Admission != nil {
+	if hasAgents && c.AdmissionErr != nil {
 		all = append(all, step("Create the namespace, and let Pod Security admit the agents there.",
-			"kubectl get namespace "+Namespace+" 2>/dev/null || kubectl create namespace "+Namespace,
-			labelCommand(Namespace)+" pod-security.kubernetes.io/warn=privileged"))
+			"kubectl get namespace "+InstallNamespace+" 2>/dev/null || kubectl create namespace "+InstallNamespace,
+			labelCommand(InstallNamespace)+" pod-security.kubernetes.io/warn=privileged"))
 	}
 	install := step("Install minato, from a checkout. A release has the chart as minato-chart.tgz.",
-		"helm install minato deploy/chart -n "+Namespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
+		"helm install minato deploy/chart -n "+InstallNamespace+" --create-namespace -f - <<'END'\n"+values.String()+"END")
 	await := func(namespace, workloads string) {
 		install.Commands = append(install.Commands, "kubectl -n "+namespace+" rollout status --timeout 5m "+workloads)
 	}
-	if len(where(c.Nodes, Ready)) == 0 {
+	if len(where(c.Nodes, IsNodeReady)) == 0 {
 		return append(all, install, step("Install the CNI plugin, and wait until all nodes and pods are Ready."))
 	}
-	await(Namespace, "deployments,daemonsets")
+	await(InstallNamespace, "deployments,daemonsets")
 	if values.DNS.Serve {
-		await(System, "deployment/"+DNSName)
+		await(SystemNamespace, "deployment/"+DNSName)
 	}
 	return append(all, install)
 }
@@ -142,7 +142,7 @@ func (g *guide) addManualProxy(c *checker, d distro) {
 		g.beforeSwitch = append(g.beforeSwitch, step("Turn off kube-proxy: "+d.stopProxy+"."))
 	}
 	if g.serves(Proxy) && (d.stopProxy != "" || len(c.KubeProxies()) == 0) {
-		g.beforeRevert = append(g.beforeRevert, step("Turn on kube-proxy: "+c.HowToStartKubeProxy()+"."))
+		g.beforeRevert = append(g.beforeRevert, step("Turn on kube-proxy: "+c.KubeProxyStartHint()+"."))
 	}
 	if g.serves(DNS) && len(c.CoreDNS()) == 0 {
 		g.beforeRevert = append(g.beforeRevert, step("Install CoreDNS with the tool that created the cluster."))
@@ -153,12 +153,12 @@ func (g *guide) addCoreDNSCharts(c *Cluster) {
 	for _, h := range c.CoreDNSCharts() {
 		if g.switches(DNS) {
 			g.beforeSwitch = append(g.beforeSwitch, step("Prepare CoreDNS's Helm release: "+h.beforeSwitch()+"."))
-			g.afterSwitch = append(g.afterSwitch, step("To make the switch last, "+h.AfterSwitch()+"."))
+			g.afterSwitch = append(g.afterSwitch, step("To make the switch last, "+h.PostSwitchAdvice()+"."))
 		}
-		if g.switches(DNS) && c.CountsPods() {
+		if g.switches(DNS) && c.HealthCheckCountsPods() {
 			g.afterSwitch = append(g.afterSwitch, step("Each upgrade of that release makes the distribution's health check "+
 				"wait for CoreDNS again. Repeat the switch then, or remove the chart as this check shows after the switch.",
-				Command("switch", []Component{DNS}, nil)))
+				MigrateCommand("switch", []Component{DNS}, nil)))
 		}
 		if g.serves(DNS) {
 			g.beforeRevert = append(g.beforeRevert, step("Upgrade the Helm release "+h.release()+
@@ -169,14 +169,14 @@ func (g *guide) addCoreDNSCharts(c *Cluster) {
 
 // addEdge adds the moves from MetalLB and ingress-nginx.
 func (g *guide) addEdge(c *Cluster) {
-	if g.balances && AnyRuns(c.speakers()) {
+	if g.balances && AnyRunning(c.speakers()) {
 		g.optional = append(g.optional, step("Replace MetalLB; see docs/migrate/metallb.md.",
-			Command("switch", []Component{LoadBalancer}, nil)))
+			MigrateCommand("switch", []Component{LoadBalancer}, nil)))
 	}
 	switch takeOvers := c.TakeOvers(); {
 	case slices.ContainsFunc(takeOvers, (*TakeOver).pending):
 		g.optional = append(g.optional, step("Move the address of ingress-nginx to minato.",
-			Command("switch", []Component{Ingress}, nil)))
+			MigrateCommand("switch", []Component{Ingress}, nil)))
 	case len(takeOvers) == 0 && len(c.controllers()) > 0:
 		g.optional = append(g.optional, step("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
 			"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
@@ -189,19 +189,19 @@ func (g *guide) removal(c *checker) (all []Step) {
 	if slices.Contains(c.report.Values.Agent.Components, Proxy) && !g.serves(Proxy) {
 		jobs = slices.Insert(jobs, 0, Proxy)
 	}
-	if g.balances && slices.ContainsFunc(c.speakers(), Stopped) {
+	if g.balances && slices.ContainsFunc(c.speakers(), IsStopped) {
 		jobs = append(jobs, LoadBalancer)
 	}
-	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).Moved) {
+	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).SwitchStarted) {
 		jobs = append(jobs, Ingress)
 	}
 	if len(jobs) > 0 {
 		all = append(all, step("Switch back. After an optional switch, run this check again to get the full command.",
-			Command("revert", jobs, nil)))
+			MigrateCommand("revert", jobs, nil)))
 	}
 	const text = "Uninstall minato. The LoadBalancer IPs, Ingresses and Gateways that it serves stop working."
 	if !c.installed() {
-		return append(all, step(text, "helm uninstall minato -n "+Namespace))
+		return append(all, step(text, "helm uninstall minato -n "+InstallNamespace))
 	}
 	marks := cmp.Or(append(ownDeployments(c.Cluster), new(appsv1.Deployment))...).Annotations
 	if release := marks["meta.helm.sh/release-name"]; release != "" {
@@ -211,9 +211,9 @@ func (g *guide) removal(c *checker) (all []Step) {
 	return append(all, step(text+" Use the tool that has installed it."))
 }
 
-// UseLike makes the steps reach the cluster and the program that the check has used. kubeconfig and context may be
-// empty; plugin says that it ran as a plugin of kubectl.
-func (s *Steps) UseLike(kubeconfig, context string, plugin bool) {
+// SetInvocation makes the steps reach the cluster and the program that the check has used. kubeconfig and context may
+// be empty; plugin says that it ran as a plugin of kubectl.
+func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
 	var commands []string
 	if kubeconfig != "" {
 		commands = append(commands, "export KUBECONFIG="+shellWord(kubeconfig))
@@ -247,8 +247,8 @@ func (s Steps) writeText(w io.Writer) {
 		}
 		for i, step := range steps {
 			text := strings.ReplaceAll(step.Text, "`", `"`) // by default, zsh would run what is between them
-			if step.On != "" {
-				text = "On each " + string(step.On) + ", one at a time: " + text
+			if step.NodeRole != "" {
+				text = "On each " + string(step.NodeRole) + ", one at a time: " + text
 			}
 			line := fmt.Sprintf("\n# %d.", i+1)
 			for word := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }) {

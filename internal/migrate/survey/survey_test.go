@@ -30,11 +30,11 @@ func check(t *testing.T, manifests string) survey.Report { return checkWith(t, m
 
 // checkWith has an API that answers a new pod with an error, unless its namespace is minato-system.
 func checkWith(t *testing.T, manifests string, refusal error) survey.Report {
-	api, custom := surveytest.Fake(t, manifests)
+	api, custom := surveytest.NewFakeClients(t, manifests)
 	api.PrependReactor("create", "pods", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		return a.GetNamespace() != "minato-system", nil, refusal
 	})
-	cluster, err := survey.Read(t.Context(), kube.WithCustom(api, custom))
+	cluster, err := survey.Read(t.Context(), kube.WithDynamicClient(api, custom))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -285,16 +285,16 @@ func TestFindings(t *testing.T) {
 		"an interrupted switch without the image": {want: "blocks dns pods, differs dns unfinished",
 			words: "Next: fix what blocks it, then run minato migrate cluster --switch dns",
 			more: minatoPod("minato-dns", noImage) +
-				object("v1", "ConfigMap", "kube-system", survey.Journal, `data: {dns: '{"direction": "switch"}'}`)},
+				object("v1", "ConfigMap", "kube-system", survey.JournalName, `data: {dns: '{"direction": "switch"}'}`)},
 		"an interrupted switch whose next component is blocked": {want: "blocks dns pods, differs proxy unfinished",
 			words: "Next: fix what blocks it, then run minato migrate cluster --switch proxy,dns",
-			more: minatoPod("minato-dns", noImage) + object("v1", "ConfigMap", "kube-system", survey.Journal,
+			more: minatoPod("minato-dns", noImage) + object("v1", "ConfigMap", "kube-system", survey.JournalName,
 				`data: {proxy: '{"direction": "switch", "components": ["proxy", "dns"]}'}`)},
 		"an interrupted revert without the image": {want: "blocks dns pods, differs dns unfinished",
 			words: "Next: minato migrate cluster --revert dns", more: minatoPod("minato-dns", noImage) +
-				object("v1", "ConfigMap", "kube-system", survey.Journal, `data: {dns: '{"direction": "revert"}'}`)},
+				object("v1", "ConfigMap", "kube-system", survey.JournalName, `data: {dns: '{"direction": "revert"}'}`)},
 		"an interrupted move": {want: "differs dns unfinished", words: "Next: minato migrate cluster --revert dns",
-			more: object("v1", "ConfigMap", "kube-system", survey.Journal, `data: {dns: '{"direction": "revert"}'}`)},
+			more: object("v1", "ConfigMap", "kube-system", survey.JournalName, `data: {dns: '{"direction": "revert"}'}`)},
 	} {
 		r := check(t, strings.NewReplacer(c.replace...).Replace(kubeadmCluster(t))+c.more)
 		var got []string
@@ -341,7 +341,7 @@ note `
 
 func TestMissingRightsAreReported(t *testing.T) {
 	for resource, essential := range map[string]bool{"networkpolicies": false, "configmaps": false, "daemonsets": true} {
-		api, _ := surveytest.Fake(t, kubeadmCluster(t))
+		api, _ := surveytest.NewFakeClients(t, kubeadmCluster(t))
 		api.PrependReactor("*", resource, func(a clienttesting.Action) (bool, runtime.Object, error) {
 			return true, nil, apierrors.NewForbidden(a.GetResource().GroupResource(), "", errors.New("no right"))
 		})
@@ -350,7 +350,7 @@ func TestMissingRightsAreReported(t *testing.T) {
 			t.Fatalf("without %s: %v", resource, err)
 		}
 		if !essential && !slices.ContainsFunc(survey.Check(cluster).Findings,
-			func(f survey.Finding) bool { return f.Topic == "unread" && strings.Contains(f.Text, resource) }) {
+			func(f survey.Item) bool { return f.Topic == "unread" && strings.Contains(f.Text, resource) }) {
 			t.Errorf("the report does not say that it lacks %s", resource)
 		}
 	}

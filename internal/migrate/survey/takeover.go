@@ -21,16 +21,16 @@ import (
 )
 
 const (
-	// UsedBy, followed by a class, is the label of the objects of ingress-nginx that minato needs after a switch. A
-	// policy of the chart keeps them from being deleted.
-	UsedBy = "used-by.minato.io/"
-	// Fence is a key in the selector of a Service while the pods of ingress-nginx are to get no connections.
-	Fence      = "minato.io/moving"
+	// UsedByLabelPrefix, followed by a class, is the label of the objects of ingress-nginx that minato needs after a
+	// switch. A policy of the chart keeps them from being deleted.
+	UsedByLabelPrefix = "used-by.minato.io/"
+	// FenceLabel is a key in the selector of a Service while the pods of ingress-nginx are to get no connections.
+	FenceLabel = "minato.io/moving"
 	classLabel = "minato.io/class"
 )
 
-// Controller is an installation of ingress-nginx.
-type Controller struct {
+// NginxController is an installation of ingress-nginx.
+type NginxController struct {
 	metav1.Object // a *appsv1.Deployment or a *appsv1.DaemonSet
 	Selector      *metav1.LabelSelector
 	Template      *corev1.PodTemplateSpec
@@ -41,14 +41,14 @@ type Controller struct {
 }
 
 // controllers returns the installations of ingress-nginx, also stopped ones.
-func (c *Cluster) controllers() []*Controller { return c.controllersWith(c.ConfigMaps.Data) }
+func (c *Cluster) controllers() []*NginxController { return c.controllersWith(c.ConfigMaps.Data) }
 
 // controllersWith takes the ConfigMaps with the variables of their flags from data.
-func (w *Workloads) controllersWith(data func(namespace, name string) map[string]string) (all []*Controller) {
+func (w *Workloads) controllersWith(data func(namespace, name string) map[string]string) (all []*NginxController) {
 	add := func(o metav1.Object, selector *metav1.LabelSelector, t *corev1.PodTemplateSpec, stopped, ready bool) {
-		if p := installation.FindProgram(&t.Spec); p != nil {
+		if p := installation.FindNginxContainer(&t.Spec); p != nil {
 			flags := p.Flags(o.GetNamespace(), func(name string) map[string]string { return data(o.GetNamespace(), name) })
-			all = append(all, &Controller{o, selector, t, flags, stopped, ready, p.Container})
+			all = append(all, &NginxController{o, selector, t, flags, stopped, ready, p.Container})
 		}
 	}
 	for i := range w.Deployments {
@@ -57,28 +57,28 @@ func (w *Workloads) controllersWith(data func(namespace, name string) map[string
 	}
 	for i := range w.DaemonSets {
 		d := &w.DaemonSets[i]
-		add(d, d.Spec.Selector, &d.Spec.Template, Stopped(d), d.Status.NumberReady > 0)
+		add(d, d.Spec.Selector, &d.Spec.Template, IsStopped(d), d.Status.NumberReady > 0)
 	}
 	return all
 }
 
 // takesClients reports whether a Service is one for clients, and not only for the webhook or the metrics.
-func (c *Controller) takesClients(s *corev1.Service) bool {
-	return c.SelectedBy(s) &&
+func (c *NginxController) takesClients(s *corev1.Service) bool {
+	return c.IsSelectedBy(s) &&
 		slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return c.target(p) != 0 })
 }
 
-// SelectedBy reports whether a Service leads to the pods, or would without the Fence.
-func (c *Controller) SelectedBy(s *corev1.Service) bool {
+// IsSelectedBy reports whether a Service leads to the pods, or would without the Fence.
+func (c *NginxController) IsSelectedBy(s *corev1.Service) bool {
 	selector := maps.Clone(s.Spec.Selector)
-	delete(selector, Fence)
+	delete(selector, FenceLabel)
 	return s.Namespace == c.GetNamespace() && len(selector) > 0 &&
 		labels.SelectorFromSet(selector).Matches(labels.Set(c.Template.Labels))
 }
 
 // target returns the port of the pods to which clients of a Service's port get. It is 0 if there is none, and for the
 // ports of the webhook and of the metrics, which end with ingress-nginx.
-func (c *Controller) target(p corev1.ServicePort) int32 {
+func (c *NginxController) target(p corev1.ServicePort) int32 {
 	number := installation.TargetPort(c.container, p)
 	if number == c.Flags.Port("validating-webhook", 0) || number == c.Flags.Port("healthz-port", 10254) {
 		return 0
@@ -88,12 +88,12 @@ func (c *Controller) target(p corev1.ServicePort) int32 {
 
 // TakeOver is a class of minato's Ingress pods, with the installation of ingress-nginx that they replace.
 type TakeOver struct {
-	Class    string
-	Pods     *appsv1.Deployment // nil after minato was uninstalled
-	Old      *Controller        // nil if there is none
-	Services []*corev1.Service  // that lead clients to Old, or did before the switch
-	policy   model.IngressPolicy
-	front    *corev1.Service // of Pods; nil if it is missing
+	Class      string
+	Deployment *appsv1.Deployment // nil after minato was uninstalled
+	Nginx      *NginxController   // nil if there is none
+	Services   []*corev1.Service  // that lead clients to Old, or did before the switch
+	policy     model.IngressPolicy
+	front      *corev1.Service // of Pods; nil if it is missing
 }
 
 // ingressDeployments returns the workloads of minato's Ingress pods.
@@ -121,32 +121,32 @@ func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.Ing
 func (c *Cluster) TakeOvers() (all []*TakeOver) {
 	byClass, controllers := map[string]*TakeOver{}, c.controllers()
 	for _, d := range c.ingressDeployments() {
-		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Pods: d,
+		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Deployment: d,
 			policy: c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec)}
-		if len(t.policy.TakenOver()) == 0 {
+		if len(t.policy.TakenOverClasses()) == 0 {
 			continue
 		}
 		if i := slices.IndexFunc(controllers, t.replaces); i >= 0 {
-			t.Old = controllers[i]
+			t.Nginx = controllers[i]
 		}
 		t.front, byClass[t.Class] = first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == nameOf(d) }), t
 	}
 	for i := range c.Services {
 		s := &c.Services[i]
 		for key := range s.Labels {
-			class, moved := strings.CutPrefix(key, UsedBy)
+			class, moved := strings.CutPrefix(key, UsedByLabelPrefix)
 			if !moved || byClass[class] != nil {
 				continue
 			}
-			if i := slices.IndexFunc(controllers, func(o *Controller) bool { return o.takesClients(s) }); i >= 0 {
-				byClass[class] = &TakeOver{Class: class, Old: controllers[i]}
+			if i := slices.IndexFunc(controllers, func(o *NginxController) bool { return o.takesClients(s) }); i >= 0 {
+				byClass[class] = &TakeOver{Class: class, Nginx: controllers[i]}
 			}
 		}
 	}
 	for _, class := range slices.Sorted(maps.Keys(byClass)) {
 		t := byClass[class]
-		if t.Old != nil {
-			t.Services = where(c.Services, t.Old.takesClients)
+		if t.Nginx != nil {
+			t.Services = where(c.Services, t.Nginx.takesClients)
 		}
 		all = append(all, t)
 	}
@@ -155,53 +155,57 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 
 // replaces reports whether the settings of the pods name the ConfigMap or the Service of an installation. A class is
 // not enough, because anybody can start an ingress-nginx for it.
-func (t *TakeOver) replaces(c *Controller) bool {
-	return slices.ContainsFunc(t.policy.TakenOver(), func(class string) bool {
-		configMap, _ := t.policy.ConfigMapOf(class)
+func (t *TakeOver) replaces(c *NginxController) bool {
+	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(class string) bool {
+		configMap, _ := t.policy.ClassConfigMap(class)
 		service := t.flags(class).Value("publish-service")
 		return strings.HasPrefix(t.published(class), c.GetNamespace()+"/") &&
 			(c.Flags.Value("configmap") == configMap.String() || service != "" && c.Flags.Value("publish-service") == service)
 	})
 }
 
-func (t *TakeOver) flags(class string) nginx.Flags { return nginx.SplitFlags(t.policy.FlagsOf(class)) }
+func (t *TakeOver) flags(class string) nginx.Flags {
+	return nginx.ParseFlags(t.policy.ClassFlags(class))
+}
 
 // published returns the Service whose address minato gives the Ingresses of a class after the switch.
 func (t *TakeOver) published(class string) string {
-	configMap, _ := t.policy.ConfigMapOf(class)
+	configMap, _ := t.policy.ClassConfigMap(class)
 	return cmp.Or(t.flags(class).Value("publish-service"), configMap.String())
 }
 
-// Moved reports whether a switch has begun to lead the Services to minato.
-func (t *TakeOver) Moved() bool {
-	return slices.ContainsFunc(t.Services, func(s *corev1.Service) bool { return s.Labels[UsedBy+t.Class] != "" })
-}
-
-// pending reports whether a switch has still to stop ingress-nginx.
-func (t *TakeOver) pending() bool { return t.Pods != nil && t.Old != nil && !t.Old.Stopped }
-
-// Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
-func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
-	class := ingress.ClassOf(o)
-	return slices.ContainsFunc(t.policy.TakenOver(), func(own string) bool {
-		return own == class || class == "" && t.flags(own).Is("watch-ingress-without-class", true)
+// SwitchStarted reports whether a switch has begun to lead the Services to minato.
+func (t *TakeOver) SwitchStarted() bool {
+	return slices.ContainsFunc(t.Services, func(s *corev1.Service) bool {
+		return s.Labels[UsedByLabelPrefix+t.Class] != ""
 	})
 }
 
-// Ports returns the ports of minato's pods for those of a Service, and the ports of the Service that they lack.
-func (t *TakeOver) Ports(s *corev1.Service) (found []discoveryv1.EndpointPort, missing []corev1.ServicePort) {
+// pending reports whether a switch has still to stop ingress-nginx.
+func (t *TakeOver) pending() bool { return t.Deployment != nil && t.Nginx != nil && !t.Nginx.Stopped }
+
+// Serves reports whether minato's pods serve an Ingress in the place of ingress-nginx.
+func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
+	class := ingress.ClassName(o)
+	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(own string) bool {
+		return own == class || class == "" && t.flags(own).HasBool("watch-ingress-without-class", true)
+	})
+}
+
+// MapPorts returns the ports of minato's pods for those of a Service, and the ports of the Service that they lack.
+func (t *TakeOver) MapPorts(s *corev1.Service) (found []discoveryv1.EndpointPort, missing []corev1.ServicePort) {
 	for _, p := range s.Spec.Ports {
-		number, protocol := t.Old.target(p), cmp.Or(p.Protocol, corev1.ProtocolTCP)
+		number, protocol := t.Nginx.target(p), cmp.Or(p.Protocol, corev1.ProtocolTCP)
 		if number == 0 {
 			continue
 		}
 		name := strings.ToLower(string(protocol)) + "-" + strconv.Itoa(int(number))
 		for scheme, usual := range map[string]int32{"http": 80, "https": 443} {
-			if protocol == corev1.ProtocolTCP && number == t.Old.Flags.Port(scheme+"-port", usual) {
+			if protocol == corev1.ProtocolTCP && number == t.Nginx.Flags.Port(scheme+"-port", usual) {
 				name = scheme
 			}
 		}
-		own := t.Pods.Spec.Template.Spec.Containers[0].Ports
+		own := t.Deployment.Spec.Template.Spec.Containers[0].Ports
 		i := slices.IndexFunc(own, func(o corev1.ContainerPort) bool { return o.Name == name })
 		// The clients of a headless Service connect to the pods themselves.
 		if i < 0 || s.Spec.ClusterIP == corev1.ClusterIPNone && own[i].ContainerPort != number {
@@ -213,10 +217,10 @@ func (t *TakeOver) Ports(s *corev1.Service) (found []discoveryv1.EndpointPort, m
 	return found, missing
 }
 
-// Local reports whether a node passes the connections of a Service only to its own pods.
-func Local(s *corev1.Service) bool {
+// HasLocalTrafficPolicy reports whether a node passes the connections of a Service only to its own pods.
+func HasLocalTrafficPolicy(s *corev1.Service) bool {
 	return s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// InCloud reports whether the load balancers of the cluster may be those of a cloud.
-func (c *Cluster) InCloud() bool { return slices.ContainsFunc(c.Nodes, inCloud) }
+// MayUseCloudLB reports whether the load balancers of the cluster may be those of a cloud.
+func (c *Cluster) MayUseCloudLB() bool { return slices.ContainsFunc(c.Nodes, inCloud) }

@@ -16,15 +16,15 @@ import (
 	"minato/internal/source"
 )
 
-// Outlook has what only the check of a pending take-over needs.
-type Outlook struct {
+// TakeOverCheck has what only the check of a pending take-over needs.
+type TakeOverCheck struct {
 	ingress.Verdict
 	oldNodes, ownNodes []string // with a running pod of ingress-nginx, and of minato
 }
 
 // readOutlook returns nil if something cannot be read.
-func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, t *TakeOver) *Outlook {
-	o := new(Outlook)
+func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, t *TakeOver) *TakeOverCheck {
+	o := new(TakeOverCheck)
 	nodes := func(namespace string, of *metav1.LabelSelector) (names []string, ok bool) {
 		pods, err := client.CoreV1().Pods(namespace).List(ctx,
 			metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(of)})
@@ -40,10 +40,10 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 		return slices.Compact(names), true
 	}
 	var oldRead, ownRead bool
-	o.oldNodes, oldRead = nodes(t.Old.GetNamespace(), t.Old.Selector)
-	o.ownNodes, ownRead = nodes(t.Pods.Namespace, t.Pods.Spec.Selector)
+	o.oldNodes, oldRead = nodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
+	o.ownNodes, ownRead = nodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
 	var err error
-	o.Verdict, err = ingress.Judge(ctx, client, ingress.Switch{From: model.NameOf(t.Old), Class: t.Class,
+	o.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{From: model.NameOf(t.Nginx), Class: t.Class,
 		Policy: t.policy})
 	if !c.found("the routes of class "+t.Class, err) || !oldRead || !ownRead {
 		return nil
@@ -55,11 +55,11 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 type takeOverChecker struct {
 	*checker
 	*TakeOver
-	*Outlook
+	*TakeOverCheck
 }
 
 func (c takeOverChecker) add(level Level, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Finding{Level: level, Component: Ingress, Class: c.Class, Topic: topic,
+	c.report.Findings = append(c.report.Findings, Item{Level: level, Component: Ingress, Class: c.Class, Topic: topic,
 		Text: "class " + c.Class + ": " + text, Advice: advice})
 }
 
@@ -68,19 +68,19 @@ func (c takeOverChecker) value(key string) string { return "ingress.classes." + 
 
 func checkTakeOvers(all *checker) {
 	for _, t := range all.TakeOvers() {
-		switch c := (takeOverChecker{all, t, all.Outlooks[t.Class]}); {
-		case t.Pods == nil:
+		switch c := (takeOverChecker{all, t, all.TakeOverChecks[t.Class]}); {
+		case t.Deployment == nil:
 			c.add(Differs, "uninstalled", "Service "+nameOf(t.Services[0])+" points at minato pods that no longer exist",
 				"run `minato migrate cluster --revert ingress`")
-		case t.Old == nil && len(all.controllers()) > 0:
+		case t.Nginx == nil && len(all.controllers()) > 0:
 			c.add(Note, "no-controller", "no installation of ingress-nginx has the ConfigMap that the pods name",
 				"to migrate an IP address, set "+c.value("config.take-over-configmap")+" to the flag --configmap of ingress-nginx")
-		case t.Old == nil:
-		case !t.pending() && t.Moved():
+		case t.Nginx == nil:
+		case !t.pending() && t.SwitchStarted():
 			c.add(Note, "moved", "Service "+nameOf(t.Services[0])+" points at minato, and must stay",
 				`before you uninstall ingress-nginx, see "Remove ingress-nginx" in docs/migrate/ingress-nginx.md`)
 		case !t.pending():
-		case c.Outlook == nil:
+		case c.TakeOverCheck == nil:
 			c.add(Blocks, "unread", "the switch could not be checked", "run it with an account that may read the cluster")
 		default:
 			c.checkIngresses()
@@ -96,9 +96,9 @@ func checkTakeOvers(all *checker) {
 }
 
 func (c takeOverChecker) checkIngresses() {
-	if len(c.Closed) > 0 {
+	if len(c.FailClosed) > 0 {
 		c.add(Blocks, "closed", "minato cannot enforce the access control of these Ingresses, so they would fail closed "+
-			"(503): "+Some(c.Closed), "`minato migrate ingress` gives the reasons")
+			"(503): "+AbbreviateList(c.FailClosed), "`minato migrate ingress` gives the reasons")
 	}
 	if len(c.NotRead) > 0 {
 		c.add(Note, "not-checked", "not checked, and assumed to be fine: "+strings.Join(c.NotRead, "; "),
@@ -107,10 +107,11 @@ func (c takeOverChecker) checkIngresses() {
 	advice := "give each installation of ingress-nginx pods of its own, with its classes in " +
 		c.value("config.take-over-class")
 	if len(c.Lost) > 0 {
-		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+Some(c.Lost), advice)
+		c.add(Blocks, "classes", "ingress-nginx serves Ingresses that the pods do not: "+AbbreviateList(c.Lost), advice)
 	}
 	if len(c.Gained) > 0 {
-		c.add(Blocks, "classes", "Ingresses that ingress-nginx does not serve would answer at its address: "+Some(c.Gained),
+		c.add(Blocks, "classes",
+			"Ingresses that ingress-nginx does not serve would answer at its address: "+AbbreviateList(c.Gained),
 			advice)
 	}
 }
@@ -121,11 +122,11 @@ func (c takeOverChecker) checkStatus() {
 	advice := func(flag, value string) string {
 		return "add --" + flag + "=" + value + " to " + c.value("config.take-over-flag")
 	}
-	for _, class := range c.policy.TakenOver() {
-		own, old := c.flags(class), c.Old.Flags
+	for _, class := range c.policy.TakenOverClasses() {
+		own, old := c.flags(class), c.Nginx.Flags
 		moves := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return nameOf(s) == c.published(class) })
 		switch {
-		case len(c.Services) == 0 || old.Is("update-status", false):
+		case len(c.Services) == 0 || old.HasBool("update-status", false):
 			return
 		case !moves:
 			c.add(Blocks, "status", "the Ingresses would show the address of minato's own Service",
@@ -160,16 +161,17 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 }
 
 func (c takeOverChecker) checkController() {
-	if hasHostPorts(&c.Old.Template.Spec) || len(c.Services) == 0 {
-		c.add(Blocks, "host-ports", "clients reach "+nameOf(c.Old)+" at ports of its nodes, which two pods cannot share",
+	if hasHostPorts(&c.Nginx.Template.Spec) || len(c.Services) == 0 {
+		c.add(Blocks, "host-ports", "clients reach "+nameOf(c.Nginx)+" at ports of its nodes, which two pods cannot share",
 			`migrate one node at a time; see "Host ports" in docs/migrate/ingress-nginx.md`)
 	}
-	if reconciled(c.Old) {
-		c.add(Blocks, "managed", "the distribution would start "+nameOf(c.Old)+" again", "turn its add-on off first")
+	if reconciled(c.Nginx) {
+		c.add(Blocks, "managed", "the distribution would start "+nameOf(c.Nginx)+" again", "turn its add-on off first")
 	}
 	for _, mark := range gitOpsKeys {
-		if c.Old.GetLabels()[mark[0]]+c.Old.GetAnnotations()[mark[0]] != "" {
-			c.add(Differs, "gitops", mark[1]+" manages "+nameOf(c.Old)+", and may start it again. Both would then get requests",
+		if c.Nginx.GetLabels()[mark[0]]+c.Nginx.GetAnnotations()[mark[0]] != "" {
+			c.add(Differs, "gitops",
+				mark[1]+" manages "+nameOf(c.Nginx)+", and may start it again. Both would then get requests",
 				"suspend it for ingress-nginx before the switch")
 			break
 		}
@@ -177,9 +179,9 @@ func (c takeOverChecker) checkController() {
 }
 
 func (c takeOverChecker) checkPorts(s *corev1.Service) {
-	_, missing := c.Ports(s)
+	_, missing := c.MapPorts(s)
 	for _, p := range missing {
-		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s", c.Old.target(p),
+		advice := fmt.Sprintf("if it is in tcp-services or udp-services, add %d to %s", c.Nginx.target(p),
 			c.value(strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))+"Ports"))
 		if s.Spec.ClusterIP == corev1.ClusterIPNone {
 			advice = "the Service is headless; give its clients one with a ClusterIP"
@@ -197,7 +199,7 @@ func (c takeOverChecker) checkPorts(s *corev1.Service) {
 
 // checkNodes finds what policy Local means for a Service.
 func (c takeOverChecker) checkNodes(s *corev1.Service) {
-	if !Local(s) {
+	if !HasLocalTrafficPolicy(s) {
 		return
 	}
 	has := func(s *corev1.Service, addr string) bool {
@@ -213,11 +215,12 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 			func(in corev1.LoadBalancerIngress) bool { return has(s, in.IP) })
 	})
 	left := slices.DeleteFunc(slices.Clone(c.oldNodes), func(n string) bool { return slices.Contains(c.ownNodes, n) })
-	advice := "run minato's pods on " + Some(c.oldNodes) + ", with " + c.value("nodeSelector") + " and replicas"
+	advice := "run minato's pods on " + AbbreviateList(c.oldNodes) + ", with " + c.value("nodeSelector") + " and replicas"
 	switch {
 	case ofNodes && len(left) > 0:
 		c.add(Blocks, "nodes",
-			"Service "+nameOf(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+Some(left), advice)
+			"Service "+nameOf(s)+" has externalTrafficPolicy Local, so it would no longer answer at "+AbbreviateList(left),
+			advice)
 	case ofNodes:
 	case len(c.ownNodes) > 0 && c.balanced(c.oldNodes) && !c.balanced(c.ownNodes):
 		c.add(Blocks, "nodes", "Service "+nameOf(s)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
@@ -226,7 +229,7 @@ func (c takeOverChecker) checkNodes(s *corev1.Service) {
 		c.add(Blocks, "shared-address", "Service "+nameOf(s)+" shares its address and has externalTrafficPolicy Local, so "+
 			"it would lose the address while the switch changes its selector",
 			"give these Services externalTrafficPolicy Cluster for the switch")
-	case !c.InCloud() && !slices.Equal(c.oldNodes, c.ownNodes):
+	case !c.MayUseCloudLB() && !slices.Equal(c.oldNodes, c.ownNodes):
 		c.add(Differs, "nodes", "Service "+nameOf(s)+" has externalTrafficPolicy Local, so its address may move to another "+
 			"node. MetalLB then breaks the connections that are open", "to avoid that, "+advice)
 	}
@@ -243,11 +246,11 @@ func (c takeOverChecker) balanced(nodes []string) bool {
 // checkExposure finds the ways to minato's pods that admit more clients than any Service of ingress-nginx does.
 func (c takeOverChecker) checkExposure() {
 	if c.front == nil {
-		c.add(Blocks, "service", "there is no Service "+nameOf(c.Pods)+", whose endpoints the old address would get",
+		c.add(Blocks, "service", "there is no Service "+nameOf(c.Deployment)+", whose endpoints the old address would get",
 			"install the chart, and leave ingress out of agent.components")
 		return
 	}
-	own, hostPorts := admitted(c.front), hasHostPorts(&c.Pods.Spec.Template.Spec)
+	own, hostPorts := admitted(c.front), hasHostPorts(&c.Deployment.Spec.Template.Spec)
 	if c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts || len(c.Services) == 0 {
 		return
 	}
@@ -255,7 +258,7 @@ func (c takeOverChecker) checkExposure() {
 		old := admitted(s)
 		return (s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort) &&
 			(!internal(s) || internal(c.front) || c.front.Spec.Type != corev1.ServiceTypeLoadBalancer) &&
-			(len(old.SourceRanges) == 0 || len(own.SourceRanges) > 0 && model.Covers(old.SourceRanges, own.SourceRanges))
+			(len(old.SourceRanges) == 0 || len(own.SourceRanges) > 0 && model.PrefixesCover(old.SourceRanges, own.SourceRanges))
 	}) {
 		c.add(Blocks, "exposure", "Service "+nameOf(c.front)+" or its host ports allow clients that the Services of "+
 			"ingress-nginx block", "set "+c.value("service.type")+"=ClusterIP, or give it the same ranges and annotations")
@@ -269,7 +272,7 @@ func admitted(s *corev1.Service) *model.Service {
 		s = s.DeepCopy()
 		s.Spec.LoadBalancerSourceRanges = strings.Split(text, ",")
 	}
-	return &source.Service(s).Service
+	return &source.ConvertService(s).Service
 }
 
 // internal reports whether an annotation asks a cloud for a load balancer that the internet cannot reach.

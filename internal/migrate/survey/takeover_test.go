@@ -80,7 +80,8 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 		"a tenant's pods":   {replace: []string{"minato-system", "tenant"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			api, _ := surveytest.Fake(t, kubeadmCluster(t)+strings.NewReplacer(c.replace...).Replace(surveytest.TakeOver)+c.more)
+			api, _ := surveytest.NewFakeClients(t,
+				kubeadmCluster(t)+strings.NewReplacer(c.replace...).Replace(surveytest.TakeOverManifests)+c.more)
 			api.PrependReactor("*", c.refused, func(a clienttesting.Action) (bool, runtime.Object, error) {
 				return !strings.HasSuffix(a.GetNamespace(), "-system"), nil,
 					apierrors.NewForbidden(a.GetResource().GroupResource(), "", nil)
@@ -100,8 +101,8 @@ func TestWhatTheCheckSaysAboutATakeOver(t *testing.T) {
 				t.Errorf("got %v, want %s: %v", got, c.want, report.Findings)
 			}
 			movable := !strings.HasPrefix(c.want, "blocks") && !slices.Contains([]string{"another ConfigMap", "a tenant's pods"}, name)
-			if strings.HasSuffix(report.Next, ",ingress") != movable {
-				t.Errorf("the next command is %s", report.Next)
+			if strings.HasSuffix(report.NextCommand, ",ingress") != movable {
+				t.Errorf("the next command is %s", report.NextCommand)
 			}
 		})
 	}

@@ -35,7 +35,7 @@ type Values struct {
 type AgentValues struct {
 	Components          []Component `json:"components"`
 	PoolNamespaceExists bool        `json:"poolNamespaceExists,omitempty"`
-	Config              Settings    `json:"config,omitempty"`
+	Config              AgentFlags  `json:"config,omitempty"`
 }
 
 // DNSValues are the values below dns.
@@ -51,11 +51,11 @@ type DNSValues struct {
 type IngressValues struct {
 	Kind        string              `json:"kind,omitempty"`
 	Tolerations []corev1.Toleration `json:"tolerations,omitempty"`
-	Service     FrontValues         `json:"service,omitzero"`
+	Service     ProxyServiceValues  `json:"service,omitzero"`
 }
 
-// FrontValues are the values below ingress.service.
-type FrontValues struct {
+// ProxyServiceValues are the values below ingress.service.
+type ProxyServiceValues struct {
 	Type  corev1.ServiceType `json:"type,omitempty"`
 	Class string             `json:"loadBalancerClass,omitempty"`
 }
@@ -83,16 +83,16 @@ func ParseImage(name string) (Image, error) {
 	return Image{parts[1], parts[2]}, nil
 }
 
-// Settings are flags of minato-agent, with commas between the values of a list.
-type Settings map[string]string
+// AgentFlags are flags of minato-agent, with commas between the values of a list.
+type AgentFlags map[string]string
 
-func (s Settings) set(key, value string) {
+func (s AgentFlags) set(key, value string) {
 	if value != "" {
 		s[key] = value
 	}
 }
 
-func (s Settings) String() string {
+func (s AgentFlags) String() string {
 	var lines []string
 	for _, key := range slices.Sorted(maps.Keys(s)) {
 		lines = append(lines, key+": "+s[key])
@@ -101,7 +101,7 @@ func (s Settings) String() string {
 }
 
 // MarshalJSON writes booleans and numbers without quotes, as people do.
-func (s Settings) MarshalJSON() ([]byte, error) {
+func (s AgentFlags) MarshalJSON() ([]byte, error) {
 	typed := map[string]json.RawMessage{}
 	for key, value := range s {
 		typed[key], _ = json.Marshal(value)
@@ -113,7 +113,7 @@ func (s Settings) MarshalJSON() ([]byte, error) {
 }
 
 // missingSettings returns those that the installed agents lack. A value of the user's own counts as present.
-func (c *Cluster) missingSettings(wanted Settings) Settings {
+func (c *Cluster) missingSettings(wanted AgentFlags) AgentFlags {
 	missing := maps.Clone(wanted)
 	maps.DeleteFunc(missing, func(key, _ string) bool { return c.balancerSetting(key) != "" })
 	return missing
@@ -125,7 +125,8 @@ func valuesOf(c *checker) Values {
 		v.Image, _ = ParseImage(own[0].Spec.Template.Spec.Containers[0].Image) // the chart always writes a tag
 	}
 	config := c.ConfigMaps.dnsConfig()
-	if domain := cmp.Or(c.network().domain, kube.DomainIn(config.Corefile, config.Custom)); domain != "cluster.local" {
+	if domain := cmp.Or(c.network().domain,
+		kube.CorefileDomain(config.Corefile, config.Custom)); domain != "cluster.local" {
 		v.ClusterDomain = domain
 	}
 	if len(v.Agent.Components) > 0 {
@@ -145,9 +146,9 @@ func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
 	front := c.front()
 	balanced := front != nil && front.Spec.Type == corev1.ServiceTypeLoadBalancer
 	switch {
-	case front == nil && c.InCloud():
+	case front == nil && c.MayUseCloudLB():
 		v.Service.Type = corev1.ServiceTypeNodePort
-	case front != nil && (!balanced || c.InCloud()):
+	case front != nil && (!balanced || c.MayUseCloudLB()):
 		v.Service.Type = front.Spec.Type
 	}
 	switch {
@@ -175,7 +176,7 @@ func (c *Cluster) installed() bool { return len(c.Agents())+len(ownDeployments(c
 
 func componentsOf(c *checker) []Component {
 	if agents := c.Agents(); len(agents) > 0 {
-		return c.Components(agents[0])
+		return c.AgentComponents(agents[0])
 	}
 	all := []Component{}
 	if !c.installed() && !c.blocked(Proxy, never) {
@@ -187,8 +188,8 @@ func componentsOf(c *checker) []Component {
 	return all
 }
 
-func agentSettings(c *Cluster, components []Component) Settings {
-	s := Settings{}
+func agentSettings(c *Cluster, components []Component) AgentFlags {
+	s := AgentFlags{}
 	if slices.Contains(components, Proxy) {
 		s = unreadProxySettings(c)
 		if !c.hasOtherProxy() && !c.installed() {
@@ -199,13 +200,13 @@ func agentSettings(c *Cluster, components []Component) Settings {
 		}
 	}
 	if len(otherProxies(c)) > 0 && !c.installed() || slices.ContainsFunc(c.ciliums(), c.ciliumHoldsHealthPort) {
-		s["health-port"] = fmt.Sprint(model.SpareHealthPort)
+		s["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
 	if speakers := c.speakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
 		if namespace := speakers[0].Namespace; namespace != metallb.PoolConfigNamespace {
 			s["pool-namespace"] = namespace
 		}
-		class, _ := Flag(speakerOf(speakers[0]), "lb-class")
+		class, _ := ContainerFlag(speakerOf(speakers[0]), "lb-class")
 		s.set("load-balancer-class", class)
 	}
 	for _, d := range c.Agents() { // kube-proxy may be gone by now, and the user's own values win
@@ -227,7 +228,8 @@ func dnsValues(c *checker) DNSValues {
 	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.vacantDNS()}
 	v.Serve = v.ClusterIP != "" || own != nil && own.Annotations["minato.io/served-by-chart"] != ""
 	for _, s := range c.DNSServices() {
-		if v.Serve && s.Name == model.DNSValue && s.Annotations["helm.sh/resource-policy"] != "" && !fromCoreDNSChart(s) {
+		if v.Serve && s.Name == model.DNSLabelValue && s.Annotations["helm.sh/resource-policy"] != "" &&
+			!fromCoreDNSChart(s) {
 			v.ClusterIP = s.Spec.ClusterIP // minato's chart has created it
 		}
 	}

@@ -13,11 +13,11 @@ import (
 	"minato/internal/model"
 )
 
-// NameLabel is the label in which every namespace has its name.
-const NameLabel = "kubernetes.io/metadata.name"
+// NamespaceNameLabel is the label in which every namespace has its name.
+const NamespaceNameLabel = "kubernetes.io/metadata.name"
 
-// Allowance collects denied connections, and writes the smallest policies that allow them. The zero value is empty.
-type Allowance struct {
+// PolicyBuilder collects denied connections, and writes the smallest policies that allow them. The zero value is empty.
+type PolicyBuilder struct {
 	grants map[string]grant // each one once
 }
 
@@ -41,8 +41,8 @@ type scope struct {
 //
 // The policy does not hold for others, which are pods in the client's namespace. If no selector tells one of them from
 // the client, Add returns its index, and adds nothing. Otherwise it returns -1.
-func (a *Allowance) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
-	own, peer := d.Ends(c)
+func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
+	own, peer := d.Endpoints(c)
 	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return own.SelectedBy(p) == Yes })
 	if denied.Allowed != No || i < 0 {
 		return -1
@@ -67,12 +67,12 @@ func (a *Allowance) Add(d Direction, c Connection, denied Decision, others ...La
 	var p model.PolicyPeer
 	switch {
 	case peer.Pod == nil:
-		if p.Block, g.where = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs); !peer.Addrs.IsSingleIP() {
+		if p.CIDR, g.where = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs); !peer.Addrs.IsSingleIP() {
 			g.where += " # the address is not known: narrow this range"
 		}
 	case peer.Pod.Namespace != g.namespace:
-		p.Namespaces = &model.Selector{{Key: NameLabel, Values: []string{peer.Pod.Namespace}}}
-		g.where = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NameLabel, quote(peer.Pod.Namespace))
+		p.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{peer.Pod.Namespace}}}
+		g.where = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quote(peer.Pod.Namespace))
 	}
 	if peer.Pod != nil {
 		g.peersArePods, g.peers = true, selectorOf(peer.Pod.Labels, apart[Ingress])
@@ -88,7 +88,7 @@ func (a *Allowance) Add(d Direction, c Connection, denied Decision, others ...La
 }
 
 // Policies returns policies with the same effect as those of YAML.
-func (a *Allowance) Policies() (all []model.NetworkPolicy) {
+func (a *PolicyBuilder) Policies() (all []model.NetworkPolicy) {
 	for _, g := range a.grants {
 		rules := []model.PolicyRule{g.rule}
 		all = append(all, model.NetworkPolicy{Namespace: g.namespace, Name: "allow-" + string(g.direction),
@@ -99,7 +99,7 @@ func (a *Allowance) Policies() (all []model.NetworkPolicy) {
 }
 
 // covered reports whether another grant allows all that the one with this key does.
-func (a *Allowance) covered(key string) bool {
+func (a *PolicyBuilder) covered(key string) bool {
 	g := a.grants[key]
 	for other, wider := range a.grants {
 		if other != key && wider.scope == g.scope && wider.own.covers(g.own) && wider.peers.covers(g.peers) {
@@ -111,7 +111,7 @@ func (a *Allowance) covered(key string) bool {
 
 // YAML returns the policies as documents for `kubectl apply`. A name comes from the content, so that a policy never
 // replaces a different one.
-func (a *Allowance) YAML() string {
+func (a *PolicyBuilder) YAML() string {
 	type policy struct {
 		direction       Direction
 		namespace, pods string
@@ -136,7 +136,7 @@ func (a *Allowance) YAML() string {
 		spec := fmt.Sprintf("spec:\n  podSelector: %s\n  policyTypes: [%s]\n  %s:\n", p.pods,
 			map[Direction]string{Egress: "Egress", Ingress: "Ingress"}[p.direction], p.direction)
 		for _, peer := range slices.Sorted(maps.Keys(peers)) {
-			spec += fmt.Sprintf("  - %s:\n    - %s\n    ports: [%s]\n", p.direction.Preposition(), peer,
+			spec += fmt.Sprintf("  - %s:\n    - %s\n    ports: [%s]\n", p.direction.PeerField(), peer,
 				strings.Join(peers[peer], ", "))
 		}
 		documents = append(documents, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
@@ -159,11 +159,11 @@ func (l Labels) lasting() map[string]string {
 	return all
 }
 
-// Last reports whether one of the labels is the same for all pods and releases of a workload.
-func (l Labels) Last() bool { return len(l.lasting()) > 0 }
+// HasStableLabel reports whether one of the labels is the same for all pods and releases of a workload.
+func (l Labels) HasStableLabel() bool { return len(l.lasting()) > 0 }
 
-// Select reports whether a policy that is written for these labels may also select a pod with others.
-func (l Labels) Select(others map[string]string) bool { return selectorOf(l, nil).Matches(others) }
+// MaySelect reports whether a policy that is written for these labels may also select a pod with others.
+func (l Labels) MaySelect(others map[string]string) bool { return selectorOf(l, nil).Matches(others) }
 
 // selectorOf selects the pods that have the lasting labels of a pod, and that also match another selector.
 func selectorOf(l Labels, also model.Selector) (s selector) {

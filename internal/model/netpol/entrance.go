@@ -12,16 +12,16 @@ type Listener struct {
 	Name     string           `json:"name"`
 	Protocol model.Protocol   `json:"protocol"`
 	Port     uint16           `json:"port"` // as rules name it
-	At       []netip.AddrPort `json:"at"`
+	Addrs    []netip.AddrPort `json:"at"`
 }
 
-// ProxyOf is ProxyPods with their Listeners.
-func ProxyOf(s *model.Snapshot) []StandIn {
-	all := ProxyPods(s.Controllers)
+// ProxyPodsWithListeners is ProxyPods with their Listeners.
+func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
+	all := ProxyPods(s.TakenOverConfigs)
 	all[0].Listeners = listeners(s, model.IngressService, nil)
-	for i, c := range s.Controllers {
+	for i, c := range s.TakenOverConfigs {
 		front := model.IngressService
-		if c.Placement == model.AtOwnAddress {
+		if c.Placement == model.AtDedicatedAddress {
 			front = model.ClassService(c.Class)
 		}
 		all[i+1].Listeners = listeners(s, front, c.Streams)
@@ -42,8 +42,8 @@ func listeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream
 		}
 		l := Listener{Name: p.Name, Protocol: p.Protocol, Port: p.Port}
 		for b := range front.Backends(p.Name, p.Protocol) {
-			if s.LocalNode(b.Addr.Addr()) != nil && b.Addr.Port() != 0 {
-				l.At = append(l.At, b.Addr)
+			if s.NodeByAddr(b.Addr.Addr()) != nil && b.Addr.Port() != 0 {
+				l.Addrs = append(l.Addrs, b.Addr)
 			}
 		}
 		all = append(all, l)
@@ -51,17 +51,17 @@ func listeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream
 	return all
 }
 
-// Entrances lets egress rules that were written for the pods of an Ingress controller reach the proxy of `minato up`,
-// which listens at the addresses of the nodes.
-type Entrances []entrance
+// ProxyListeners lets egress rules that were written for the pods of an Ingress controller reach the proxy of `minato
+// up`, which listens at the addresses of the nodes.
+type ProxyListeners []entrance
 
 type entrance struct {
 	Listener
 	pod *Pod
 }
 
-// NewEntrances takes the labels of the stand-ins' namespaces from labelsOf.
-func NewEntrances(proxy []StandIn, labelsOf func(namespace string) map[string]string) (all Entrances) {
+// NewProxyListeners takes the labels of the stand-ins' namespaces from labelsOf.
+func NewProxyListeners(proxy []VirtualPod, labelsOf func(namespace string) map[string]string) (all ProxyListeners) {
 	for _, s := range proxy {
 		for _, l := range s.Listeners {
 			s.Ports = []model.Port{{Name: l.Name, Protocol: l.Protocol, Port: l.Port}}
@@ -71,10 +71,10 @@ func NewEntrances(proxy []StandIn, labelsOf func(namespace string) map[string]st
 	return all
 }
 
-// At returns the pod and the port that a rule has to name for an address of the proxy; nil for any other address.
-func (all Entrances) At(a netip.AddrPort, p model.Protocol) (*Pod, uint16) {
+// Lookup returns the pod and the port that a rule has to name for an address of the proxy; nil for any other address.
+func (all ProxyListeners) Lookup(a netip.AddrPort, p model.Protocol) (*Pod, uint16) {
 	for _, e := range all {
-		if e.Protocol == p && slices.Contains(e.At, a) {
+		if e.Protocol == p && slices.Contains(e.Addrs, a) {
 			return e.pod, e.Port
 		}
 	}
@@ -82,16 +82,16 @@ func (all Entrances) At(a netip.AddrPort, p model.Protocol) (*Pod, uint16) {
 }
 
 // Expand returns a policy with an Implied rule for each listener that its egress rules name.
-func (all Entrances) Expand(p model.NetworkPolicy) model.NetworkPolicy {
+func (all ProxyListeners) Expand(p model.NetworkPolicy) model.NetworkPolicy {
 	written := slices.Clip(p.EgressRules)
 	p.EgressRules = written
 	for _, e := range all {
 		if !slices.ContainsFunc(written, func(r model.PolicyRule) bool { return e.namedBy(r, p.Namespace) }) {
 			continue
 		}
-		for _, at := range e.At {
+		for _, at := range e.Addrs {
 			p.EgressRules = append(p.EgressRules, model.PolicyRule{Implied: true,
-				Peers: []model.PolicyPeer{{Block: netip.PrefixFrom(at.Addr(), at.Addr().BitLen())}},
+				Peers: []model.PolicyPeer{{CIDR: netip.PrefixFrom(at.Addr(), at.Addr().BitLen())}},
 				Ports: []model.PolicyPort{{Protocol: e.Protocol, First: at.Port(), Last: at.Port()}}})
 		}
 	}
@@ -103,9 +103,9 @@ func (e entrance) namedBy(r model.PolicyRule, namespace string) bool {
 	names := func(s model.Selector) bool {
 		return slices.ContainsFunc(s, func(r model.Requirement) bool { return !r.Not && len(r.Values) > 0 })
 	}
-	c := Connection{To: End{Pod: e.pod}, Port: e.Port, Protocol: e.Protocol}
+	c := Connection{To: Endpoint{Pod: e.pod}, Port: e.Port, Protocol: e.Protocol}
 	return c.usesAny(r.Ports) == Yes && slices.ContainsFunc(r.Peers, func(p model.PolicyPeer) bool {
-		return !p.Block.IsValid() && e.pod.is(p, namespace) == Yes && (names(p.Pods) ||
+		return !p.CIDR.IsValid() && e.pod.is(p, namespace) == Yes && (names(p.Pods) ||
 			e.pod.Namespace != model.DNSService.Namespace && p.Namespaces != nil && names(*p.Namespaces))
 	})
 }

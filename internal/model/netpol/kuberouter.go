@@ -6,12 +6,14 @@ import (
 	"minato/internal/model"
 )
 
-// KubeRouter says why the engine of kube-router 2.1.0 departs from Decide for a connection. The result is empty if both
-// agree. pods returns the pods of a namespace.
-func KubeRouter(policies []model.NetworkPolicy, d Direction, c Connection, pods func(string) []model.Pod) (why string) {
+// KubeRouterDeviation says why the engine of kube-router 2.1.0 departs from Decide for a connection. The result is
+// empty if both agree. pods returns the pods of a namespace.
+func KubeRouterDeviation(
+	policies []model.NetworkPolicy, d Direction, c Connection, pods func(string) []model.Pod,
+) (why string) {
 	other := map[Direction]Direction{Egress: Ingress, Ingress: Egress}[d]
-	_, peer := d.Ends(c)
-	theirs := decide(policies, d, c, func(p model.NetworkPolicy) Answer {
+	_, peer := d.Endpoints(c)
+	theirs := decide(policies, d, c, func(p model.NetworkPolicy) Tristate {
 		a, reason := c.kubeRouterAllows(p, d, pods)
 		if a != Yes && p.Ingress && p.Egress && peer.SelectedBy(p) == Yes {
 			if opposite, _ := c.kubeRouterAllows(p, other, pods); opposite == Yes {
@@ -33,12 +35,12 @@ func KubeRouter(policies []model.NetworkPolicy, d Direction, c Connection, pods 
 // of an egress rule allows nothing. Two differences in kube-router's source are not modelled: ::/0 covers only 2000::/3
 // and fd00::/8, and pods that share one named port may get each other's other named ports.
 func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
-	pods func(string) []model.Pod) (a Answer, why string) {
+	pods func(string) []model.Pod) (a Tristate, why string) {
 	rules, _ := d.Rules(p)
-	_, peer := d.Ends(c)
+	_, peer := d.Endpoints(c)
 	for _, r := range rules {
-		selected := anyOf(r.Peers, func(q model.PolicyPeer) Answer {
-			return min(Is(!q.Block.IsValid()), peer.Is(q, p.Namespace))
+		selected := anyOf(r.Peers, func(q model.PolicyPeer) Tristate {
+			return min(FromBool(!q.CIDR.IsValid()), peer.MatchesPeer(q, p.Namespace))
 		})
 		peers, ports := peer.isAny(r.Peers, p.Namespace), c.usesAny(r.Ports)
 		if peers == Yes && selected == No && peer.hidden(r.Peers) {
@@ -75,7 +77,7 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 		return false
 	}
 	return !slices.ContainsFunc(pods(c.To.Pod.Namespace), func(pod model.Pod) bool {
-		server := End{Pod: &Pod{Namespace: c.To.Pod.Namespace, NamespaceLabels: c.To.Pod.NamespaceLabels,
+		server := Endpoint{Pod: &Pod{Namespace: c.To.Pod.Namespace, NamespaceLabels: c.To.Pod.NamespaceLabels,
 			Labels: Labels{Known: pod.Labels, Complete: true}}}
 		meant := server.SelectedBy(p)
 		if d == Egress {
@@ -88,11 +90,11 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 }
 
 // hidden reports whether the narrowest range of the peers that holds the end's address is an exception.
-func (e End) hidden(peers []model.PolicyPeer) (hidden bool) {
+func (e Endpoint) hidden(peers []model.PolicyPeer) (hidden bool) {
 	bits := -1
 	for _, p := range peers {
-		if e.within(p.Block) == Yes && p.Block.Bits() >= bits {
-			bits, hidden = p.Block.Bits(), false
+		if e.within(p.CIDR) == Yes && p.CIDR.Bits() >= bits {
+			bits, hidden = p.CIDR.Bits(), false
 		}
 		for _, except := range p.Except {
 			if e.within(except) == Yes && except.Bits() >= bits {

@@ -6,8 +6,8 @@ import (
 	"minato/internal/model"
 )
 
-// NameGuess is a label such as name=shop in a namespaceSelector. Kubernetes sets only NameLabel.
-type NameGuess struct {
+// MisnamedLabel is a label such as name=shop in a namespaceSelector. Kubernetes sets only NameLabel.
+type MisnamedLabel struct {
 	Label, Namespace string
 	Rule, Peer       int
 }
@@ -16,8 +16,8 @@ type NameGuess struct {
 var nameLike = regexp.MustCompile(`(?i)^((app\.)?(kubernetes|k8s)\.io/|networking/)?(metadata[./])?` +
 	`(name|ns|namespace[-._]?(name)?)$`)
 
-// NameGuesses returns those of a policy in one direction.
-func NameGuesses(p model.NetworkPolicy, d Direction) (all []NameGuess) {
+// MisnamedLabels returns those of a policy in one direction.
+func MisnamedLabels(p model.NetworkPolicy, d Direction) (all []MisnamedLabel) {
 	rules, isolates := d.Rules(p)
 	for i, rule := range rules {
 		for j, peer := range rule.Peers {
@@ -26,8 +26,8 @@ func NameGuesses(p model.NetworkPolicy, d Direction) (all []NameGuess) {
 			}
 			for _, r := range *peer.Namespaces {
 				for _, value := range r.Values {
-					if value != "" && !r.Not && r.Key != NameLabel && nameLike.MatchString(r.Key) {
-						all = append(all, NameGuess{r.Key, value, i, j})
+					if value != "" && !r.Not && r.Key != NamespaceNameLabel && nameLike.MatchString(r.Key) {
+						all = append(all, MisnamedLabel{r.Key, value, i, j})
 					}
 				}
 			}

@@ -14,29 +14,29 @@ import (
 	"minato/internal/model"
 )
 
-// Answer is a truth value. Its order makes min the logical "and", and max the logical "or".
-type Answer int
+// Tristate is a truth value. Its order makes min the logical "and", and max the logical "or".
+type Tristate int
 
 // The answers.
 const (
-	No Answer = iota
+	No Tristate = iota
 	Unknown
 	Yes
 )
 
-// Is returns the Answer for a known fact.
-func Is(yes bool) Answer {
+// FromBool returns the Answer for a known fact.
+func FromBool(yes bool) Tristate {
 	if yes {
 		return Yes
 	}
 	return No
 }
 
-func (a Answer) not() Answer { return Yes - a }
+func (a Tristate) not() Tristate { return Yes - a }
 
 // anyOf reports whether one of the items matches.
 func anyOf[T model.PolicyRule | model.PolicyPeer | model.PolicyPort | netip.Prefix](items []T,
-	matches func(T) Answer) (a Answer) {
+	matches func(T) Tristate) (a Tristate) {
 	for _, item := range items {
 		a = max(a, matches(item))
 	}
@@ -63,8 +63,8 @@ func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isola
 	return p.IngressRules, p.Ingress
 }
 
-// Ends returns the end whose policies decide, and the other end.
-func (d Direction) Ends(c Connection) (subject, peer End) {
+// Endpoints returns the end whose policies decide, and the other end.
+func (d Direction) Endpoints(c Connection) (subject, peer Endpoint) {
 	if d == Egress {
 		return c.From, c.To
 	}
@@ -73,28 +73,28 @@ func (d Direction) Ends(c Connection) (subject, peer End) {
 
 // Labels are those of a pod or a namespace.
 type Labels struct {
-	Known    map[string]string
-	Complete bool   // there are no others
-	Account  string // of a pod, for model.AccountLabel; empty if it is not known
-	Product  string // a word that its unknown labels would have, apart from Kubernetes' usual ones; may be empty
+	Known          map[string]string
+	Complete       bool   // there are no others
+	ServiceAccount string // of a pod, for model.ServiceAccountLabel; empty if it is not known
+	Product        string // a word that its unknown labels would have, apart from Kubernetes' usual ones; may be empty
 }
 
 // namesOther reports whether a requirement is about another application than the Product.
 func (l Labels) namesOther(r model.Requirement) bool {
 	usual := strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
-		r.Key != "app.kubernetes.io/instance" || r.Key == model.AccountLabel || r.Key == model.UnknownLabel
+		r.Key != "app.kubernetes.io/instance" || r.Key == model.ServiceAccountLabel || r.Key == model.UnknownLabel
 	return l.Product != "" && len(r.Values) > 0 && !usual &&
 		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
 
-func (l Labels) match(s model.Selector) Answer {
+func (l Labels) match(s model.Selector) Tristate {
 	a := Yes
 	for _, r := range s {
 		switch _, has := l.Known[r.Key]; {
-		case r.Key == model.AccountLabel && l.Account != "":
-			a = min(a, Is(model.Selector{r}.Matches(map[string]string{r.Key: l.Account})))
-		case has || l.namesOther(r) || l.Complete && r.Key != model.AccountLabel && r.Key != model.UnknownLabel:
-			a = min(a, Is(model.Selector{r}.Matches(l.Known)))
+		case r.Key == model.ServiceAccountLabel && l.ServiceAccount != "":
+			a = min(a, FromBool(model.Selector{r}.Matches(map[string]string{r.Key: l.ServiceAccount})))
+		case has || l.namesOther(r) || l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel:
+			a = min(a, FromBool(model.Selector{r}.Matches(l.Known)))
 		default:
 			a = min(a, Unknown)
 		}
@@ -109,34 +109,34 @@ type Pod struct {
 	Ports                   []model.Port // there may be others unless Labels is complete
 }
 
-func (p *Pod) in(namespace string) Answer {
+func (p *Pod) in(namespace string) Tristate {
 	if p.Namespace == "" {
 		return Unknown
 	}
-	return Is(p.Namespace == namespace)
+	return FromBool(p.Namespace == namespace)
 }
 
-// End is one end of a connection.
-type End struct {
-	Pod   *Pod         // nil for a node or a machine outside the cluster
-	Addrs netip.Prefix // its address, or the range in which the address lies
-	Also  []*Pod       // it is a peer wherever one of these is, too
-	Rest  bool         // its address lies in no block that is narrower than Addrs
-	// Assumed narrows Addrs if that has all addresses of a family.
-	Assumed  Range
-	Name     string // by which the client has found a machine outside the cluster; empty if that is not known
-	Entities Entities
+// Endpoint is one end of a connection.
+type Endpoint struct {
+	Pod                   *Pod         // nil for a node or a machine outside the cluster
+	Addrs                 netip.Prefix // its address, or the range in which the address lies
+	Aliases               []*Pod       // it is a peer wherever one of these is, too
+	OutsideNarrowerBlocks bool         // its address lies in no block that is narrower than Addrs
+	// AssumedRange narrows Addrs if that has all addresses of a family.
+	AssumedRange AddrClass
+	Name         string // by which the client has found a machine outside the cluster; empty if that is not known
+	Entities     Entities
 }
 
-func (e End) within(block netip.Prefix) Answer {
+func (e Endpoint) within(block netip.Prefix) Tristate {
 	if block.Overlaps(e.Addrs) && block.Bits() > e.Addrs.Bits() {
-		return min(Unknown, Is(!e.Rest))
+		return min(Unknown, FromBool(!e.OutsideNarrowerBlocks))
 	}
-	return Is(block.Overlaps(e.Addrs))
+	return FromBool(block.Overlaps(e.Addrs))
 }
 
 // SelectedBy reports whether a policy applies to the end.
-func (e End) SelectedBy(p model.NetworkPolicy) Answer {
+func (e Endpoint) SelectedBy(p model.NetworkPolicy) Tristate {
 	if e.Pod == nil {
 		return No
 	}
@@ -147,22 +147,22 @@ func (e End) SelectedBy(p model.NetworkPolicy) Answer {
 	return min(a, e.Pod.in(p.Namespace))
 }
 
-// Is reports whether the end is a peer of a policy in a namespace.
-func (e End) Is(p model.PolicyPeer, namespace string) Answer {
+// MatchesPeer reports whether the end is a peer of a policy in a namespace.
+func (e Endpoint) MatchesPeer(p model.PolicyPeer, namespace string) Tristate {
 	switch {
-	case p.Block.IsValid():
+	case p.CIDR.IsValid():
 		return min(e.inBlock(p), e.Entities.is(p.Entity))
 	case p.Entity != "":
-		return min(e.isNamed(p.Name), e.Entities.is(p.Entity))
+		return min(e.isNamed(p.FQDN), e.Entities.is(p.Entity))
 	}
 	a := e.Pod.is(p, namespace)
-	for _, other := range e.Also {
+	for _, other := range e.Aliases {
 		a = max(a, other.is(p, namespace))
 	}
 	return a
 }
 
-func (p *Pod) is(peer model.PolicyPeer, namespace string) Answer {
+func (p *Pod) is(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
 	case p == nil:
 		return No
@@ -172,20 +172,21 @@ func (p *Pod) is(peer model.PolicyPeer, namespace string) Answer {
 	return min(p.NamespaceLabels.match(*peer.Namespaces), p.Labels.match(peer.Pods))
 }
 
-func (e End) isAny(peers []model.PolicyPeer, namespace string) Answer {
-	return max(Is(len(peers) == 0), anyOf(peers, func(p model.PolicyPeer) Answer { return e.Is(p, namespace) }))
+func (e Endpoint) isAny(peers []model.PolicyPeer, namespace string) Tristate {
+	return max(FromBool(len(peers) == 0),
+		anyOf(peers, func(p model.PolicyPeer) Tristate { return e.MatchesPeer(p, namespace) }))
 }
 
 // Connection is the first packet of a connection.
 type Connection struct {
-	From, To End
+	From, To Endpoint
 	Port     uint16
 	Protocol model.Protocol
 }
 
-// Numbers returns the ranges that a port of a policy stands for. A name is that of a port of the server, which is nil
-// unless it is a pod.
-func Numbers(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
+// ResolvePort returns the ranges that a port of a policy stands for. A name is that of a port of the server, which is
+// nil unless it is a pod.
+func ResolvePort(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
 	if p.Name == "" {
 		return []model.PolicyPort{p}
 	}
@@ -200,29 +201,30 @@ func Numbers(p model.PolicyPort, server *Pod) (ranges []model.PolicyPort) {
 }
 
 // usesAny reports whether the connection goes to one of the ports.
-func (c Connection) usesAny(ports []model.PolicyPort) Answer {
-	within := func(p model.PolicyPort) Answer { return Is(p.First <= c.Port && c.Port <= p.Last) }
-	return max(Is(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Answer {
+func (c Connection) usesAny(ports []model.PolicyPort) Tristate {
+	within := func(p model.PolicyPort) Tristate { return FromBool(p.First <= c.Port && c.Port <= p.Last) }
+	return max(FromBool(len(ports) == 0), anyOf(ports, func(p model.PolicyPort) Tristate {
 		unseen := p.Name != "" && c.To.Pod != nil && !c.To.Pod.Labels.Complete
-		return min(Is(p.Protocol == c.Protocol), max(anyOf(Numbers(p, c.To.Pod), within), min(Unknown, Is(unseen))))
+		return min(FromBool(p.Protocol == c.Protocol),
+			max(anyOf(ResolvePort(p, c.To.Pod), within), min(Unknown, FromBool(unseen))))
 	}))
 }
 
 // allowedBy reports whether a rule of a policy allows the connection.
-func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Answer {
+func (c Connection) allowedBy(p model.NetworkPolicy, d Direction) Tristate {
 	rules, _ := d.Rules(p)
-	return anyOf(rules, func(r model.PolicyRule) Answer { return c.matches(r, p.Namespace, d) })
+	return anyOf(rules, func(r model.PolicyRule) Tristate { return c.matches(r, p.Namespace, d) })
 }
 
 // matches reports whether a rule of a policy in a namespace holds for the connection.
-func (c Connection) matches(r model.PolicyRule, namespace string, d Direction) Answer {
-	_, peer := d.Ends(c)
+func (c Connection) matches(r model.PolicyRule, namespace string, d Direction) Tristate {
+	_, peer := d.Endpoints(c)
 	return min(c.usesAny(r.Ports), peer.isAny(r.Peers, namespace))
 }
 
 // Decision is the outcome of one direction of a connection.
 type Decision struct {
-	Allowed Answer
+	Allowed Tristate
 	// Policies allow the connection if Allowed is Yes. Otherwise they isolate the pod, or may do so. There are none if no
 	// policy selects the pod.
 	Policies []model.NetworkPolicy
@@ -233,20 +235,22 @@ func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision 
 	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
 		c.To.Name = unseenName
 	}
-	return decide(policies, d, c, func(p model.NetworkPolicy) Answer { return c.allowedBy(p, d) })
+	return decide(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
 }
 
-// Admits decides whether any client at all may connect to a port of a pod.
-func Admits(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) Decision {
-	c := Connection{To: End{Pod: pod}, Port: port, Protocol: protocol}
-	return decide(policies, Ingress, c, func(p model.NetworkPolicy) Answer {
-		return anyOf(p.IngressRules, func(r model.PolicyRule) Answer { return c.usesAny(r.Ports) })
+// AdmitsAnyClient decides whether any client at all may connect to a port of a pod.
+func AdmitsAnyClient(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) Decision {
+	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
+	return decide(policies, Ingress, c, func(p model.NetworkPolicy) Tristate {
+		return anyOf(p.IngressRules, func(r model.PolicyRule) Tristate { return c.usesAny(r.Ports) })
 	})
 }
 
-// PeersAt returns the peers of the ingress rules that may hold for a port of a pod.
-func PeersAt(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol) (all []model.PolicyPeer) {
-	c := Connection{To: End{Pod: pod}, Port: port, Protocol: protocol}
+// IngressPeers returns the peers of the ingress rules that may hold for a port of a pod.
+func IngressPeers(
+	policies []model.NetworkPolicy, pod *Pod, port uint16, protocol model.Protocol,
+) (all []model.PolicyPeer) {
+	c := Connection{To: Endpoint{Pod: pod}, Port: port, Protocol: protocol}
 	for _, p := range policies {
 		for _, r := range p.IngressRules {
 			if p.Ingress && c.To.SelectedBy(p) != No && c.usesAny(r.Ports) != No {
@@ -258,8 +262,8 @@ func PeersAt(policies []model.NetworkPolicy, pod *Pod, port uint16, protocol mod
 }
 
 func decide(policies []model.NetworkPolicy, d Direction, c Connection,
-	allows func(model.NetworkPolicy) Answer) Decision {
-	subject, _ := d.Ends(c)
+	allows func(model.NetworkPolicy) Tristate) Decision {
+	subject, _ := d.Endpoints(c)
 	var selecting []model.NetworkPolicy
 	isolated, best, worst := No, No, Yes
 	for _, p := range policies {
@@ -271,7 +275,7 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 		if min(selected, allowed) == Yes {
 			return Decision{Yes, []model.NetworkPolicy{p}}
 		}
-		if best = max(best, allowed); !p.Open {
+		if best = max(best, allowed); !p.NonIsolating {
 			selecting = append(selecting, p)
 			isolated, worst = max(isolated, selected), min(worst, allowed)
 		}

@@ -28,7 +28,7 @@ type objects = []*networkingv1.NetworkPolicy
 func convert(t *testing.T, all objects) (out []model.NetworkPolicy) {
 	t.Helper()
 	for _, o := range all {
-		p, err := kube.NetworkPolicy(o)
+		p, err := kube.ConvertNetworkPolicy(o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,17 +49,17 @@ func parse(t *testing.T, documents string) (all objects) {
 	return all
 }
 
-func machine(addr string) netpol.End {
+func machine(addr string) netpol.Endpoint {
 	a := netip.MustParseAddr(addr)
-	return netpol.End{Addrs: netip.PrefixFrom(a, a.BitLen())}
+	return netpol.Endpoint{Addrs: netip.PrefixFrom(a, a.BitLen())}
 }
 
 // pod returns a pod of namespace red, which has the label team=red, or of another one without that label.
-func pod(addr, namespace, set string, ports ...model.Port) netpol.End {
+func pod(addr, namespace, set string, ports ...model.Port) netpol.Endpoint {
 	e := machine(addr)
 	own, _ := labels.ConvertSelectorToLabelsMap(set)
 	e.Pod = &netpol.Pod{Namespace: namespace, Labels: netpol.Labels{Known: own, Complete: true}, Ports: ports,
-		NamespaceLabels: netpol.Labels{Known: map[string]string{netpol.NameLabel: namespace}, Complete: true}}
+		NamespaceLabels: netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: true}}
 	if namespace == "red" {
 		e.Pod.NamespaceLabels.Known["team"] = "red"
 	}
@@ -67,11 +67,11 @@ func pod(addr, namespace, set string, ports ...model.Port) netpol.End {
 }
 
 // unlabelled hides the labels, ports and address of a pod, and the labels of its namespace.
-func unlabelled(e netpol.End) netpol.End {
+func unlabelled(e netpol.Endpoint) netpol.Endpoint {
 	e.Addrs = netip.PrefixFrom(e.Addrs.Addr(), e.Addrs.Bits()/2).Masked()
 	if p := e.Pod; p != nil {
 		e.Pod = &netpol.Pod{Namespace: p.Namespace,
-			NamespaceLabels: netpol.Labels{Known: map[string]string{netpol.NameLabel: p.Namespace}}}
+			NamespaceLabels: netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: p.Namespace}}}
 	}
 	return e
 }
@@ -92,8 +92,8 @@ func TestRules(t *testing.T) {
 	far, outside := pod("10.0.2.1", "plain", "app=b"), machine("192.0.2.1")
 	for _, tt := range []struct {
 		name, spec string
-		from       netpol.End
-		want       netpol.Answer
+		from       netpol.Endpoint
+		want       netpol.Tristate
 	}{
 		{"a policy without rules denies all", "", near, netpol.No},
 		{"an empty rule allows all", "ingress: [{}]", outside, netpol.Yes},
@@ -134,7 +134,7 @@ func TestKubeRouterDepartsFromTheSpecification(t *testing.T) {
 	neighbours := func(string) []model.Pod { return []model.Pod{{Ports: []model.Port{web8080}}} }
 	for _, tt := range []struct {
 		spec string
-		to   netpol.End
+		to   netpol.Endpoint
 		want string
 	}{
 		{"policyTypes: [Ingress, Egress], ingress: [{}]", near, "selects both pods"},
@@ -151,7 +151,7 @@ func TestKubeRouterDepartsFromTheSpecification(t *testing.T) {
 		{"egress: [{to: [{namespaceSelector: {}}], ports: [{port: web}]}]", pod("10.0.2.2", "plain", "app=a"), ""},
 	} {
 		c := netpol.Connection{From: client, To: tt.to, Port: 8080, Protocol: model.TCP}
-		got := netpol.KubeRouter(redPolicy(t, tt.spec), netpol.Egress, c, neighbours)
+		got := netpol.KubeRouterDeviation(redPolicy(t, tt.spec), netpol.Egress, c, neighbours)
 		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
 			t.Errorf("%s, to %s: got %q, want %q", tt.spec, tt.to.Addrs, got, tt.want)
 		}
@@ -194,7 +194,7 @@ func selects(s *metav1.LabelSelector, l netpol.Labels) bool {
 	return s == nil || selector.Matches(labels.Set(l.Known))
 }
 
-func hasPeer(peers []networkingv1.NetworkPolicyPeer, namespace string, e netpol.End) bool {
+func hasPeer(peers []networkingv1.NetworkPolicyPeer, namespace string, e netpol.Endpoint) bool {
 	holds := func(cidr string) bool {
 		_, block, _ := net.ParseCIDR(cidr)
 		return block.Contains(e.Addrs.Addr().AsSlice())
@@ -225,7 +225,7 @@ func hasPort(ports []networkingv1.NetworkPolicyPort, c netpol.Connection) bool {
 
 // allConnections joins every two ends. The labels of no pod are a subset of those of another one in its namespace.
 func allConnections() (all []netpol.Connection) {
-	ends := []netpol.End{
+	ends := []netpol.Endpoint{
 		pod("10.0.1.1", "red", "app=a,tier=front", web8080, data), pod("10.0.2.1", "red", "app=a,tier=back", web8081),
 		pod("fd00::1", "red", "app=b"), pod("10.0.1.2", "plain", "app=b,tier=back", web8080),
 		pod("fd00:1::1", "plain", "app=c", data), machine("192.0.2.1"), machine("2001:db8::1"),
@@ -250,13 +250,13 @@ func randomPolicies(seed uint64) objects {
 var directions = []netpol.Direction{netpol.Egress, netpol.Ingress}
 
 func TestRandomPoliciesDecideAsTheOracleAndMissingFactsNeverMislead(t *testing.T) {
-	counts := map[netpol.Answer]int{}
+	counts := map[netpol.Tristate]int{}
 	for seed := range uint64(100) {
 		all := randomPolicies(seed)
 		converted := convert(t, all)
 		for i, c := range allConnections() {
 			for _, d := range directions {
-				want := map[bool]netpol.Answer{true: netpol.Yes, false: netpol.No}[oracle(all, d, c)]
+				want := map[bool]netpol.Tristate{true: netpol.Yes, false: netpol.No}[oracle(all, d, c)]
 				if got := netpol.Decide(converted, d, c).Allowed; got != want {
 					t.Fatalf("seed %d, %s of connection %d: got %d, want %d", seed, d, i, got, want)
 				}
@@ -267,7 +267,7 @@ func TestRandomPoliciesDecideAsTheOracleAndMissingFactsNeverMislead(t *testing.T
 					t.Fatalf("seed %d, %s of connection %d without labels: got %d, but it is %d", seed, d, i, got, want)
 				}
 				if d == netpol.Ingress && want == netpol.Yes &&
-					netpol.Admits(converted, c.To.Pod, c.Port, c.Protocol).Allowed != netpol.Yes {
+					netpol.AdmitsAnyClient(converted, c.To.Pod, c.Port, c.Protocol).Allowed != netpol.Yes {
 					t.Fatalf("seed %d: the server of connection %d is said to admit no client", seed, i)
 				}
 			}
@@ -291,7 +291,7 @@ func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 		isChosen := func(c netpol.Connection) bool {
 			return c.From.Pod == chosen.From.Pod && c.To.Pod == chosen.To.Pod && reflect.DeepEqual(c, chosen)
 		}
-		var a netpol.Allowance
+		var a netpol.PolicyBuilder
 		a.Add(d, chosen, netpol.Decide(convert(t, before), d, chosen))
 		after := slices.Concat(before, parse(t, a.YAML()))
 		for _, c := range connections {
@@ -311,7 +311,7 @@ func TestTheSuggestedPolicyIsolatesNoPodAndOutlastsARollout(t *testing.T) {
 	isolating := redPolicy(t, "podSelector: {matchExpressions: [{key: open, operator: DoesNotExist}]}")
 	c := netpol.Connection{From: pod("10.0.2.1", "plain", "on=true,pod-template-hash=abc"),
 		To: pod("10.0.1.1", "red", "app=a,v=1.0,pod-template-hash=def"), Port: 80, Protocol: model.SCTP}
-	var a netpol.Allowance
+	var a netpol.PolicyBuilder
 	a.Add(netpol.Ingress, c, netpol.Decide(isolating, netpol.Ingress, c))
 	const want = `spec:
   podSelector: {matchLabels: {app: a, v: "1.0"}, matchExpressions: [{key: open, operator: DoesNotExist}]}
@@ -328,11 +328,11 @@ func TestTheSuggestedPolicyIsolatesNoPodAndOutlastsARollout(t *testing.T) {
 }
 
 func TestTheLabelThatTheNamespaceOfAStandInLacksIsNamed(t *testing.T) {
-	nginx := netpol.ProxyPods([]*model.Controller{{Class: "nginx"}})[1].Pod(nil)
+	nginx := netpol.ProxyPods([]*model.ProxyConfig{{Class: "nginx"}})[1].Pod(nil)
 	for _, c := range []struct{ label, value, want string }{
 		{"name", "ingress-nginx", "name=ingress-nginx"},
-		{netpol.NameLabel, "ingress-nginx", ""},
-		{netpol.NameLabel, "traefik", ""},
+		{netpol.NamespaceNameLabel, "ingress-nginx", ""},
+		{netpol.NamespaceNameLabel, "traefik", ""},
 	} {
 		peer := model.PolicyPeer{Namespaces: &model.Selector{{Key: c.label, Values: []string{c.value}}}}
 		policies := []model.NetworkPolicy{{Ingress: true, IngressRules: []model.PolicyRule{{Peers: []model.PolicyPeer{peer}}}}}
@@ -343,14 +343,14 @@ func TestTheLabelThatTheNamespaceOfAStandInLacksIsNamed(t *testing.T) {
 }
 
 func TestEgressReachesTheProxyOnlyIfARuleNamesIt(t *testing.T) {
-	proxy := netpol.ProxyPods([]*model.Controller{{Class: "nginx"}})
+	proxy := netpol.ProxyPods([]*model.ProxyConfig{{Class: "nginx"}})
 	for i, at := range []string{"192.0.2.1:80", "192.0.2.1:23800"} {
 		proxy[i].Listeners = []netpol.Listener{{Name: "http", Protocol: model.TCP, Port: 80,
-			At: []netip.AddrPort{netip.MustParseAddrPort(at)}}}
+			Addrs: []netip.AddrPort{netip.MustParseAddrPort(at)}}}
 	}
-	entrances := netpol.NewEntrances(proxy, func(string) map[string]string { return nil })
+	entrances := netpol.NewProxyListeners(proxy, func(string) map[string]string { return nil })
 	in := func(namespace string) string {
-		return "to: [{namespaceSelector: {matchLabels: {" + netpol.NameLabel + ": " + namespace + "}}}]"
+		return "to: [{namespaceSelector: {matchLabels: {" + netpol.NamespaceNameLabel + ": " + namespace + "}}}]"
 	}
 	for rule, want := range map[string]uint16{
 		in("ingress-nginx"):                                                       23800,
@@ -366,7 +366,7 @@ func TestEgressReachesTheProxyOnlyIfARuleNamesIt(t *testing.T) {
 		policies := []model.NetworkPolicy{entrances.Expand(redPolicy(t, "egress: [{"+rule+"}]")[0])}
 		for _, port := range []uint16{80, 10250, 23800} {
 			c := netpol.Connection{From: pod("10.0.1.1", "red", "app=a"), Port: port, Protocol: model.TCP,
-				To: netpol.End{Addrs: netip.MustParsePrefix("192.0.2.1/32")}}
+				To: netpol.Endpoint{Addrs: netip.MustParsePrefix("192.0.2.1/32")}}
 			if open := netpol.Decide(policies, netpol.Egress, c).Allowed == netpol.Yes; open != (port == want) {
 				t.Errorf("%s: port %d is open: %t", rule, port, open)
 			}

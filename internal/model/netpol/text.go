@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// Rules describes the rules of a policy in one direction, one phrase for each.
-func Rules(p model.NetworkPolicy, d Direction) (phrases []string) {
+// DescribeRules describes the rules of a policy in one direction, one phrase for each.
+func DescribeRules(p model.NetworkPolicy, d Direction) (phrases []string) {
 	rules, _ := d.Rules(p)
 	for _, r := range rules {
 		if r.Implied {
@@ -26,20 +26,20 @@ func Rules(p model.NetworkPolicy, d Direction) (phrases []string) {
 		}
 		var parts []string
 		if len(peers) > 0 {
-			parts = append(parts, d.Preposition()+" "+strings.Join(peers, " or "))
+			parts = append(parts, d.PeerField()+" "+strings.Join(peers, " or "))
 		}
 		if len(ports) > 0 && len(peers) == 0 {
 			parts = append(parts, "to port "+strings.Join(ports, " or "))
 		} else if len(ports) > 0 {
 			parts = append(parts, "at "+strings.Join(ports, ", "))
 		}
-		phrases = append(phrases, cmp.Or(strings.Join(parts, " "), d.Preposition()+" anywhere"))
+		phrases = append(phrases, cmp.Or(strings.Join(parts, " "), d.PeerField()+" anywhere"))
 	}
 	return phrases
 }
 
-// Preposition is the field with the peers of a rule.
-func (d Direction) Preposition() string {
+// PeerField is the field with the peers of a rule.
+func (d Direction) PeerField() string {
 	if d == Egress {
 		return "to"
 	}
@@ -47,15 +47,15 @@ func (d Direction) Preposition() string {
 }
 
 func describePeer(p model.PolicyPeer, namespace string) string {
-	if p.Block.IsValid() {
-		text, separator := p.Block.String(), " except "
+	if p.CIDR.IsValid() {
+		text, separator := p.CIDR.String(), " except "
 		for _, except := range p.Except {
 			text, separator = text+separator+except.String(), ", "
 		}
 		return text
 	}
 	if p.Entity != "" {
-		return cmp.Or(p.Name, string(p.Entity))
+		return cmp.Or(p.FQDN, string(p.Entity))
 	}
 	text := "pods"
 	if len(p.Pods) > 0 {
@@ -65,7 +65,7 @@ func describePeer(p model.PolicyPeer, namespace string) string {
 		switch s := *p.Namespaces; {
 		case len(s) == 0:
 			return text + " in any namespace"
-		case len(s) > 1 || s[0].Key != NameLabel || s[0].Not || len(s[0].Values) != 1:
+		case len(s) > 1 || s[0].Key != NamespaceNameLabel || s[0].Not || len(s[0].Values) != 1:
 			return text + " in namespaces with " + s.String()
 		default:
 			namespace = s[0].Values[0]
@@ -104,7 +104,9 @@ func MissingLabels(policies []model.NetworkPolicy, d Direction, pod *Pod) string
 				}
 				missing := slices.DeleteFunc(slices.Clone(*peer.Namespaces),
 					func(r model.Requirement) bool { return pod.NamespaceLabels.match(model.Selector{r}) == Yes })
-				if len(missing) > 0 && !slices.ContainsFunc(missing, func(r model.Requirement) bool { return r.Key == NameLabel }) {
+				if len(missing) > 0 && !slices.ContainsFunc(missing, func(r model.Requirement) bool {
+					return r.Key == NamespaceNameLabel
+				}) {
 					return missing.String()
 				}
 			}

@@ -9,9 +9,9 @@ import (
 )
 
 // Entities says which of Cilium's entities an End is.
-type Entities struct{ World, Cluster, Host, RemoteNode, Node, APIServer, Ingress Answer }
+type Entities struct{ World, Cluster, Host, RemoteNode, Node, APIServer, Ingress Tristate }
 
-func (e Entities) is(entity model.Entity) Answer {
+func (e Entities) is(entity model.Entity) Tristate {
 	switch entity {
 	case "", model.EntityAll:
 		return Yes
@@ -40,7 +40,7 @@ func (e Entities) is(entity model.Entity) Answer {
 // unseenName is the Name of an End whose lookup Cilium has not seen.
 const unseenName = "."
 
-func (e End) isNamed(pattern string) Answer {
+func (e Endpoint) isNamed(pattern string) Tristate {
 	switch {
 	case pattern == "":
 		return Yes
@@ -49,11 +49,11 @@ func (e End) isNamed(pattern string) Answer {
 	case e.Name == unseenName:
 		return No
 	}
-	return NameMatches(pattern, e.Name)
+	return MatchFQDN(pattern, e.Name)
 }
 
-// NameMatches applies a pattern of toFQDNs. Only Cilium 1.19 and later let a leading ** stand for several labels.
-func NameMatches(pattern, name string) Answer {
+// MatchFQDN applies a pattern of toFQDNs. Only Cilium 1.19 and later let a leading ** stand for several labels.
+func MatchFQDN(pattern, name string) Tristate {
 	matches := func(pattern string) bool { // no star matches a dot, as none of a path matches a slash
 		ok, _ := path.Match(strings.ReplaceAll(pattern, ".", "/"), strings.ReplaceAll(name, ".", "/"))
 		return ok // a malformed pattern matches nothing
@@ -62,33 +62,36 @@ func NameMatches(pattern, name string) Answer {
 		return Yes
 	}
 	more := strings.Count(name, ".") - strings.Count(pattern, ".")
-	return min(Unknown, Is(strings.HasPrefix(pattern, "**.") && more > 0 && matches(strings.Repeat("*.", more)+pattern)))
+	return min(Unknown, FromBool(strings.HasPrefix(pattern, "**.") && more > 0 &&
+		matches(strings.Repeat("*.", more)+pattern)))
 }
 
 // ProxiesDNS reports whether Cilium may see the names that a client looks up.
-func ProxiesDNS(policies []model.NetworkPolicy, client End) bool {
+func ProxiesDNS(policies []model.NetworkPolicy, client Endpoint) bool {
 	return slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool {
 		return slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool { return r.ProxiesDNS }) &&
 			client.SelectedBy(p) != No
 	})
 }
 
-// Overruling returns a policy with a rule that is not evaluated, and that may reverse the answer of Decide.
-func Overruling(policies []model.NetworkPolicy, d Direction, c Connection, allowed Answer) (model.NetworkPolicy, bool) {
-	subject, _ := d.Ends(c)
+// OverridingPolicy returns a policy with a rule that is not evaluated, and that may reverse the answer of Decide.
+func OverridingPolicy(
+	policies []model.NetworkPolicy, d Direction, c Connection, allowed Tristate,
+) (model.NetworkPolicy, bool) {
+	subject, _ := d.Endpoints(c)
 	partly, whole := -1, false
 	for i, p := range policies {
 		rules, applies := d.Rules(p)
 		if !applies || subject.SelectedBy(p) == No {
 			continue
 		}
-		for _, r := range p.Unread {
+		for _, r := range p.UnsupportedRules {
 			if r.Denies == (allowed != No) && c.matches(r.PolicyRule, p.Namespace, d) != No {
 				return p, true
 			}
 		}
 		for _, r := range rules {
-			if a := c.matches(r, p.Namespace, d); r.Partly && a != No {
+			if a := c.matches(r, p.Namespace, d); r.Partial && a != No {
 				partly = i
 			} else if a == Yes {
 				whole = true

@@ -13,21 +13,21 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Coding is a way to compress.
-type Coding uint8
+// Encoding is a way to compress.
+type Encoding uint8
 
 // The codings.
 const (
-	Gzip Coding = iota
+	Gzip Encoding = iota
 	Brotli
 )
 
 // String returns the name in Accept-Encoding and Content-Encoding.
-func (c Coding) String() string { return [...]string{"gzip", "br"}[c] }
+func (c Encoding) String() string { return [...]string{"gzip", "br"}[c] }
 
 // limits returns the highest level, and how many encoders may run at once. One for gzip has about 1 MB, and one for
 // brotli up to 3 MB. Higher levels of brotli would need several times as much.
-func (c Coding) limits() (level int, running int32) {
+func (c Encoding) limits() (level int, running int32) {
 	if c == Brotli {
 		return 6, 16
 	}
@@ -43,15 +43,15 @@ type encoder interface {
 	Reset(io.Writer)
 }
 
-// Encoders keeps encoders for the next responses. The zero value is ready for use.
-type Encoders [Brotli + 1]struct {
+// EncoderPool keeps encoders for the next responses. The zero value is ready for use.
+type EncoderPool [Brotli + 1]struct {
 	running atomic.Int32
 	idle    [gzip.BestCompression + 1]sync.Pool // by level
 }
 
 // Encode returns the compressed form of a stream, which it closes with its own Close. It returns nil if too many
 // encoders run.
-func (e *Encoders) Encode(c Coding, level int, plain message.Stream) message.Stream {
+func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) message.Stream {
 	highest, most := c.limits()
 	if e[c].running.Add(1) > most {
 		e[c].running.Add(-1)

@@ -35,7 +35,7 @@ func (*backend) Ready() bool             { return false }
 func (*backend) Trailer() message.Header { return nil }
 func (*backend) Close() error            { return nil }
 
-func decode(c Coding, encoded string) (string, error) {
+func decode(c Encoding, encoded string) (string, error) {
 	var r io.Reader = brotli.NewReader(strings.NewReader(encoded))
 	if c == Gzip {
 		var err error
@@ -47,14 +47,14 @@ func decode(c Coding, encoded string) (string, error) {
 	return string(plain), err
 }
 
-func eachCoding(t *testing.T, f func(*testing.T, Coding, *Encoders)) {
-	for _, c := range []Coding{Gzip, Brotli} {
-		t.Run(c.String(), func(t *testing.T) { f(t, c, new(Encoders)) })
+func eachCoding(t *testing.T, f func(*testing.T, Encoding, *EncoderPool)) {
+	for _, c := range []Encoding{Gzip, Brotli} {
+		t.Run(c.String(), func(t *testing.T) { f(t, c, new(EncoderPool)) })
 	}
 }
 
 func TestEveryLevelCanBeDecodedWhenItsEncoderIsUsedAgain(t *testing.T) {
-	eachCoding(t, func(t *testing.T, c Coding, e *Encoders) {
+	eachCoding(t, func(t *testing.T, c Encoding, e *EncoderPool) {
 		for level := range 12 {
 			for _, lines := range []int{10, 20_000, 0, 300} {
 				want := strings.Repeat(fmt.Sprintln("line of a text with", lines), lines)
@@ -70,7 +70,7 @@ func TestEveryLevelCanBeDecodedWhenItsEncoderIsUsedAgain(t *testing.T) {
 }
 
 func TestAnEventIsSentBeforeTheNextIsWaitedFor(t *testing.T) {
-	eachCoding(t, func(t *testing.T, c Coding, e *Encoders) {
+	eachCoding(t, func(t *testing.T, c Encoding, e *EncoderPool) {
 		from := &backend{parts: []string{"a", "b", "c"}, end: io.EOF}
 		s, encoded, p := e.Encode(c, 4, from), "", make([]byte, 3)
 		for _, want := range []string{"a", "ab", "abc"} {
@@ -86,7 +86,7 @@ func TestAnEventIsSentBeforeTheNextIsWaitedFor(t *testing.T) {
 }
 
 func TestABrokenResponseStaysBroken(t *testing.T) {
-	eachCoding(t, func(t *testing.T, c Coding, e *Encoders) {
+	eachCoding(t, func(t *testing.T, c Encoding, e *EncoderPool) {
 		encoded, err := io.ReadAll(e.Encode(c, 4, &backend{parts: []string{"half"}, end: io.ErrUnexpectedEOF}))
 		if _, decodeErr := decode(c, string(encoded)); !errors.Is(err, io.ErrUnexpectedEOF) || decodeErr == nil {
 			t.Errorf("the engine gets %v, and the client %v", err, decodeErr)
@@ -95,7 +95,7 @@ func TestABrokenResponseStaysBroken(t *testing.T) {
 }
 
 func TestEncodersAreLimited(t *testing.T) {
-	eachCoding(t, func(t *testing.T, c Coding, e *Encoders) {
+	eachCoding(t, func(t *testing.T, c Encoding, e *EncoderPool) {
 		begin := func() message.Stream { return e.Encode(c, 1, &backend{end: io.EOF}) }
 		var all []message.Stream
 		for _, most := c.limits(); most > 0; most-- {

@@ -27,8 +27,8 @@ func checkAccess(x *exchange) bool {
 	if d == nil {
 		return false
 	}
-	if d.status == http.StatusUnauthorized && a.External != nil && len(a.External.SignIn) > 0 {
-		return x.redirect(http.StatusFound, x.expand(a.External.SignIn))
+	if d.status == http.StatusUnauthorized && a.External != nil && len(a.External.SignInURL) > 0 {
+		return x.redirect(http.StatusFound, x.expand(a.External.SignInURL))
 	}
 	x.refuse(d.status, d.text)
 	for _, challenge := range d.challenges {
@@ -38,16 +38,16 @@ func checkAccess(x *exchange) bool {
 }
 
 // judge runs the checks in the order of nginx, and returns nil if the request is let in.
-func judge(x *exchange, a *model.Access) *denial {
+func judge(x *exchange, a *model.AccessControl) *denial {
 	d := checkAddress(x, a)
 	switch {
-	case d != nil && !a.Any:
+	case d != nil && !a.SatisfyAny:
 		return d
-	case d == nil && a.Any && len(a.Allow) > 0: // an address that is only not denied satisfies nothing
+	case d == nil && a.SatisfyAny && len(a.Allow) > 0: // an address that is only not denied satisfies nothing
 		return nil
 	}
 	if a.Basic != nil {
-		if d = checkPassword(x, a.Basic); d == nil && a.Any || d != nil && !a.Any {
+		if d = checkPassword(x, a.Basic); d == nil && a.SatisfyAny || d != nil && !a.SatisfyAny {
 			return d
 		}
 	}
@@ -63,7 +63,7 @@ func judge(x *exchange, a *model.Access) *denial {
 	return d
 }
 
-func checkAddress(x *exchange, a *model.Access) *denial {
+func checkAddress(x *exchange, a *model.AccessControl) *denial {
 	if len(a.Allow)+len(a.Deny) == 0 || x.addr.IsValid() && a.Admits(x.addr) {
 		return nil
 	}

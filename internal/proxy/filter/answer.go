@@ -11,7 +11,7 @@ import (
 
 // redirectRoot sends requests for "/" to the application's root.
 func redirectRoot(x *exchange) bool {
-	if x.policy.AppRoot == "" || x.path.Match != "/" {
+	if x.policy.AppRoot == "" || x.path.Normalized != "/" {
 		return false
 	}
 	scheme, host := x.scheme, x.host
@@ -26,11 +26,11 @@ const closeSilently = 444
 
 // giveAnswer gives the answer that a rule has in the place of backends.
 func giveAnswer(x *exchange) bool {
-	a := x.policy.Answer
+	a := x.policy.StaticResponse
 	switch {
 	case x.policy.Redirect != nil:
 		return checkAccess(x) || x.redirectAs(x.policy.Redirect)
-	case a == nil || a.Late:
+	case a == nil || a.AfterAccessControl:
 		return false
 	case a.Status == closeSilently:
 		return x.drop(a.Status)
@@ -41,7 +41,7 @@ func giveAnswer(x *exchange) bool {
 	}
 	x.answer(a.Status)
 	x.response.Header.Add("Content-Type", "text/html")
-	x.response.Body = message.Bytes([]byte(x.expand(a.Body)))
+	x.response.Body = message.BytesBody([]byte(x.expand(a.Body)))
 	return true
 }
 
@@ -57,8 +57,8 @@ func redirectToHTTPS(x *exchange) bool {
 		return false
 	}
 	host, _ := model.SplitHost(x.host)
-	if x.chain.Ports.HTTPS != route.UsualPorts.HTTPS || x.policy.Proxying.PortInRedirects {
+	if x.chain.Ports.HTTPS != route.DefaultPorts.HTTPS || x.policy.ProxyOptions.PortInRedirects {
 		host += ":" + x.chain.httpsPort
 	}
-	return x.redirect(x.class.RedirectCode(), "https://"+host+x.policy.Proxying.AfterRedirect(x.uri()))
+	return x.redirect(x.class.RedirectCode(), "https://"+host+x.policy.ProxyOptions.URIAfterRedirect(x.uri()))
 }

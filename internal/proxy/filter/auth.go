@@ -29,7 +29,7 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 }
 
 // authFailure is for a server that has not decided about the request.
-func (x *exchange) authFailure(answer upstream.Answer, err error) *denial {
+func (x *exchange) authFailure(answer upstream.FetchResult, err error) *denial {
 	text := "The server for authentication did not answer."
 	if err == nil {
 		text, err = "The server for authentication has failed.", upstream.StatusError(answer.Status)
@@ -39,16 +39,16 @@ func (x *exchange) authFailure(answer upstream.Answer, err error) *denial {
 	return &denial{status: http.StatusInternalServerError, text: text}
 }
 
-func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {
+func askExternal(x *exchange, e *model.ExternalAuth) (upstream.FetchResult, error) {
 	server := "http://"
 	if e.HTTPS {
 		server = "https://"
 	}
 	host := cmp.Or(e.Host, x.value("host"))
 	server += host
-	pool, err := x.poolOf(upstream.Server{URL: server, Requested: e.Host == "", Verify: true})
+	pool, err := x.poolOf(upstream.Server{URL: server, IsRequestHost: e.Host == "", VerifyTLS: true})
 	if err != nil {
-		return upstream.Answer{}, err
+		return upstream.FetchResult{}, err
 	}
 	r := authRequest(x, e)
 	r.Host = cmp.Or(r.Host, host)
@@ -57,12 +57,12 @@ func askExternal(x *exchange, e *model.ExternalAuth) (upstream.Answer, error) {
 		key = authCacheKey(x, server, e.Cache)
 	}
 	switch {
-	case x.texts.Exceeded():
-		return upstream.Answer{}, errTooLong
+	case x.texts.LimitExceeded():
+		return upstream.FetchResult{}, errTooLong
 	case e.Cache != nil:
-		return x.chain.answers.Ask(x.ctx, pool, r, key)
+		return x.chain.answers.Fetch(x.ctx, pool, r, key)
 	}
-	return pool.Ask(x.ctx, r, 0)
+	return pool.Fetch(x.ctx, r, 0)
 }
 
 // authRequest returns the head of the request, with the headers that ingress-nginx adds.
@@ -82,14 +82,14 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 	} {
 		r.Header.Set(f[0], f[1])
 	}
-	if len(e.Redirect) > 0 {
-		r.Header.Set("X-Auth-Request-Redirect", x.expand(e.Redirect))
+	if len(e.RequestRedirect) > 0 {
+		r.Header.Set("X-Auth-Request-Redirect", x.expand(e.RequestRedirect))
 	}
 	x.describeCertificate(&r.Header)
 	if x.class != nil {
 		askAsNginx(x, e, r)
 	}
-	for _, h := range e.Set {
+	for _, h := range e.RequestHeaders {
 		if value := x.expand(h.Value); strings.EqualFold(h.Name, "Host") {
 			r.Host = value
 		} else {
@@ -114,7 +114,7 @@ func askAsNginx(x *exchange, e *model.ExternalAuth, r *message.Request) {
 	if x.host != x.in.Host { // the class believes a proxy in front
 		r.Header.Set("X-Forwarded-Host", x.host)
 	}
-	if x.class.Edge.NoRequestID {
+	if x.class.TrustedProxies.NoRequestID {
 		replace(&r.Header, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
 	}
 }
@@ -131,7 +131,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 	if e == nil {
 		return
 	}
-	names := slices.Clip(e.Headers)
+	names := slices.Clip(e.ResponseHeaders)
 	if e.Filter != nil && len(names) == 0 {
 		for _, f := range x.authHeader {
 			if !aboutTheAnswer.Has(f.Name) {
@@ -154,7 +154,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 		for i, name := range names {
 			f := message.Field{Name: name, Value: x.authHeader.Join(name)}
 			if f.Is("Cookie") && x.class == nil { // the commas of ingress-nginx make one cookie of them
-				f.Value = x.authHeader.JoinBy(name, "; ")
+				f.Value = x.authHeader.JoinWith(name, "; ")
 			}
 			if f.Value != "" && !f.Is("Host") && !slices.ContainsFunc(names[:i], f.Is) {
 				x.out.Header = append(x.out.Header, f)
@@ -173,7 +173,7 @@ func (x *exchange) passAuthHeaders(e *model.ExternalAuth) {
 }
 
 // aboutTheAnswer are headers that would change the meaning of the client's request.
-var aboutTheAnswer = message.NewNames("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
+var aboutTheAnswer = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
 	headersToRemove)
 
 // headersToRemove is how a server that was written for Envoy keeps a password from the backend.

@@ -15,17 +15,17 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 	r := x.rule
 	text := make([]byte, 0, 512)
 	add := func(part string) { text = append(append(strconv.AppendInt(text, int64(len(part)), 10), ':'), part...) }
-	for _, part := range [...]string{server, x.value("host"), r.Host, r.Source.Namespace, r.Source.Name, r.Written,
+	for _, part := range [...]string{server, x.value("host"), r.Host, r.Source.Namespace, r.Source.Name, r.OriginalPath,
 		r.Type.String()} {
 		add(part)
 	}
 	for i, part := range c.Key {
 		if variable := c.Key[i : i+1]; part.Variable != "" {
 			add(x.expand(variable))
-			add(x.texts.Of(variable, func(name string) string { return writtenValue(x, name) }))
+			add(x.texts.Expand(variable, func(name string) string { return writtenValue(x, name) }))
 		}
 	}
-	return upstream.CacheKey{Settings: c, Request: sha256.Sum256(text)}
+	return upstream.CacheKey{Settings: c, RequestHash: sha256.Sum256(text)}
 }
 
 // writtenValue returns all that a client has sent for a variable. The value alone may lack a repeated header or a
@@ -37,7 +37,7 @@ func writtenValue(x *exchange, variable string) string {
 		return x.fields(name, "\n")
 	case kind == "cookie":
 		var all []string
-		for cookie := range strings.SplitSeq(h.JoinBy("Cookie", ";"), ";") {
+		for cookie := range strings.SplitSeq(h.JoinWith("Cookie", ";"), ";") {
 			if strings.Contains(strings.ToLower(cookie), strings.ToLower(name)) {
 				all = append(all, strings.TrimSpace(cookie))
 			}

@@ -17,14 +17,14 @@ const maxDenial = 128 << 10
 // client gets any other answer that is no failure of the server.
 func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	if f.MaxBody > 0 && x.in.Body.Stream != nil {
-		from := &upload{Stream: x.in.Body.Stream, client: x.responder, silence: x.chain.Silence, limit: f.MaxBody}
+		from := &upload{Stream: x.in.Body.Stream, client: x.responder, silence: x.chain.BodyReadTimeout, limit: f.MaxBody}
 		content, err := io.ReadAll(from)
-		if x.received, x.out.Body = from.stop(), message.Bytes(content); err != nil {
+		if x.received, x.out.Body = from.stop(), message.BytesBody(content); err != nil {
 			return x.failBody(err)
 		}
 	}
 	h := x.forwardedHeader(nil)
-	if f.Late {
+	if f.AfterHeaderFilter {
 		x.modify(&h, x.policy.RequestHeaders)
 	}
 	x.keepProxyPassword(&h)
@@ -32,13 +32,13 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 		return !slices.ContainsFunc(f.Headers, field.Is) && !field.Is(passesHeader)
 	})
 	// The server gets the host by which the rule was found: "ADMIN.example.com." must not escape its rules.
-	host := table.Hostname(x.in.Host)
+	host := table.NormalizeHost(x.in.Host)
 	if _, port := model.SplitHost(x.in.Host); port != "" {
 		host += ":" + port
 	}
 	r := &message.Request{Method: x.in.Method, Host: host, Path: f.Prefix + x.path.Escaped, Query: x.in.Query,
 		Header: h, Body: x.out.Body}
-	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Ask(x.ctx, r, maxDenial)
+	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenial)
 	switch {
 	case err != nil || answer.Status >= http.StatusInternalServerError:
 		d := x.authFailure(answer, err)
@@ -50,6 +50,6 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 		answer.Header.Del("Content-Encoding")
 	}
 	x.answer(answer.Status)
-	x.response.Header, x.response.Body = answer.Header, message.Bytes(answer.Body)
+	x.response.Header, x.response.Body = answer.Header, message.BytesBody(answer.Body)
 	return true
 }

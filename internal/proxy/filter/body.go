@@ -30,11 +30,11 @@ func takeBody(x *exchange) bool {
 	if in.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may have read it
 		return false
 	}
-	silence := max(x.chain.Silence, x.pool.Upstream.Read) // who may answer late may be asked slowly
-	if x.settings != nil && x.settings.Connections.Body > 0 {
-		silence = x.settings.Connections.Body
+	silence := max(x.chain.BodyReadTimeout, x.pool.Upstream.ReadTimeout) // who may answer late may be asked slowly
+	if x.settings != nil && x.settings.ClientTimeouts.Body > 0 {
+		silence = x.settings.ClientTimeouts.Body
 	}
-	if in.Length == message.Unknown || in.Length > smallBody {
+	if in.Length == message.UnknownLength || in.Length > smallBody {
 		if x.buffers() {
 			return x.bufferBody(silence)
 		}
@@ -50,13 +50,13 @@ func takeBody(x *exchange) bool {
 		var n int
 		n, err = in.Stream.Read(x.content[x.received:])
 		if x.received += int64(n); x.received > in.Length {
-			err = message.ErrFraming
+			err = message.ErrAmbiguousFraming
 		}
 	}
 	if err != io.EOF {
 		return x.failBody(err)
 	}
-	x.out.Body = message.Bytes(x.content[:x.received])
+	x.out.Body = message.BytesBody(x.content[:x.received])
 	_ = x.responder.SetReadDeadline(time.Time{}) // an error says that the client is gone
 	return false
 }
@@ -72,9 +72,9 @@ func (x *exchange) failBody(err error) bool {
 	switch {
 	case errors.Is(err, errTooLarge):
 		return x.refuse(http.StatusRequestEntityTooLarge, "The request is larger than its rule allows.")
-	case wire.Timeout(err):
+	case wire.IsTimeout(err):
 		return x.refuse(http.StatusRequestTimeout, "The request did not come to its end.")
-	case !errors.Is(err, message.ErrFraming) && (errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil):
+	case !errors.Is(err, message.ErrAmbiguousFraming) && (errors.Is(err, io.ErrUnexpectedEOF) || x.ctx.Err() != nil):
 		return x.drop(0) // nobody is there to read an answer
 	}
 	return x.refuse(http.StatusBadRequest, "The body of the request is malformed.")

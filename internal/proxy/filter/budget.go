@@ -37,19 +37,20 @@ func claimRoom(x *exchange) bool {
 		more += headMemory(x.in)
 	}
 	for i := 0; x.rule != nil && i < len(x.rule.Backends); i++ {
-		if x.rule.Backends[i].Pool.Upstream.Protocol.HTTP2() {
-			more += message.BackendWindow
+		if x.rule.Backends[i].Pool.Upstream.Protocol.UsesHTTP2() {
+			more += message.BackendWindowSize
 			break
 		}
 	}
 	var ok bool
-	x.claim, ok = x.chain.Budget.Take(x.holder(), more)
-	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.Unknown || n > smallBody || x.overQUIC()) {
+	x.claim, ok = x.chain.Budget.Acquire(x.holder(), more)
+	if n := x.in.Body.Length; ok && x.in.Conn.HTTP2 && n != 0 && (n == message.UnknownLength ||
+		n > smallBody || x.overQUIC()) {
 		x.inWindow = x.chain.windows.count(x, 1)
 		ok = x.inWindow
 	}
 	if pacer, paces := x.responder.(message.Pacer); paces && ok {
-		pacer.Counted()
+		pacer.MarkCounted()
 	}
 	x.uncounted = !ok
 	return !ok && x.overloaded()
@@ -68,9 +69,9 @@ func (x *exchange) overQUIC() bool { return x.in.Protocol == "HTTP/3.0" }
 func (x *exchange) holder() connlimit.Holder {
 	h := connlimit.Holder{Client: x.addr}
 	if x.gateway != nil && !x.chain.TrustsProxies() {
-		h.Client = x.in.Conn.Socket // the owner of a Gateway must not spend the share of another client
+		h.Client = x.in.Conn.SocketAddr // the owner of a Gateway must not spend the share of another client
 	}
-	if slices.Contains(x.chain.Names.Addrs, h.Client) && x.in.Header.Get(passesHeader) != "" {
+	if slices.Contains(x.chain.Resolver.ProxyAddrs, h.Client) && x.in.Header.Get(passesHeader) != "" {
 		h.Client = netip.Addr{} // the proxy asks one of its own hosts, for all clients
 	}
 	if r := x.rule; r != nil {
@@ -82,7 +83,7 @@ func (x *exchange) holder() connlimit.Holder {
 // overloaded answers without a body and without the rule's policy, so that the answer holds nothing.
 func (x *exchange) overloaded() bool {
 	x.answer(http.StatusServiceUnavailable)
-	x.source, x.policy, x.share, x.authHeader, x.response.Last = fromRefusal, noPolicy, nil, nil, true
+	x.source, x.policy, x.share, x.authHeader, x.response.CloseConn = fromRefusal, noPolicy, nil, nil, true
 	x.response.Header.Add("Retry-After", "1")
 	return true
 }
@@ -104,17 +105,17 @@ func (all *windows) count(x *exchange, sign int64) bool {
 	if x.overQUIC() {
 		limit = x.chain.Budget.HTTP3Window()
 	}
-	ahead := limit.Stream
-	if length := x.in.Body.Length; length != message.Unknown {
+	ahead := limit.StreamBytes
+	if length := x.in.Body.Length; length != message.UnknownLength {
 		ahead = min(ahead, length)
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	w := all.byConn[x.in.Conn]
 	w.ahead += sign * ahead
-	switch needed := int(min((w.ahead-smallBody+limit.Stream-1)/limit.Stream, limit.Streams)); {
+	switch needed := int(min((w.ahead-smallBody+limit.StreamBytes-1)/limit.StreamBytes, limit.MaxStreams)); {
 	case needed > len(w.claims):
-		claim, ok := x.chain.Budget.TakeMemory(x.holder(), limit.Memory)
+		claim, ok := x.chain.Budget.AcquireMemory(x.holder(), limit.MemoryPerStream)
 		if !ok {
 			return false
 		}

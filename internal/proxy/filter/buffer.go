@@ -13,7 +13,7 @@ import (
 // buffers reports whether the backend is asked only when the whole body has arrived. With gRPC and after an upgrade,
 // the client may wait for an answer before it sends more.
 func (x *exchange) buffers() bool {
-	return x.policy.Proxying.Buffer && !x.pool.Upstream.Protocol.HTTP2() && !isGRPC(x.in.Header) &&
+	return x.policy.ProxyOptions.BufferRequest && !x.pool.Upstream.Protocol.UsesHTTP2() && !isGRPC(x.in.Header) &&
 		(x.upgrade() == "" || tunnelsHTTP(x.in.Upgrade)) && x.chain.Spool.Fits(x.in.Body.Length)
 }
 
@@ -27,7 +27,7 @@ func isGRPC(h message.Header) bool {
 func (x *exchange) bufferBody(silence time.Duration) (answered bool) {
 	in := x.in.Body
 	from := &upload{Stream: in.Stream, client: x.responder, silence: silence, limit: x.policy.MaxBody}
-	x.spooled = x.chain.Spool.NewBody(x.addr, x.policy.Proxying.BufferMemory)
+	x.spooled = x.chain.Spool.NewBody(x.addr, x.policy.ProxyOptions.BufferMemory)
 	err := x.spooled.Fill(from)
 	switch x.received = from.stop(); {
 	case err == nil:

@@ -15,8 +15,8 @@ import (
 
 // reportFailure tells the operator why a server has given no response. The client learns only the status.
 func (x *exchange) reportFailure(server string, err error) {
-	cause, detail := upstream.CauseOf(err)
-	f := model.Failure{Route: x.rule.Source, At: time.Now()}
+	cause, detail := upstream.DescribeFailure(err)
+	f := model.BackendFailure{Route: x.rule.Source, At: time.Now()}
 	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, x.pool, server, cause}, f.At) {
 		return
 	}
@@ -25,21 +25,21 @@ func (x *exchange) reportFailure(server string, err error) {
 	}
 	x.chain.Log.Warn("ingress: a request has failed", "route", f.Route.String(), "server", server, "cause", cause,
 		"error", fmt.Sprintf("%.500s", err))
-	x.chain.Failed(f)
+	x.chain.OnBackendFailure(f)
 }
 
 // ReportEjection is for upstream.Dialer.Ejected.
 func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend netip.AddrPort, err error) {
-	f := model.Failure{Backend: backend, At: time.Now()}
+	f := model.BackendFailure{Backend: backend, At: time.Now()}
 	if !c.failures.due(failure{pool: p, server: backend.String()}, f.At) {
 		return
 	}
 	c.Log.Warn("ingress: a backend is unreachable, and is avoided until it accepts connections", "backend", backend,
 		"error", err)
 	if route != nil {
-		cause, detail := upstream.CauseOf(err)
-		f.Route, f.Text = *route, fmt.Sprintf("a backend of %s is avoided, because %s%s", p.Title(), cause, detail)
-		c.Failed(f)
+		cause, detail := upstream.DescribeFailure(err)
+		f.Route, f.Text = *route, fmt.Sprintf("a backend of %s is avoided, because %s%s", p.DisplayName(), cause, detail)
+		c.OnBackendFailure(f)
 	}
 }
 

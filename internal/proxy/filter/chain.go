@@ -65,18 +65,18 @@ var responseFilters = [...]func(*exchange){
 // Config is what a Chain needs.
 type Config struct {
 	route.Settings
-	Ports   route.Ports    // at which clients reach the proxy
-	Routes  func() *Routes // the current ones
-	Class   string         // whose own address it serves; empty: the shared one
-	Names   *upstream.Names
-	Mark    string        // see LoopMark
-	Silence time.Duration // how long a client may pause within a body
-	Spool   *spool.Store
-	Budget  *connlimit.Budget
-	Metrics *record.Metrics
-	Access  record.Log
-	Log     *slog.Logger
-	Failed  func(model.Failure) // see proxy.Config
+	Ports            route.Ports    // at which clients reach the proxy
+	Routes           func() *Routes // the current ones
+	Class            string         // whose own address it serves; empty: the shared one
+	Resolver         *upstream.Resolver
+	LoopToken        string        // see LoopToken
+	BodyReadTimeout  time.Duration // how long a client may pause within a body
+	Spool            *spool.Store
+	Budget           *connlimit.Budget
+	Metrics          *record.Metrics
+	AccessLogger     record.AccessLogger
+	Log              *slog.Logger
+	OnBackendFailure func(model.BackendFailure) // see proxy.Config
 }
 
 // Routes is what requests are looked up in. It is immutable.
@@ -91,18 +91,18 @@ type Chain struct {
 	httpPort, httpsPort string
 
 	limiters  limiters
-	answers   upstream.AnswerCache
+	answers   upstream.FetchCache
 	mirrors   mirrors
 	windows   windows
 	failures  *failures
-	encoders  compress.Encoders
+	encoders  compress.EncoderPool
 	exchanges sync.Pool
 }
 
 // New returns a Chain. Close it when no request is left.
 func New(cfg Config) *Chain {
 	c := &Chain{Config: cfg, httpPort: strconv.Itoa(int(cfg.Ports.HTTP)), httpsPort: strconv.Itoa(int(cfg.Ports.HTTPS))}
-	c.mirrors = mirrors{life: cfg.Names.Dialer.Life, log: cfg.Log, copies: map[*upstream.Pool]int{}}
+	c.mirrors = mirrors{life: cfg.Resolver.Dialer.BaseContext, log: cfg.Log, copies: map[*upstream.Pool]int{}}
 	c.windows.byConn, c.failures = map[*message.Conn]window{}, newFailures()
 	c.exchanges.New = func() any { return newExchange(c) }
 	return c
@@ -110,7 +110,7 @@ func New(cfg Config) *Chain {
 
 // Serve is for message.Handler.
 func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.Responder) {
-	if !in.Conn.Limited.Use() {
+	if !in.Conn.LimitSlot.BeginRequest() {
 		return
 	}
 	x := c.begin(ctx, in, client)

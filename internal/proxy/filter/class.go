@@ -14,32 +14,32 @@ import (
 
 // enterClass sets the settings of a request, which may be nil, and believes the headers that their ConfigMap names. If
 // minato has been told which proxies to trust, that decides instead.
-func (x *exchange) enterClass(c *model.Controller) {
-	if x.settings, x.class = c, nil; c.TakenOver() {
+func (x *exchange) enterClass(c *model.ProxyConfig) {
+	if x.settings, x.class = c, nil; c.IsTakenOver() {
 		x.class = c
 	}
 	switch {
 	case c == nil || len(x.chain.TrustedProxies) > 0:
 	case x.class != nil:
 		x.believeAsNginx(c)
-	case c.Edge.Forwarded && model.Within(c.Edge.Trusted, x.addr):
-		x.believeForwarded(c.Edge.ForHeader, c.Edge.Trusted)
+	case c.TrustedProxies.TrustForwarded && model.PrefixesContain(c.TrustedProxies.Ranges, x.addr):
+		x.believeForwarded(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
 		x.secure = x.scheme == "https"
-	case c.Edge.RealIP:
-		x.believeAddresses(c.Edge.ForHeader, c.Edge.Trusted)
+	case c.TrustedProxies.UseRealIP:
+		x.believeAddresses(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
 	}
 }
 
 // believeAsNginx takes scheme, host and port from any peer, and not only from the trusted ones.
-func (x *exchange) believeAsNginx(c *model.Controller) {
-	if conn := x.in.Conn; c.Edge.ProxyProtocol && conn.Believes != nil {
+func (x *exchange) believeAsNginx(c *model.ProxyConfig) {
+	if conn := x.in.Conn; c.TrustedProxies.ProxyProtocol && conn.TrustsProxyHeader != nil {
 		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
 		x.port, x.secure = strconv.Itoa(int(conn.LocalPort)), conn.TLS
 	}
-	if c.Edge.RealIP {
-		x.believeAddresses(c.Edge.ForHeader, c.Edge.Trusted)
+	if c.TrustedProxies.UseRealIP {
+		x.believeAddresses(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
 	}
-	if c.Edge.Forwarded {
+	if c.TrustedProxies.TrustForwarded {
 		// Of a list, the first one is that of the client. Some proxies write "wss" for WebSockets.
 		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
 		if scheme = strings.ToLower(scheme); scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
@@ -51,10 +51,10 @@ func (x *exchange) believeAsNginx(c *model.Controller) {
 
 // forwardedFor returns the header X-Forwarded-For for other servers.
 func (x *exchange) forwardedFor() string {
-	if x.class == nil || !x.class.Edge.FullFor {
+	if x.class == nil || !x.class.TrustedProxies.FullForwardedFor {
 		return x.client
 	}
-	return strings.TrimPrefix(x.in.Header.Join("X-Forwarded-For")+", "+x.in.Conn.PeerText, ", ")
+	return strings.TrimPrefix(x.in.Header.Join("X-Forwarded-For")+", "+x.in.Conn.PeerString, ", ")
 }
 
 // withholds reports whether no server gets a client's header. Gateways and some classes let names with "_" or "." pass,
@@ -64,7 +64,8 @@ func (x *exchange) withholds(name string) bool {
 		return false
 	}
 	allowed := x.gateway != nil ||
-		x.class != nil && (x.class.Edge.Dots || x.class.Edge.Underscores && !strings.Contains(name, "."))
+		x.class != nil && (x.class.TrustedProxies.AllowDots ||
+			x.class.TrustedProxies.AllowUnderscores && !strings.Contains(name, "."))
 	return !allowed || x.aliasesOwn(name) || x.class != nil && x.aliasesTrusted(name)
 }
 
@@ -73,7 +74,7 @@ func (x *exchange) withholds(name string) bool {
 func (x *exchange) aliasesTrusted(name string) bool {
 	alias := strings.ToLower(dashes.Replace(name))
 	same := func(other string) bool { return sameToBackends(other, name) }
-	if a := x.policy.Access; a != nil && a.External != nil && slices.ContainsFunc(a.External.Headers, same) {
+	if a := x.policy.Access; a != nil && a.External != nil && slices.ContainsFunc(a.External.ResponseHeaders, same) {
 		return true
 	}
 	return strings.HasPrefix(alias, "ssl-client-") || strings.HasPrefix(alias, "x-original-") ||
@@ -82,18 +83,18 @@ func (x *exchange) aliasesTrusted(name string) bool {
 
 // applyClass changes the request for the backend, before the rule does.
 func (x *exchange) applyClass() {
-	edge, in, h := &x.class.Edge, x.in.Header, &x.out.Header
-	if edge.Forwarded && len(x.chain.TrustedProxies) == 0 {
+	edge, in, h := &x.class.TrustedProxies, x.in.Header, &x.out.Header
+	if edge.TrustForwarded && len(x.chain.TrustedProxies) == 0 {
 		x.out.Host = cmp.Or(x.host, x.out.Host)
 	}
-	if edge.ForHeader != "" {
-		replace(h, "X-Original-Forwarded-For", in.Join(edge.ForHeader))
-		replace(h, "X-Original-Forwarded-Host", in.Join(edge.HostHeader))
+	if edge.ForwardedForHeader != "" {
+		replace(h, "X-Original-Forwarded-For", in.Join(edge.ForwardedForHeader))
+		replace(h, "X-Original-Forwarded-Host", in.Join(edge.ForwardedHostHeader))
 	}
 	if edge.NoRequestID {
 		replace(h, "X-Request-ID", in.Get("X-Request-ID"))
 	}
-	if edge.OriginalURI {
+	if edge.SendOriginalURI {
 		h.Set("X-Original-URI", x.uri())
 	}
 	for _, header := range x.class.Headers.Request {

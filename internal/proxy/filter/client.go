@@ -14,21 +14,21 @@ import (
 // checkConnection answers a request whose connection is not as its host wants it. As in nginx, this comes before every
 // other answer, and requests over plain HTTP need no certificate.
 func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answered bool) {
-	x.clients = host.Clients
+	x.clients = host.ClientAuth
 	defer func() {
 		if answered {
-			x.enterClass(host.Class)
+			x.enterClass(host.ProxyConfig)
 			x.secure = false // ingress-nginx sends Strict-Transport-Security only with the answers of paths
 		}
 	}()
 	if s := x.in.Conn.Session; s != nil {
-		known := x.routes.Plan.Port(q.Port).Serves(q.SNI)
+		known := x.routes.Plan.Port(q.Port).ServesHost(q.SNI)
 		own := known && q.SNI == q.Host
-		if !own && !fits(s, known, host) || x.clients.Asks() && known && !(own && s.Asked) {
-			x.response.Last = q.SNI == q.Host // the connection is older than the settings
+		if !own && !fits(s, known, host) || x.clients.RequestsCertificate() && known && !(own && s.CertRequested) {
+			x.response.CloseConn = q.SNI == q.Host // the connection is older than the settings
 			return x.refuse(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
 		}
-		if x.clients.Asks() && x.checkCertificate(s) {
+		if x.clients.RequestsCertificate() && x.checkCertificate(s) {
 			return true
 		}
 	}
@@ -40,39 +40,45 @@ func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answer
 
 // fits reports whether a host takes a connection that was made for another name. As in ingress-nginx, the settings of
 // its class are enough. known says that there are rules for that name.
-func fits(s *message.Session, known bool, host *model.HostTLS) bool {
-	if host.Class == nil {
+func fits(s *message.TLSSession, known bool, host *model.HostTLS) bool {
+	if host.ProxyConfig == nil {
 		return true
 	}
-	h := host.Class.TLS.Handshake
+	h := host.ProxyConfig.TLS.TLSOptions
 	if h.Suites != 0 {
 		h.Suites |= host.Suites
 	}
-	return (known || !h.RejectUnknown) && h.Accepts(s.Version, s.Suite, s.Curve)
+	return (known || !h.RejectUnknownSNI) && h.Accepts(s.Version, s.CipherSuite, s.Curve)
 }
 
 // verdictLife is how long a verdict counts. Certificates and lists of revocations expire while a connection is open.
 const verdictLife = time.Minute
 
 // checkCertificate verifies with the CAs that the host has now, whichever it had during the handshake.
-func (x *exchange) checkCertificate(s *message.Session) (answered bool) {
+func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 	a, text := x.clients, "This host needs a client certificate."
-	if len(s.Certificates) > 0 {
+	if len(s.PeerCertificates) > 0 {
 		v := s.Verdict.Load()
-		if v == nil || v.By != a || x.start.Sub(v.At) > verdictLife {
-			own := s.Certificates[0]
-			v = &message.Verdict{By: a, At: x.start, Failure: string(trust.Client(s.Certificates, a, x.start)),
-				Subject: trust.Name(own.RawSubject), Issuer: trust.Name(own.RawIssuer)}
+		if v == nil || v.ClientAuth != a || x.start.Sub(v.VerifiedAt) > verdictLife {
+			own := s.PeerCertificates[0]
+			v = &message.CertVerdict{
+				ClientAuth: a,
+				VerifiedAt: x.start,
+				Failure:    string(trust.VerifyClient(s.PeerCertificates, a, x.start)),
+				Subject:    trust.FormatDN(own.RawSubject),
+				Issuer:     trust.FormatDN(own.RawIssuer),
+			}
 			s.Verdict.Store(v)
 		}
-		if x.verdict = v; v.Failure == "" || a.Mode == model.ClientAnyCA && trust.Failure(v.Failure).UnknownCA() {
+		if x.verdict = v; v.Failure == "" ||
+			a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA() {
 			return false
 		}
 		text = "The client certificate is not valid: " + v.Failure + "."
-	} else if a.Mode != model.ClientRequired {
+	} else if a.Mode != model.ClientAuthRequired {
 		return false
 	}
-	x.response.Last = true // only a new connection can have another certificate
+	x.response.CloseConn = true // only a new connection can have another certificate
 	if a.ErrorPage != "" {
 		return x.redirect(http.StatusFound, a.ErrorPage)
 	}
@@ -95,7 +101,7 @@ func (x *exchange) describeCertificate(h *message.Header) {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
 			return sameToBackends(f.Name, header.name)
 		})
-		if header.name == "ssl-client-cert" && !x.clients.Pass {
+		if header.name == "ssl-client-cert" && !x.clients.PassCertificate {
 			continue
 		}
 		if value := x.tlsValue(header.variable); value != "" {

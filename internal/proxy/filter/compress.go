@@ -19,13 +19,14 @@ func compressBody(x *exchange) {
 	}
 	c, res, asked := x.settings.Compression, &x.response, x.in.Header
 	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
-	if (brotli || gzip) && !res.Header.Lists("Vary", "Accept-Encoding") {
+	if (brotli || gzip) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
 	if brotli && x.encode(compress.Brotli, c.Brotli.Level) || !gzip || x.in.Protocol == "HTTP/1.0" {
 		return
 	}
-	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzip == nil || !c.NoGzip.MatchString(agent) {
+	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzipUserAgents == nil ||
+		!c.NoGzipUserAgents.MatchString(agent) {
 		x.encode(compress.Gzip, c.Gzip.Level)
 	}
 }
@@ -40,8 +41,8 @@ func (x *exchange) compressible() bool {
 }
 
 // covers reports whether an encoding, which may be nil, is for a response of this type and length.
-func covers(e *model.Encoding, res *message.Response) bool {
-	if e == nil || res.Body.Length != message.Unknown && res.Body.Length < e.MinLength {
+func covers(e *model.CompressionOptions, res *message.Response) bool {
+	if e == nil || res.Body.Length != message.UnknownLength && res.Body.Length < e.MinLength {
 		return false
 	}
 	kind, parameters, has := strings.Cut(res.Header.Get("Content-Type"), ";")
@@ -51,7 +52,7 @@ func covers(e *model.Encoding, res *message.Response) bool {
 }
 
 // encode compresses the response if the client accepts the coding, and an encoder is free.
-func (x *exchange) encode(coding compress.Coding, level int) (done bool) {
+func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
 	body, h := &x.response.Body, &x.response.Header
 	if !acceptsCoding(x.in.Header.Get("Accept-Encoding"), coding.String()) {
 		return false
@@ -63,7 +64,7 @@ func (x *exchange) encode(coding compress.Coding, level int) (done bool) {
 		}
 		body.Stream = encoded
 	}
-	body.Length = message.Unknown
+	body.Length = message.UnknownLength
 	h.Set("Content-Encoding", coding.String())
 	h.Del("Accept-Ranges")
 	weakenETag(h)

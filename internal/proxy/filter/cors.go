@@ -19,7 +19,7 @@ func (x *exchange) preflight(c *model.CORS) (answered bool) {
 	if c == nil || x.in.Method != http.MethodOptions {
 		return false
 	}
-	if h := x.in.Header; c.Standard { // also for an origin that is not allowed, which then gets no permission
+	if h := x.in.Header; c.GatewaySemantics { // also for an origin that is not allowed, which then gets no permission
 		return h.Get("Origin") != "" && h.Get("Access-Control-Request-Method") != "" && x.answer(http.StatusNoContent)
 	}
 	return allowedOrigin(x, c) != "" && x.answer(http.StatusNoContent)
@@ -41,7 +41,7 @@ func allowedOrigin(x *exchange, c *model.CORS) (allowed string) {
 
 // addCORS tells a browser whether a page of another origin may read the response.
 func addCORS(x *exchange, c *model.CORS) {
-	if c.Standard {
+	if c.GatewaySemantics {
 		addStandardCORS(x, c)
 		return
 	}
@@ -59,8 +59,8 @@ func addCORS(x *exchange, c *model.CORS) {
 	h.Set("Access-Control-Allow-Methods", c.Methods)
 	h.Set("Access-Control-Allow-Headers", c.Headers)
 	h.Set("Access-Control-Max-Age", strconv.Itoa(c.MaxAge))
-	if c.Expose != "" {
-		h.Set("Access-Control-Expose-Headers", c.Expose)
+	if c.ExposeHeaders != "" {
+		h.Set("Access-Control-Expose-Headers", c.ExposeHeaders)
 	}
 }
 
@@ -89,7 +89,7 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return coversOrigin(o, origin) }) {
 		return
 	}
-	methods, headers, expose := c.Methods, c.Headers, c.Expose
+	methods, headers, expose := c.Methods, c.Headers, c.ExposeHeaders
 	if methods == "*" {
 		methods = x.in.Header.Get("Access-Control-Request-Method")
 	}
@@ -123,7 +123,7 @@ func coversOrigin(pattern, origin string) bool {
 	split := func(address string) (scheme, host, port string) {
 		scheme, host, _ = strings.Cut(strings.ToLower(address), "://")
 		if host, port = model.SplitHost(host); port == "" {
-			port = table.UsualPort(scheme)
+			port = table.DefaultPort(scheme)
 		}
 		return scheme, host, port
 	}

@@ -36,14 +36,14 @@ type exchange struct {
 	path      table.Path  // in its normal form
 	rule      *table.Rule // nil until it is found
 	policy    *model.RoutePolicy
-	settings  *model.Controller  // of the rule, or else of the port; may be nil
-	class     *model.Controller  // the same, but nil unless they are those of a class that was taken over
+	settings  *model.ProxyConfig // of the rule, or else of the port; may be nil
+	class     *model.ProxyConfig // the same, but nil unless they are those of a class that was taken over
 	share     *model.RoutePolicy // of the chosen backend; nil if it has none
 	onlyHTTPS bool
-	texts     model.Expansion
+	texts     model.Expander
 
-	clients *model.ClientAuth // of the host; may be nil
-	verdict *message.Verdict  // nil unless the client has shown a certificate that the host asks for
+	clients *model.ClientAuth    // of the host; may be nil
+	verdict *message.CertVerdict // nil unless the client has shown a certificate that the host asks for
 
 	claim                               connlimit.Claim
 	claimed, uncounted, flush, inWindow bool // see budget.go
@@ -88,7 +88,7 @@ func newExchange(c *Chain) *exchange {
 }
 
 func (c *Chain) begin(ctx context.Context, in *message.Request, responder message.Responder) *exchange {
-	c.Metrics.Begin(in.Conn.Gateway != nil)
+	c.Metrics.BeginRequest(in.Conn.Gateway != nil)
 	x := c.exchanges.Get().(*exchange)
 	x.ctx, x.in, x.responder, x.start, x.routes, x.policy = ctx, in, responder, time.Now(), c.Routes(), noPolicy
 	x.gateway = in.Conn.Gateway
@@ -98,10 +98,10 @@ func (c *Chain) begin(ctx context.Context, in *message.Request, responder messag
 // end frees what the request has used, counts it, and logs it.
 func (x *exchange) end() {
 	c := x.chain
-	r := record.Request{Start: x.start, Status: cmp.Or(x.counted, x.response.Status), Sent: x.sent,
+	r := record.Request{StartTime: x.start, Status: cmp.Or(x.counted, x.response.Status), BytesSent: x.sent,
 		Retries: x.call.Retries}
 	head := x.closeResponse()
-	r.Received = x.endBody()
+	r.BytesReceived = x.endBody()
 	if x.release != nil {
 		x.release()
 	}
@@ -119,14 +119,14 @@ func (x *exchange) end() {
 		r.Gateway = x.gateway.Name
 	}
 	r.Duration = time.Since(x.start)
-	x.in.Conn.Limited.Rest(x.start.Add(r.Duration))
-	if c.Access.Format != "" && !x.policy.Unlogged {
-		c.Access.Write(x.in, x.client, x.requestID(), &r)
+	x.in.Conn.LimitSlot.EndRequest(x.start.Add(r.Duration))
+	if c.AccessLogger.Format != "" && !x.policy.SkipAccessLog {
+		c.AccessLogger.Write(x.in, x.client, x.requestID(), &r)
 	}
 	if x.class != nil {
 		x.reportToClass(r, head)
 	}
-	c.Metrics.End(&r)
+	c.Metrics.EndRequest(&r)
 	*x = exchange{chain: c, variable: x.variable, out: message.Request{Header: x.out.Header.Reset()},
 		response: message.Response{Header: x.response.Header.Reset()}}
 	c.exchanges.Put(x)
@@ -135,7 +135,7 @@ func (x *exchange) end() {
 // answer begins a response of the proxy itself. It returns true, as a filter does that has answered.
 func (x *exchange) answer(status int) bool {
 	x.response.Body.Close()
-	x.response = message.Response{Status: status, Header: x.response.Header.Reset(), Last: x.response.Last}
+	x.response = message.Response{Status: status, Header: x.response.Header.Reset(), CloseConn: x.response.CloseConn}
 	x.source = fromPolicy
 	return true
 }
@@ -153,7 +153,7 @@ func (x *exchange) refuse(status int, text string) bool {
 	x.source = fromRefusal
 	x.response.Header.Add("Content-Type", "text/plain; charset=utf-8")
 	x.response.Header.Add("X-Content-Type-Options", "nosniff")
-	x.response.Body = message.Bytes(fmt.Appendf(nil, "%d %s\n%s\n", status, http.StatusText(status), text))
+	x.response.Body = message.BytesBody(fmt.Appendf(nil, "%d %s\n%s\n", status, http.StatusText(status), text))
 	return true
 }
 
@@ -173,7 +173,7 @@ func (x *exchange) requestID() string {
 		binary.LittleEndian.PutUint64(random[:], rand.Uint64())
 		binary.LittleEndian.PutUint64(random[8:], rand.Uint64())
 		hex.Encode(x.idText[:], random[:])
-		x.id = message.View(x.idText[:])
+		x.id = message.UnsafeString(x.idText[:])
 	}
 	return x.id
 }

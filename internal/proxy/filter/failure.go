@@ -14,26 +14,26 @@ import (
 // fail answers when there is no response of a backend.
 func (x *exchange) fail(err error) bool {
 	defer x.debug("ingress: request failed", err)
-	x.response.Last = errors.Is(err, message.ErrSwitch) // the client may believe that it has switched, too
+	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade) // the client may believe that it has switched, too
 	switch failure := x.upload.failure(); {
 	case failure != nil && x.out.Body.Stream != nil: // the request of replaceError has no body
 		return x.failBody(failure)
 	case x.ctx.Err() != nil:
 		return x.drop(0) // nobody is there to read an answer
-	case errors.Is(err, connlimit.ErrNoRoom):
+	case errors.Is(err, connlimit.ErrBudgetExhausted):
 		return x.overloaded()
 	case !errors.Is(err, upstream.ErrNoBackend):
-		x.reportFailure(x.pool.Title(), err)
+		x.reportFailure(x.pool.DisplayName(), err)
 	}
 	switch {
 	case x.failure != 0:
 		return x.refuse(x.failure, "The backend has failed, and so has the default backend.")
 	case errors.Is(err, upstream.ErrNoBackend) && x.class != nil && x.rule.Default &&
-		x.rule.Pool().Service == x.class.Flags.DefaultBackend:
+		x.rule.FirstPool().Service == x.class.Flags.DefaultBackend:
 		return x.refuse(http.StatusNotFound, noRule)
 	case errors.Is(err, upstream.ErrNoBackend):
 		return x.refuse(http.StatusServiceUnavailable, "The Service behind this address has no backend that is ready.")
-	case upstream.TimedOut(err):
+	case upstream.IsTimeout(err):
 		return x.refuse(http.StatusGatewayTimeout, "The backend did not answer in time.")
 	}
 	return x.refuse(http.StatusBadGateway, "The backend could not be reached, or its answer was not HTTP.")
@@ -42,8 +42,8 @@ func (x *exchange) fail(err error) bool {
 // replaceError lets the default backend of a rule answer errors. As in ingress-nginx, it gets the path "/". Only in a
 // class that was taken over does it get the query, the method and a buffered body too. It is asked only once.
 func replaceError(x *exchange) {
-	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.Errors, x.response.Status) ||
-		x.source == fromBackend && x.policy.OwnErrorsOnly {
+	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) ||
+		x.source == fromBackend && x.policy.PassBackendErrors {
 		return
 	}
 	pool := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
@@ -53,11 +53,11 @@ func replaceError(x *exchange) {
 		}
 		return
 	}
-	before, last := x.response.Header.Clone(), x.response.Last
+	before, last := x.response.Header.Clone(), x.response.CloseConn
 	x.pool, x.failure = pool, x.response.Status
 	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
 	method, body := http.MethodGet, message.Body{}
-	repeats := x.class != nil && (x.in.Body.Stream == nil || x.out.Body.Length > 0 && x.out.Body.Whole())
+	repeats := x.class != nil && (x.in.Body.Stream == nil || x.out.Body.Length > 0 && x.out.Body.IsBuffered())
 	if repeats {
 		method, body = x.in.Method, x.out.Body
 	}
@@ -70,7 +70,7 @@ func replaceError(x *exchange) {
 		x.out.Header.Del("Content-Type")
 	}
 	forward(x)
-	x.response.Last = last
+	x.response.CloseConn = last
 	for challenge := range before.Values("WWW-Authenticate") { // without it, a browser asks for no password
 		x.response.Header.Add("WWW-Authenticate", challenge)
 	}
@@ -81,11 +81,11 @@ func redirectError(x *exchange) {
 	if len(x.policy.ErrorRedirects) == 0 {
 		return
 	}
-	a := x.policy.Answer
+	a := x.policy.StaticResponse
 	bare := x.source == fromPolicy && a != nil && a.Body.String() == ""
 	to := x.policy.ErrorRedirects[x.response.Status]
 	if to != nil && (x.source == fromRefusal || bare) && !x.silent &&
-		!slices.Contains(x.policy.Errors, x.response.Status) {
+		!slices.Contains(x.policy.CustomErrors, x.response.Status) {
 		x.redirect(to.Status, x.address(to.Location))
 	}
 }

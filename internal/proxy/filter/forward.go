@@ -31,7 +31,7 @@ func (x *exchange) forwardedHeader(h message.Header) message.Header {
 	if was := in.Header.Join("X-Forwarded-Host"); was != "" {
 		h.Add("X-Original-Forwarded-Host", was)
 	}
-	if in.Header.Lists("TE", "trailers") { // gRPC insists on it
+	if in.Header.HasToken("TE", "trailers") { // gRPC insists on it
 		h.Add("TE", "trailers")
 	}
 	x.describeCertificate(&h)
@@ -42,12 +42,13 @@ func (x *exchange) forwardedHeader(h message.Header) message.Header {
 // buildHeader makes the header for the backend.
 func buildHeader(x *exchange) bool {
 	in, out := x.in, &x.out
-	out.Header, out.Host, out.Informer = x.forwardedHeader(out.Header.Reset()), cmp.Or(in.Host, "backend"), x.responder
+	out.Header, out.Host, out.InterimWriter = x.forwardedHeader(out.Header.Reset()),
+		cmp.Or(in.Host, "backend"), x.responder
 	out.Upgrade = x.upgrade()
 	if tunnelsHTTP(out.Upgrade) {
 		out.Upgrade = ""
 	}
-	if x.class != nil && x.rule.Run != nil && x.rule.Run.Plain {
+	if x.class != nil && x.rule.SnippetResult != nil && x.rule.SnippetResult.OmitProxyHeaders {
 		x.dropForwarding()
 	} else if x.class != nil {
 		x.applyClass()
@@ -60,7 +61,7 @@ func buildHeader(x *exchange) bool {
 	case x.gateway == nil:
 		x.applyPolicy()
 		x.passAuthHeaders(auth)
-	case auth != nil && !auth.Filter.Late:
+	case auth != nil && !auth.Filter.AfterHeaderFilter:
 		x.passAuthHeaders(auth)
 		x.modifyRequest(x.policy)
 	default:
@@ -74,12 +75,12 @@ func buildHeader(x *exchange) bool {
 }
 
 // replaced are the headers of which backends get only the proxy's own values.
-var replaced = message.NewNames("Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host",
+var replaced = message.NewNameSet("Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host",
 	"X-Forwarded-Port", "X-Forwarded-Proto", "X-Forwarded-Scheme", "X-Scheme", "X-Original-Forwarded-For",
 	"X-Original-Forwarded-Host", passesHeader)
 
 // dropped are the headers that end at the proxy. For Proxy, see CVE-2016-5385 (httpoxy).
-var dropped = message.NewNames("Expect", "HTTP2-Settings", "Proxy", "Trailer")
+var dropped = message.NewNameSet("Expect", "HTTP2-Settings", "Proxy", "Trailer")
 
 // unforwarded reports whether no server gets a client's header. Some programs take one name for another: CGI reads
 // X_Real_IP as X-Real-IP, and PHP also X.Real.IP.
@@ -113,7 +114,7 @@ func tunnelsHTTP(protocols string) bool {
 // applyPolicy changes the request for the backend as the rule of an Ingress wants it.
 func (x *exchange) applyPolicy() {
 	policy, h := x.policy, &x.out.Header
-	x.out.Last = policy.Proxying.CloseBackend
+	x.out.CloseConn = policy.ProxyOptions.DisableKeepAlive
 	if len(policy.Host) > 0 {
 		x.out.Host = cmp.Or(x.expand(policy.Host), "backend")
 	}
@@ -131,7 +132,7 @@ func forward(x *exchange) bool {
 		return true
 	}
 	x.answer(0)
-	x.source, x.call.Client = fromBackend, upstream.Client{Request: x.in, Addr: x.addr}
+	x.source, x.call.Downstream = fromBackend, upstream.Downstream{Request: x.in, Addr: x.addr}
 	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.fail(err)

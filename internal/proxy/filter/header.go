@@ -25,7 +25,7 @@ func setHeaders(x *exchange) {
 	if x.rule != nil && x.rule.HSTS != "" && x.secure {
 		h.Set("Strict-Transport-Security", x.rule.HSTS)
 	}
-	if twin := x.in.Conn.HasTwin; twin != nil && twin.Load() {
+	if twin := x.in.Conn.HasHTTP3; twin != nil && twin.Load() {
 		x.offerHTTP3()
 	}
 	if x.share != nil && x.share.CORS != nil {
@@ -33,7 +33,7 @@ func setHeaders(x *exchange) {
 	} else if policy.CORS != nil {
 		addCORS(x, policy.CORS)
 	}
-	if x.authHeader != nil && (successful(status) || policy.Access.External.Cookies) {
+	if x.authHeader != nil && (successful(status) || policy.Access.External.AlwaysSetCookie) {
 		for cookie := range x.authHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}
@@ -53,8 +53,8 @@ func setHeaders(x *exchange) {
 // it for an hour.
 func (x *exchange) offerHTTP3() {
 	public, offer := "443", `h3=":443"; ma=3600`
-	if x.gateway != nil && x.gateway.PublicText != public {
-		public = x.gateway.PublicText
+	if x.gateway != nil && x.gateway.PublicString != public {
+		public = x.gateway.PublicString
 		offer = `h3=":` + public + `"; ma=3600`
 	}
 	if _, port := model.SplitHost(x.in.Host); cmp.Or(port, "443") == public {

@@ -21,9 +21,9 @@ func limitRequests(x *exchange) bool {
 	}
 	status := http.StatusServiceUnavailable
 	if c := x.class; c != nil && x.chain.limiters.full(x.rule.Source.ObjectName, x.addr) {
-		status = cmp.Or(c.ConnectionsStatus, status)
+		status = cmp.Or(c.ConnLimitStatus, status)
 	} else if c != nil {
-		status = cmp.Or(c.RateStatus, status)
+		status = cmp.Or(c.RateLimitStatus, status)
 	}
 	return x.refuse(status, "This client has sent too many requests.")
 }
@@ -36,7 +36,7 @@ type limiters struct {
 
 // limiter counts the requests of the clients of one Ingress.
 type limiter struct {
-	limits         *model.Limits
+	limits         *model.RateLimits
 	second, minute rate
 	running        map[netip.Addr]int
 	used           time.Time
@@ -47,7 +47,7 @@ const idleLimiter = time.Hour
 
 // take counts a request, unless its client has sent too many. Then it returns false. done must be called when the
 // request ends.
-func (l *limiters) take(i model.IngressName, limits *model.Limits, client netip.Addr, now time.Time) (done func(),
+func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client netip.Addr, now time.Time) (done func(),
 	ok bool) {
 	if limits.Exempts(client) {
 		return func() {}, true
@@ -93,7 +93,7 @@ func (l *limiters) full(i model.IngressName, client netip.Addr) bool {
 	return c != nil && c.limits.Connections > 0 && c.running[clientOf(client)] >= c.limits.Connections
 }
 
-func (l *limiters) add(i model.IngressName, limits *model.Limits, now time.Time) *limiter {
+func (l *limiters) add(i model.IngressName, limits *model.RateLimits, now time.Time) *limiter {
 	for name, c := range l.all {
 		if now.Sub(c.used) > idleLimiter {
 			delete(l.all, name)

@@ -13,8 +13,8 @@ func TestLimits(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	name, now := model.IngressName{Name: "i"}, time.Unix(1000, 0)
 	var l limiters
-	limits := &model.Limits{PerSecond: 2, Burst: 2, Except: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
-	passed := func(limits *model.Limits, client netip.Addr, n int) (all int) {
+	limits := &model.RateLimits{PerSecond: 2, Burst: 2, Except: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
+	passed := func(limits *model.RateLimits, client netip.Addr, n int) (all int) {
 		for range n {
 			if _, ok := l.take(name, limits, client, now); ok {
 				all++
@@ -35,7 +35,7 @@ func TestLimits(t *testing.T) {
 	if passed(limits, one, 5)+passed(limits, next, 5) != 5 {
 		t.Error("a client has more requests by more addresses of its network")
 	}
-	connections := &model.Limits{Connections: 1}
+	connections := &model.RateLimits{Connections: 1}
 	done, ok := l.take(name, connections, a, now)
 	if !ok || passed(connections, a, 1) != 0 {
 		t.Error("a second request at the same time")
@@ -49,7 +49,7 @@ func TestADeletedIngressLosesItsLimiter(t *testing.T) {
 	c := &Chain{Config: Config{Metrics: record.NewMetrics(nil)}}
 	gone, stays := model.IngressName{Name: "gone"}, model.IngressName{Name: "stays"}
 	for _, name := range []model.IngressName{gone, stays} {
-		c.limiters.take(name, &model.Limits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
+		c.limiters.take(name, &model.RateLimits{Connections: 5}, netip.IPv6Loopback(), time.Unix(1000, 0))
 	}
 	c.Forget(model.ObjectRef{Kind: record.KindIngress, ObjectName: gone})
 	if c.limiters.all[gone] != nil || c.limiters.all[stays] == nil {

@@ -21,7 +21,7 @@ func (r *report) lookUp(name string) (value string, set bool) {
 	case "is_args":
 		return r.value(name), true
 	case "remote_port":
-		if r.client == r.in.Conn.PeerText { // else a header has named the client
+		if r.client == r.in.Conn.PeerString { // else a header has named the client
 			value = strconv.Itoa(int(r.in.Conn.PeerPort))
 		}
 		return value, true
@@ -49,7 +49,7 @@ func (r *report) lookUp(name string) (value string, set bool) {
 func (r *report) logValue(name string) string {
 	in, end := r.in, r.start.Add(r.outcome.Duration)
 	switch name {
-	case model.NoVariable:
+	case model.UnknownVariable:
 		return ""
 	case "request":
 		return in.Method + " " + in.Target + " " + in.Protocol
@@ -63,14 +63,14 @@ func (r *report) logValue(name string) string {
 		}
 		return "http"
 	case "proxy_protocol_addr":
-		if r.class.Edge.ProxyProtocol {
-			return in.Conn.PeerText
+		if r.class.TrustedProxies.ProxyProtocol {
+			return in.Conn.PeerString
 		}
 		return ""
 	case "status":
 		return strconv.Itoa(r.status())
 	case "body_bytes_sent":
-		return decimal(r.outcome.Sent)
+		return decimal(r.outcome.BytesSent)
 	case "bytes_sent":
 		return decimal(r.bytesSent)
 	case "request_length":
@@ -102,7 +102,7 @@ func (r *report) sentHeader(name string) (value string, set bool) {
 		return "", false
 	}
 	if length := r.response.Body.Length; name == "content_length" {
-		return decimal(length), length != message.Unknown && message.HasBody(http.MethodGet, r.response.Status)
+		return decimal(length), length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
 	}
 	value = r.response.Header.Join(strings.ReplaceAll(name, "_", "-"))
 	return value, value != ""
@@ -120,7 +120,7 @@ func (r *report) upstreamValue(name string) (value string, set bool) {
 	for n := range r.attempts {
 		switch {
 		case n == 0:
-		case r.attempts[n-1].Header != upstream.Never: // an error page has replaced its response
+		case r.attempts[n-1].HeaderDuration != upstream.NotReached: // an error page has replaced its response
 			value += " : "
 		default:
 			value += ", "
@@ -137,14 +137,14 @@ func (r *report) attemptValue(a *upstream.Attempt, name string) string {
 	case name == "status" && a.Status != 0:
 		return strconv.Itoa(a.Status)
 	case name == "connect_time":
-		return seconds(a.Connect)
+		return seconds(a.ConnectDuration)
 	case name == "header_time":
-		return seconds(a.Header)
+		return seconds(a.HeaderDuration)
 	case name == "response_time":
 		return seconds(r.responseTime(a))
-	case name == "response_length" && a.Ended == upstream.Never &&
-		(a.Length == message.Unknown || !message.HasBody(r.in.Method, a.Status)):
-		return decimal(r.outcome.Sent)
+	case name == "response_length" && a.TotalDuration == upstream.NotReached &&
+		(a.Length == message.UnknownLength || !message.HasBody(r.in.Method, a.Status)):
+		return decimal(r.outcome.BytesSent)
 	case name == "response_length":
 		return decimal(a.Length)
 	}
@@ -154,7 +154,7 @@ func (r *report) attemptValue(a *upstream.Attempt, name string) string {
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 
 func seconds(d time.Duration) string {
-	if d == upstream.Never {
+	if d == upstream.NotReached {
 		return "-"
 	}
 	return strconv.FormatFloat(float64(d.Milliseconds())/1000, 'f', 3, 64)

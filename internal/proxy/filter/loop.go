@@ -21,9 +21,9 @@ const (
 	maxPasses = 10
 )
 
-// LoopMark is the instance's own mark. All nodes of an instance have the same default certificate, and so one mark. It
+// LoopToken is the instance's own mark. All nodes of an instance have the same default certificate, and so one mark. It
 // is made of the key, so that clients cannot guess it.
-func LoopMark(c *tls.Certificate) (string, error) {
+func LoopToken(c *tls.Certificate) (string, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
 	if err != nil {
 		return "", fmt.Errorf("read the key of the default certificate: %w", err)
@@ -36,7 +36,7 @@ func LoopMark(c *tls.Certificate) (string, error) {
 func stopLoop(x *exchange) bool {
 	passes := 0
 	for marks := range x.in.Header.Values(passesHeader) {
-		passes += strings.Count(marks, x.chain.Mark)
+		passes += strings.Count(marks, x.chain.LoopToken)
 	}
 	return passes >= maxPasses && x.refuse(http.StatusLoopDetected, "The request came back to this proxy too often.")
 }
@@ -47,5 +47,5 @@ func (x *exchange) addPass(h *message.Header) {
 	for marks := range x.in.Header.Values(passesHeader) {
 		h.Add(passesHeader, marks)
 	}
-	h.Add(passesHeader, x.chain.Mark)
+	h.Add(passesHeader, x.chain.LoopToken)
 }

@@ -41,12 +41,12 @@ type mirrors struct {
 func (m *mirrors) begin(x *exchange, c *requestCopy, limit int) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c.size > maxCopiedBody || m.copies[c.pool] >= limit || x.chain.Budget.Crowds(x.rule.Source.Namespace) {
+	if c.size > maxCopiedBody || m.copies[c.pool] >= limit || x.chain.Budget.IsOverFairShare(x.rule.Source.Namespace) {
 		return errNotCopied
 	}
 	var ok bool
-	if c.claim, ok = x.chain.Budget.Take(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*c.size); !ok {
-		return connlimit.ErrNoRoom
+	if c.claim, ok = x.chain.Budget.Acquire(connlimit.Holder{Namespace: x.rule.Source.Namespace}, 2*c.size); !ok {
+		return connlimit.ErrBudgetExhausted
 	}
 	m.copies[c.pool]++
 	return nil
@@ -61,8 +61,8 @@ func (m *mirrors) end(c *requestCopy) {
 	}
 }
 
-// Copies returns the number of copies that are on their way to mirrors.
-func (c *Chain) Copies() (n int) {
+// MirrorsInFlight returns the number of copies that are on their way to mirrors.
+func (c *Chain) MirrorsInFlight() (n int) {
 	c.mirrors.mu.Lock()
 	defer c.mirrors.mu.Unlock()
 	for _, copies := range c.mirrors.copies {
@@ -77,7 +77,7 @@ func mirror(x *exchange) bool {
 	if len(x.policy.Mirrors)+len(x.rule.Mirrors) == 0 || x.failure != 0 {
 		return false
 	}
-	mark := x.chain.Mark + "-copy"
+	mark := x.chain.LoopToken + "-copy"
 	if slices.Contains(slices.Collect(x.out.Header.Values(passesHeader)), mark) {
 		return false
 	}
@@ -103,7 +103,7 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 	out := &x.out
 	c := &requestCopy{mirrors: &x.chain.mirrors, server: m.Server, pool: pool}
 	if !m.WithoutBody {
-		if c.size = out.Body.Length; c.size == message.Unknown {
+		if c.size = out.Body.Length; c.size == message.UnknownLength {
 			c.size = maxCopiedBody
 		}
 	}
@@ -118,18 +118,18 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 	c.request = message.Request{Method: strings.Clone(out.Method), Host: strings.Clone(cmp.Or(m.Host, out.Host)),
 		Header: out.Header.Clone()}
 	c.request.SetTarget(strings.Clone(target))
-	if !pool.Upstream.Protocol.HTTP2() {
+	if !pool.Upstream.Protocol.UsesHTTP2() {
 		c.request.Header.Del("TE")
 	}
 	c.request.Header.Add(passesHeader, mark)
 	switch {
-	case x.texts.Exceeded():
+	case x.texts.LimitExceeded():
 		c.drop()
 	case m.WithoutBody:
 		c.send()
 	case out.Body.Stream == nil:
 		c.add(out.Body.Bytes, io.EOF)
-	case out.Body.Whole():
+	case out.Body.IsBuffered():
 		content, err := io.ReadAll(out.Body.Open())
 		c.add(content, cmp.Or(err, io.EOF))
 	default:
@@ -171,11 +171,11 @@ func (c *requestCopy) drop() {
 }
 
 func (c *requestCopy) send() {
-	c.ended, c.request.Body = true, message.Bytes(c.body)
+	c.ended, c.request.Body = true, message.BytesBody(c.body)
 	m := c.mirrors
 	m.sending.Go(func() {
 		defer m.end(c)
-		if _, err := c.pool.Ask(m.life, &c.request, 0); err != nil {
+		if _, err := c.pool.Fetch(m.life, &c.request, 0); err != nil {
 			m.log.Debug("ingress: request not copied", "mirror", c.server, "error", err)
 		}
 	})

@@ -13,8 +13,8 @@ func applyShare(x *exchange) bool {
 	if x.share == nil {
 		return false
 	}
-	if change := x.share.NewPath; change != nil {
-		x.out.Path = x.rule.ChangePath(x.path, change)
+	if change := x.share.PathModifier; change != nil {
+		x.out.Path = x.rule.ApplyPathChange(x.path, change)
 	}
 	x.modifyRequest(x.share)
 	return false
@@ -49,7 +49,7 @@ func (x *exchange) modify(h *message.Header, changes []model.Header) {
 				separator = "; "
 			}
 			*h = append(*h, f)
-			f.Value = h.JoinBy(f.Name, separator)
+			f.Value = h.JoinWith(f.Name, separator)
 		}
 		if h.Del(f.Name); f.Value != "" {
 			*h = append(*h, f)
@@ -73,5 +73,6 @@ func (x *exchange) aliasesOwn(name string) bool {
 			return !strings.EqualFold(h.Name, name) && sameToBackends(h.Name, name)
 		})
 	}
-	return dropped.Has(alias) || replaced.Has(alias) || message.Framing(alias) || changes(x.policy) || changes(x.share)
+	return dropped.Has(alias) || replaced.Has(alias) || message.IsFramingHeader(alias) ||
+		changes(x.policy) || changes(x.share)
 }

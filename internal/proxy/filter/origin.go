@@ -24,17 +24,17 @@ type origin struct {
 // identifyClient finds the origin of a request.
 func identifyClient(x *exchange) bool {
 	c, conn := x.chain, x.in.Conn
-	x.origin = origin{addr: conn.Peer, client: conn.PeerText, scheme: "http", host: x.in.Host, port: c.httpPort}
+	x.origin = origin{addr: conn.Peer, client: conn.PeerString, scheme: "http", host: x.in.Host, port: c.httpPort}
 	if conn.TLS {
 		x.scheme, x.port = "https", c.httpsPort
 	}
 	if x.gateway != nil {
-		x.port = x.gateway.PublicText
+		x.port = x.gateway.PublicString
 	}
-	if !conn.TLS && conn.LocalPort == route.UsualPorts.HTTPS {
+	if !conn.TLS && conn.LocalPort == route.DefaultPorts.HTTPS {
 		x.scheme, x.port = "https", "443" // the load balancer has terminated TLS
 	}
-	if model.Within(c.TrustedProxies, x.addr) {
+	if model.PrefixesContain(c.TrustedProxies, x.addr) {
 		x.believeForwarded("X-Forwarded-For", c.TrustedProxies)
 	}
 	x.addr = x.addr.WithZone("") // no range contains an address with a zone
@@ -58,7 +58,7 @@ func (x *exchange) believeForwarded(header string, trusted []netip.Prefix) {
 // believeAddresses finds the client in a header. Each proxy adds the address of its client at the end, and whoever is
 // not trusted can invent those before its own.
 func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
-	for hops := x.in.Header.Join(header); model.Within(trusted, x.addr); {
+	for hops := x.in.Header.Join(header); model.PrefixesContain(trusted, x.addr); {
 		hops = strings.TrimRight(hops, ", \t")
 		gap := strings.LastIndexAny(hops, ", \t")
 		hop := hops[gap+1:]

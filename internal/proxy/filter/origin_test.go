@@ -30,7 +30,7 @@ func TestOnlyTrustedProxiesSayWhoTheClientIs(t *testing.T) {
 		{"another host and port", "10.0.0.1:1", "X-Forwarded-Host: y, z\nX-Forwarded-Port: 8443", "10.0.0.1 http y 8443"},
 	} {
 		peer := netip.MustParseAddrPort(c.from).Addr()
-		r := &message.Request{Host: "x", Conn: &message.Conn{Peer: peer, PeerText: peer.String()}}
+		r := &message.Request{Host: "x", Conn: &message.Conn{Peer: peer, PeerString: peer.String()}}
 		for line := range strings.Lines(c.header) {
 			name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 			r.Header.Add(name, value)

@@ -18,14 +18,14 @@ import (
 // streams.
 func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message.Conn, rule *table.Rule,
 	terminated bool) {
-	if !about.Limited.Use() {
+	if !about.LimitSlot.BeginRequest() {
 		return
 	}
 	x := c.begin(ctx, &message.Request{Host: about.ServerName, Protocol: "TLS", Conn: about}, nil)
 	defer x.end()
 	identifyClient(x)
 	x.rule, x.policy = rule, rule.Policy
-	if rule.Closed() || claimRoom(x) {
+	if rule.FailsClosed() || claimRoom(x) {
 		x.drop(http.StatusServiceUnavailable)
 		return
 	}
@@ -33,26 +33,26 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		x.drop(http.StatusForbidden)
 		return
 	}
-	pool, how := rule.Pool(), upstream.Stream{Plain: terminated, Postgres: about.Postgres}
+	pool, how := rule.FirstPool(), upstream.StreamOptions{TLSTerminated: terminated, Postgres: about.Postgres}
 	if x.gateway != nil {
-		b := rule.Choose(rand.Int())
-		if b == nil || b.Status != 0 {
+		b := rule.ChooseBackend(rand.Int())
+		if b == nil || b.ErrorStatus != 0 {
 			x.drop(http.StatusInternalServerError)
 			return
 		}
-		pool, how.Silence = b.Pool, b.Pool.Upstream.Read
+		pool, how.IdleTimeout = b.Pool, b.Pool.Upstream.ReadTimeout
 	}
 	backend, err := x.call.Connect(ctx, x.routes.Pools.Get(pool), how)
 	if err != nil {
 		if x.drop(http.StatusBadGateway); errors.Is(err, upstream.ErrNoBackend) {
 			x.drop(http.StatusServiceUnavailable)
 		} else {
-			x.reportFailure(x.routes.Pools.Get(pool).Title(), err)
+			x.reportFailure(x.routes.Pools.Get(pool).DisplayName(), err)
 		}
 		x.debug("ingress: TLS passthrough failed", err)
 		return
 	}
 	defer backend.Close()
 	x.answer(http.StatusOK)
-	wire.Join(ctx, client, backend, c.Silence)
+	wire.CopyBidirectional(ctx, client, backend, c.BodyReadTimeout)
 }

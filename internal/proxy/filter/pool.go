@@ -10,27 +10,27 @@ import (
 
 // choosePool chooses among the pools of the rule, and says which of its backends the request prefers.
 func choosePool(x *exchange) bool {
-	if a := x.policy.Answer; a != nil { // see model.Answer.Late
+	if a := x.policy.StaticResponse; a != nil { // see model.StaticResponse.Late
 		return x.refuse(a.Status, noRule)
 	}
-	x.call.Tries, x.call.Retry, x.call.AttemptTimeout = x.policy.Tries, x.policy.Retry, x.policy.AttemptTimeout
+	x.call.MaxTries, x.call.Retry, x.call.AttemptTimeout = x.policy.MaxAttempts, x.policy.Retry, x.policy.AttemptTimeout
 	if x.policy.Timeout > 0 {
 		x.call.Deadline = x.start.Add(x.policy.Timeout)
 	}
 	if a := x.policy.Affinity; a != nil {
-		x.call.ID = x.in.Header.Cookie(a.Cookie)
+		x.call.EndpointID = x.in.Header.Cookie(a.Cookie)
 	}
 	if by := x.policy.HashBy; len(by) > 0 {
-		x.call.Hashed, x.call.Key = true, x.expand(by)
+		x.call.Hashed, x.call.HashKey = true, x.expand(by)
 	}
 	b := x.sessionBackend()
 	if b == nil {
-		b = x.rule.Choose(rand.Int())
+		b = x.rule.ChooseBackend(rand.Int())
 	}
-	if b == nil || b.Status != 0 {
+	if b == nil || b.ErrorStatus != 0 {
 		status := http.StatusInternalServerError
 		if b != nil {
-			status = b.Status
+			status = b.ErrorStatus
 		}
 		return x.refuse(status, "The rule for this address has no valid backend, or it is closed.")
 	}
@@ -43,7 +43,7 @@ func choosePool(x *exchange) bool {
 	x.pool = pools.Get(b.ReadyPool(func(n table.PoolName) bool { return pools.Get(n).Ready() }))
 	if x.pool.Ready() {
 		if x.share != nil && len(x.share.HashBy) > 0 && x.pool == pools.Get(b.Pool) { // a canary with its own hash
-			x.call.Hashed, x.call.Key = true, x.expand(x.share.HashBy)
+			x.call.Hashed, x.call.HashKey = true, x.expand(x.share.HashBy)
 		}
 		return false
 	}
@@ -58,7 +58,7 @@ func choosePool(x *exchange) bool {
 // sessionBackend returns the backend with the endpoint of the client's session, which comes before the weights; nil if
 // there is none.
 func (x *exchange) sessionBackend() *table.Backend {
-	if x.call.ID == "" {
+	if x.call.EndpointID == "" {
 		return nil
 	}
 
@@ -67,7 +67,7 @@ func (x *exchange) sessionBackend() *table.Backend {
 		backends = backends[:1]
 	}
 	for i := range backends {
-		if b := &backends[i]; b.Status == 0 && x.routes.Pools.Get(b.Pool).Has(x.call.ID) {
+		if b := &backends[i]; b.ErrorStatus == 0 && x.routes.Pools.Get(b.Pool).HasEndpoint(x.call.EndpointID) {
 			return b
 		}
 	}
@@ -77,5 +77,5 @@ func (x *exchange) sessionBackend() *table.Backend {
 // poolOf returns the pool of a server that the rule names by a URL.
 func (x *exchange) poolOf(s upstream.Server) (*upstream.Pool, error) {
 	s.Namespace, s.Class = x.rule.Source.Namespace, x.chain.Class
-	return x.chain.Names.Pool(s)
+	return x.chain.Resolver.ServerPool(s)
 }

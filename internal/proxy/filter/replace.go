@@ -11,7 +11,7 @@ import (
 )
 
 // forNginx are the headers with which a backend instructs nginx. They can name internal paths.
-var forNginx = message.NewNames("X-Accel-Redirect", "X-Accel-Buffering", "X-Accel-Limit-Rate", "X-Accel-Charset",
+var forNginx = message.NewNameSet("X-Accel-Redirect", "X-Accel-Buffering", "X-Accel-Limit-Rate", "X-Accel-Charset",
 	"X-Accel-Expires")
 
 // hiddenByNginx are all headers that nginx keeps from the client, except Server. The engine writes its own Date.
@@ -19,7 +19,7 @@ var hiddenByNginx = forNginx.With("Date", "X-Pad")
 
 // adaptResponse changes a response for an Ingress as nginx does before it adds headers.
 func adaptResponse(x *exchange) {
-	h, p := &x.response.Header, &x.policy.Proxying
+	h, p := &x.response.Header, &x.policy.ProxyOptions
 	switch {
 	case x.gateway != nil:
 	case x.source == fromBackend:
@@ -41,17 +41,17 @@ func adaptResponse(x *exchange) {
 // absolute puts the scheme and the host before an address that is only a path. nginx leaves out the client's port, but
 // that is needed if the proxy does not have the usual ones.
 func (x *exchange) absolute(address string) string {
-	if !strings.HasPrefix(address, "/") || x.policy.Proxying.RelativeRedirects || x.in.Host == "" {
+	if !strings.HasPrefix(address, "/") || x.policy.ProxyOptions.RelativeRedirects || x.in.Host == "" {
 		return address
 	}
 	host := x.in.Host
-	if x.class != nil && x.chain.Ports == route.UsualPorts {
-		host = table.Hostname(host)
+	if x.class != nil && x.chain.Ports == route.DefaultPorts {
+		host = table.NormalizeHost(host)
 	}
 	return x.value("scheme") + "://" + host + address
 }
 
-func (x *exchange) replaceInHeader(p *model.Proxying) {
+func (x *exchange) replaceInHeader(p *model.ProxyOptions) {
 	for i := range x.response.Header {
 		switch f := &x.response.Header[i]; {
 		case f.Is("Location"):
@@ -88,7 +88,7 @@ func (x *exchange) replace(r *model.Replacement, value string) (string, bool) {
 	if groups == nil {
 		return value, false
 	}
-	return x.texts.Of(r.To, func(name string) string {
+	return x.texts.Expand(r.To, func(name string) string {
 		if len(name) > 1 {
 			return x.value(name)
 		}
@@ -110,7 +110,7 @@ func (x *exchange) replaceDomain(r *model.Replacement, value string) (string, bo
 	return value, false
 }
 
-func (x *exchange) replaceInCookie(p *model.Proxying, cookie string) string {
+func (x *exchange) replaceInCookie(p *model.ProxyOptions, cookie string) string {
 	parts, changed := strings.Split(cookie, ";"), false
 	for i, part := range parts {
 		name, value, has := strings.Cut(part, "=")

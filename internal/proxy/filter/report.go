@@ -20,10 +20,10 @@ const statusClientGone = 499
 
 // classLog returns the access log of the request's class; nil if it has none, or if --access-log decides.
 func (x *exchange) classLog() *model.AccessLog {
-	if x.chain.Access.Format != "" || x.policy.Unlogged {
+	if x.chain.AccessLogger.Format != "" || x.policy.SkipAccessLog {
 		return nil
 	}
-	return x.class.Log
+	return x.class.AccessLog
 }
 
 // startTrace records the attempts at backends, if the class logs or counts them.
@@ -32,7 +32,11 @@ func startTrace(x *exchange) bool {
 		return false
 	}
 	if log := x.classLog(); log != nil || x.class.Flags.Metrics.Enabled {
-		x.call.Trace = &upstream.Trace{Context: x.ctx, Response: &x.response, KeepHeader: log != nil && log.BackendHeaders}
+		x.call.Trace = &upstream.Trace{
+			Context:    x.ctx,
+			Response:   &x.response,
+			KeepHeader: log != nil && log.UsesBackendHeaders,
+		}
 		x.ctx = x.call.Trace
 	}
 	return false
@@ -51,7 +55,7 @@ type report struct {
 // it first measures the head, and copies the header if the log needs it.
 func (x *exchange) closeResponse() (head int64) {
 	if x.class != nil && !x.silent {
-		if head = headSize(&x.response); x.class.Log != nil && x.class.Log.SentHeaders {
+		if head = headSize(&x.response); x.class.AccessLog != nil && x.class.AccessLog.UsesSentHeaders {
 			x.response.Header = x.response.Header.Clone()
 		}
 	}
@@ -61,19 +65,19 @@ func (x *exchange) closeResponse() (head int64) {
 
 // reportToClass logs and counts a request that has ended. head is the result of closeResponse.
 func (x *exchange) reportToClass(outcome record.Request, head int64) {
-	r := report{exchange: x, outcome: outcome, bytesSent: head + outcome.Sent}
+	r := report{exchange: x, outcome: outcome, bytesSent: head + outcome.BytesSent}
 	if x.call.Trace != nil {
 		r.attempts = x.call.Trace.Attempts
 	}
 	if !r.matched() {
-		port, name := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS)), table.Hostname(x.in.Host)
-		if port.Serves(name) {
+		port, name := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS)), table.NormalizeHost(x.in.Host)
+		if port.ServesHost(name) {
 			r.host = port.Host(name)
 		}
 	}
-	if log := x.classLog(); log != nil && (r.matched() || r.host != nil || log.UnknownHosts) &&
-		!slices.ContainsFunc(log.Skip, func(p *regexp.Regexp) bool { return p.MatchString(x.in.Path + x.in.Query) }) {
-		x.chain.Access.WriteFormat(log, r.lookUp)
+	if log := x.classLog(); log != nil && (r.matched() || r.host != nil || log.LogUnknownHosts) &&
+		!slices.ContainsFunc(log.SkipURLs, func(p *regexp.Regexp) bool { return p.MatchString(x.in.Path + x.in.Query) }) {
+		x.chain.AccessLogger.WriteFormat(log, r.lookUp)
 	}
 	if x.class.Flags.Metrics.Enabled {
 		r.count()
@@ -81,19 +85,29 @@ func (x *exchange) reportToClass(outcome record.Request, head int64) {
 }
 
 func (r *report) count() {
-	host := table.Hostname(r.in.Host)
-	s := record.Sample{Source: r.outcome.Source, Status: r.status(), Method: r.in.Method, Host: host,
-		DefinedHost: host == r.serverName(), Canary: r.canary(), Duration: r.outcome.Duration,
-		Received: r.requestLength(), Sent: r.bytesSent, Connect: upstream.Never, Header: upstream.Never,
-		Response: upstream.Never}
+	host := table.NormalizeHost(r.in.Host)
+	s := record.Sample{
+		Source:           r.outcome.Source,
+		Status:           r.status(),
+		Method:           r.in.Method,
+		Host:             host,
+		DefinedHost:      host == r.serverName(),
+		Canary:           r.canary(),
+		Duration:         r.outcome.Duration,
+		BytesReceived:    r.requestLength(),
+		BytesSent:        r.bytesSent,
+		ConnectDuration:  upstream.NotReached,
+		HeaderDuration:   upstream.NotReached,
+		ResponseDuration: upstream.NotReached,
+	}
 	if r.matched() {
-		s.Path, s.Service = cmp.Or(r.rule.Written, "/"), r.rule.Pool().Service.Name
+		s.Path, s.Service = cmp.Or(r.rule.OriginalPath, "/"), r.rule.FirstPool().Service.Name
 	}
 	if len(r.attempts) == 1 { // ingress-nginx cannot read the times of several
 		a := &r.attempts[0]
-		s.Connect, s.Header, s.Response = a.Connect, a.Header, r.responseTime(a)
+		s.ConnectDuration, s.HeaderDuration, s.ResponseDuration = a.ConnectDuration, a.HeaderDuration, r.responseTime(a)
 	}
-	r.chain.Metrics.Classes.Of(r.class).Add(&s)
+	r.chain.Metrics.Classes.Get(r.class).Observe(&s)
 }
 
 // matched reports whether an Ingress has a rule for the request.
@@ -115,13 +129,13 @@ func (r *report) serverName() string {
 // upstreamName returns the name that ingress-nginx gives to the backends of the rule.
 func (r *report) upstreamName() string {
 	switch {
-	case !r.matched(), r.rule.Default && r.rule.Pool().IsZero(), r.failure != 0 && (r.rule.ErrorPool == nil ||
+	case !r.matched(), r.rule.Default && r.rule.FirstPool().IsZero(), r.failure != 0 && (r.rule.ErrorPool == nil ||
 		r.rule.ErrorPool.Service == r.class.Flags.DefaultBackend):
 		return "upstream-default-backend"
 	case r.failure != 0:
 		return "custom-default-backend-" + r.rule.ErrorPool.Service.Namespace + "-" + r.rule.ErrorPool.Service.Name
 	}
-	return r.rule.Pool().UpstreamName()
+	return r.rule.FirstPool().UpstreamName()
 }
 
 // canary returns the name of the canary's backends if they have got the request.
@@ -129,24 +143,24 @@ func (r *report) canary() string {
 	if r.pool == nil || !r.matched() || len(r.rule.Backends) < 2 {
 		return ""
 	}
-	if p := r.rule.Backends[1].Pool; p != r.rule.Pool() && r.routes.Pools.Get(p) == r.pool {
+	if p := r.rule.Backends[1].Pool; p != r.rule.FirstPool() && r.routes.Pools.Get(p) == r.pool {
 		return p.UpstreamName()
 	}
 	return ""
 }
 
 func (r *report) responseTime(a *upstream.Attempt) time.Duration {
-	if a.Ended != upstream.Never {
-		return a.Ended
+	if a.TotalDuration != upstream.NotReached {
+		return a.TotalDuration
 	}
-	return r.start.Add(r.outcome.Duration).Sub(a.Start)
+	return r.start.Add(r.outcome.Duration).Sub(a.StartTime)
 }
 
 // requestLength returns the size that the request has in HTTP/1.1, without the framing of chunks.
 func (r *report) requestLength() int64 {
 	in := r.in
 	return int64(len(in.Method)+len(in.Target)+len(in.Host)+len("  HTTP/1.1\r\nHost: \r\n")) + int64(in.Header.Size()) +
-		r.outcome.Received
+		r.outcome.BytesReceived
 }
 
 // headSize returns the size that the head of a response has in HTTP/1.1.
@@ -157,7 +171,7 @@ func headSize(res *message.Response) int64 {
 	}
 	switch {
 	case !message.HasBody(http.MethodGet, res.Status):
-	case res.Body.Length == message.Unknown:
+	case res.Body.Length == message.UnknownLength:
 		size += len("Transfer-Encoding: chunked\r\n")
 	default:
 		size += len("Content-Length: \r\n") + len(decimal(res.Body.Length))

@@ -9,14 +9,14 @@ func rewriteTarget(x *exchange) bool {
 		return x.refuse(http.StatusBadRequest, "The path is ambiguous.")
 	}
 	x.out.Method, x.out.Path, x.out.Query = x.in.Method, path.Escaped, x.in.Query
-	if run := x.rule.Run; run != nil && run.NewQuery {
+	if run := x.rule.SnippetResult; run != nil && run.QueryRewritten {
 		x.out.Query = run.Query
 	}
-	if change := x.policy.NewPath; change != nil {
-		x.out.Path = x.rule.ChangePath(x.path, change)
+	if change := x.policy.PathModifier; change != nil {
+		x.out.Path = x.rule.ApplyPathChange(x.path, change)
 	}
 	if query := x.policy.RewriteQuery; len(query) > 0 {
-		if x.out.Query = x.texts.Of(query, x.escapedQuery); x.out.Query == "?" {
+		if x.out.Query = x.texts.Expand(query, x.escapedQuery); x.out.Query == "?" {
 			x.out.Query = ""
 		}
 	}

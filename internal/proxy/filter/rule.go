@@ -18,17 +18,21 @@ func findRule(x *exchange) bool {
 	if x.gateway != nil {
 		return findRoute(x)
 	}
-	q := table.Request{Port: route.IngressPort(x.in.Conn.TLS), SNI: x.in.Conn.ServerName, Host: table.Hostname(x.in.Host),
-		Path: x.path}
+	q := table.Request{
+		Port: route.IngressPort(x.in.Conn.TLS),
+		SNI:  x.in.Conn.ServerName,
+		Host: table.NormalizeHost(x.in.Host),
+		Path: x.path,
+	}
 	found := x.routes.Plan.Lookup(q, x.variable)
 	if found.Misdirected { // browsers use a connection for several hosts if its certificate is for all of them
-		x.response.Last = q.SNI == q.Host // the connection is older than the passthrough
+		x.response.CloseConn = q.SNI == q.Host // the connection is older than the passthrough
 		return x.refuse(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
 	if found.Security != nil && x.checkConnection(q, found.Security) {
 		return true
 	}
-	if found.Snippets != nil {
+	if found.SnippetRule != nil {
 		found = x.runSnippetsAgain(q, found)
 	}
 	if x.rule = cmp.Or(found.Rule, found.Unmatched); x.rule == nil {
@@ -44,21 +48,21 @@ func (x *exchange) follow(found table.Result) (answered bool) {
 	if x.gateway == nil {
 		x.enterClass(x.rule.Controller)
 	}
-	return x.rule.Closed() &&
+	return x.rule.FailsClosed() &&
 		x.refuse(http.StatusServiceUnavailable, "This address asks for a protection that is not available here.")
 }
 
 // findRoute is findRule at the port of a Gateway.
 func findRoute(x *exchange) bool {
 	conn, plan := x.in.Conn, x.routes.Plan
-	port := PortOf(plan, x.gateway, conn.TLS)
+	port := LookupPort(plan, x.gateway, conn.TLS)
 	if port == nil || conn.TLS && !admits(port.Listener(conn.ServerName), conn) ||
-		conn.Believes != nil && !conn.Believes(port.Controller) {
-		x.response.Last = true
+		conn.TrustsProxyHeader != nil && !conn.TrustsProxyHeader(port.Controller) {
+		x.response.CloseConn = true
 		return x.refuse(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}
 	x.enterClass(port.Controller)
-	q := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.Hostname(x.in.Host), Path: x.path}
+	q := table.Request{Port: port.Number, SNI: conn.ServerName, Host: table.NormalizeHost(x.in.Host), Path: x.path}
 	found := plan.Lookup(q, x.variable)
 	if found.Misdirected {
 		return x.refuse(http.StatusMisdirectedRequest, "Another listener has this host. Open a connection for this host.")
@@ -69,8 +73,8 @@ func findRoute(x *exchange) bool {
 	return x.follow(found)
 }
 
-// PortOf returns the port for which a connection was accepted; nil if its number has another use by now.
-func PortOf(plan *route.Plan, at *message.GatewayPort, secure bool) *table.Port {
+// LookupPort returns the port for which a connection was accepted; nil if its number has another use by now.
+func LookupPort(plan *route.Plan, at *message.GatewayPort, secure bool) *table.Port {
 	if p := plan.Port(at.Target); p != nil && p.Owner == at.Name && p.Public == at.Public && p.TLS == secure {
 		return p
 	}
@@ -79,13 +83,13 @@ func PortOf(plan *route.Plan, at *message.GatewayPort, secure bool) *table.Port 
 
 // admits reports whether a listener, which may be nil, would still accept the handshake of a connection.
 func admits(l *table.Listener, conn *message.Conn) bool {
-	if l == nil || !l.Of.Valid || l.TakesStreams() {
+	if l == nil || !l.Spec.Valid || l.ForwardsStreams() {
 		return false
 	}
-	if s := conn.Session; !l.Of.Handshake.Accepts(s.Version, s.Suite, s.Curve) {
+	if s := conn.Session; !l.Spec.TLSOptions.Accepts(s.Version, s.CipherSuite, s.Curve) {
 		return false
 	}
-	v := l.Of.Clients
+	v := l.Spec.ClientValidation
 	return v == nil || v.Optional ||
 		slices.ContainsFunc(v.CAs, func(ca []byte) bool { return bytes.Equal(ca, conn.ClientCA) })
 }

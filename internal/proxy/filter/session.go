@@ -8,12 +8,12 @@ func keepSession(x *exchange) {
 	if a == nil || x.source != fromBackend || x.failure != 0 {
 		return
 	}
-	if a.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.Pool()) {
+	if a.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
 		return
 	}
 
-	have, id := x.call.ID, x.call.Endpoint.ID
-	if have == id || x.pool.Has(have) && !a.FollowFailure {
+	have, id := x.call.EndpointID, x.call.Endpoint.ID
+	if have == id || x.pool.HasEndpoint(have) && !a.ChangeOnFailure {
 		return
 	}
 	c := http.Cookie{Name: a.Cookie, Value: id, Path: x.rule.CookiePath, Domain: a.Domain, MaxAge: a.MaxAge,

@@ -19,10 +19,10 @@ import (
 // snippets never see a forwarded scheme or host.
 func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
 	before := x.origin
-	x.enterClass(found.Snippets.Controller)
+	x.enterClass(found.SnippetRule.Controller)
 	addr, client := x.addr, x.client
 	x.origin = before
-	if addr != before.addr || x.verdict != nil || x.class != nil && x.class.Edge.Underscores {
+	if addr != before.addr || x.verdict != nil || x.class != nil && x.class.TrustedProxies.AllowUnderscores {
 		x.addr, x.client = addr, client
 		found = x.routes.Plan.Lookup(q, x.variable)
 		x.origin = before
@@ -33,8 +33,8 @@ func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.R
 // changeInput changes the header of the request itself, so that access control and variables see the new values.
 func changeInput(x *exchange) bool {
 	if s := x.policy.Snippet; s != nil {
-		for _, change := range s.Input {
-			if x.in.Header.Lists("Connection", change.Name) { // the client would have the new value removed
+		for _, change := range s.InputHeaders {
+			if x.in.Header.HasToken("Connection", change.Name) { // the client would have the new value removed
 				x.in.Header.Del("Connection")
 			}
 			replaceField(&x.in.Header, change.Name, x.expand(change.Value))
@@ -56,7 +56,7 @@ func (x *exchange) dropForwarding() {
 func replaceField(h *message.Header, name, value string) {
 	if start, wildcard := strings.CutSuffix(name, "*"); wildcard {
 		*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.Framing(f.Name)
+			return len(f.Name) >= len(start) && strings.EqualFold(f.Name[:len(start)], start) && !message.IsFramingHeader(f.Name)
 		})
 	} else {
 		replace(h, name, value)
@@ -71,15 +71,15 @@ var answerTypes = map[string]string{".txt": "text/plain", ".json": "application/
 func (x *exchange) prepareResponse(s *model.Snippet) {
 	h := &x.response.Header
 	if x.source == fromBackend {
-		for _, name := range s.Hidden {
+		for _, name := range s.HiddenHeaders {
 			h.Del(name)
 		}
 	}
-	a := x.policy.Answer
+	a := x.policy.StaticResponse
 	if x.source != fromPolicy || a == nil || len(a.Location) > 0 {
 		return
 	}
-	kind := cmp.Or(answerTypes[strings.ToLower(path.Ext(x.value("uri")))], s.Type)
+	kind := cmp.Or(answerTypes[strings.ToLower(path.Ext(x.value("uri")))], s.DefaultType)
 	switch {
 	case a.Status == http.StatusNoContent:
 		h.Del("Content-Type")
@@ -93,7 +93,7 @@ func (x *exchange) prepareResponse(s *model.Snippet) {
 func (x *exchange) changeResponse(values []string) {
 	h, status, all := &x.response.Header, x.response.Status, x.policy.ResponseHeaders
 	for i, header := range all {
-		if !header.Add && (header.Only == nil || x.responseMatches(header.Only)) {
+		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
 			replaceField(h, header.Name, values[i])
 		}
 	}

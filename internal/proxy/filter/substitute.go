@@ -13,11 +13,11 @@ var onlyHTML = []string{"text/html"}
 
 // substituteBody replaces texts in the response of a backend, as nginx's sub_filter does. A compressed one has none.
 func substituteBody(x *exchange) {
-	if x.policy.Snippet == nil || x.policy.Snippet.Substitution == nil {
+	if x.policy.Snippet == nil || x.policy.Snippet.SubFilter == nil {
 		return
 	}
-	sub, res := x.policy.Snippet.Substitution, &x.response
-	wanted := model.Encoding{Types: sub.Types, MinLength: 1}
+	sub, res := x.policy.Snippet.SubFilter, &x.response
+	wanted := model.CompressionOptions{Types: sub.Types, MinLength: 1}
 	if len(sub.Types) == 0 {
 		wanted.Types = onlyHTML
 	}
@@ -29,7 +29,7 @@ func substituteBody(x *exchange) {
 	if len(pairs) == 0 {
 		return
 	}
-	if res.Body.Length = message.Unknown; x.in.Method != http.MethodHead {
+	if res.Body.Length = message.UnknownLength; x.in.Method != http.MethodHead {
 		res.Body.Stream = newSubstituted(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
 	}
 	if sub.LastModified != nil && *sub.LastModified {
@@ -40,14 +40,14 @@ func substituteBody(x *exchange) {
 	}
 }
 
-// textPair is a model.TextPair for one response.
+// textPair is a model.SubFilterPair for one response.
 type textPair struct{ from, to string }
 
-func (x *exchange) expandPairs(all []model.TextPair) (pairs []textPair) {
-	var texts model.Expansion // of its own, because the response is of use without these pairs
+func (x *exchange) expandPairs(all []model.SubFilterPair) (pairs []textPair) {
+	var texts model.Expander // of its own, because the response is of use without these pairs
 	for _, p := range all {
-		from, to := texts.Of(p.From, x.variable), texts.Of(p.To, x.variable)
-		if from != "" && len(from) <= model.MaxSearched && !texts.Exceeded() {
+		from, to := texts.Expand(p.From, x.variable), texts.Expand(p.To, x.variable)
+		if from != "" && len(from) <= model.MaxSubFilterLength && !texts.LimitExceeded() {
 			pairs = append(pairs, textPair{from, to})
 		}
 	}
@@ -61,7 +61,7 @@ type substituted struct {
 	once   bool
 	begins [256]bool // the first bytes of the pairs, in lower case
 
-	buffer [16 * model.MaxSearched]byte
+	buffer [16 * model.MaxSubFilterLength]byte
 	in     []byte // of the buffer, and not searched yet
 	out    string // for the reader; it may point into the buffer
 	end    error  // follows the bytes in the buffer
@@ -100,7 +100,7 @@ func (s *substituted) advance() bool {
 		at, pair := s.search()
 		switch {
 		case at > 0:
-			s.out, s.in = message.View(s.in[:at]), s.in[at:]
+			s.out, s.in = message.UnsafeString(s.in[:at]), s.in[at:]
 		case pair < 0:
 			return false
 		default:

@@ -14,7 +14,7 @@ func checkSyntax(x *exchange) bool {
 		return x.refuse(http.StatusMethodNotAllowed, "This method is not served.")
 	}
 	if !validLine(x.in) || repeats(x.in.Header) {
-		x.response.Last = true
+		x.response.CloseConn = true
 		return x.refuse(http.StatusBadRequest,
 			"The request line or the host is malformed, or a header such as Authorization appears twice.")
 	}
@@ -47,7 +47,7 @@ func validLine(r *message.Request) bool {
 
 // single are the headers that nginx accepts only once. Of two passwords, a backend could take the one that was not
 // checked.
-var single = message.NewNames("Authorization", "Content-Range", "Expect", "If-Match", "If-Modified-Since",
+var single = message.NewNameSet("Authorization", "Content-Range", "Expect", "If-Match", "If-Modified-Since",
 	"If-None-Match", "If-Range", "If-Unmodified-Since", "Proxy-Authorization")
 
 func repeats(h message.Header) bool {
@@ -63,7 +63,7 @@ func repeats(h message.Header) bool {
 
 // parsePath first adds the escapes that a client has left out, and changes no other.
 func parsePath(written string) (table.Path, error) {
-	if table.LacksEscapes(written) {
+	if table.NeedsEscaping(written) {
 		if _, err := url.PathUnescape(written); err != nil {
 			return table.Path{}, err
 		}

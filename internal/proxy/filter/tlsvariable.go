@@ -23,7 +23,7 @@ func (x *exchange) tlsValue(name string) string {
 	case name == "protocol":
 		return strings.Replace(tls.VersionName(s.Version), " ", "v", 1)
 	case name == "cipher":
-		return suiteName(s.Suite)
+		return suiteName(s.CipherSuite)
 	case name == "server_name": // a client can write any bytes there, such as the end of a header
 		return table.EscapeArgument(x.in.Conn.ServerName, "")
 	case name == "session_reused" && s.Resumed:
@@ -39,7 +39,7 @@ func (x *exchange) tlsValue(name string) string {
 }
 
 func suiteName(id uint16) string {
-	for _, suite := range model.KnownSuites {
+	for _, suite := range model.KnownCipherSuites {
 		if suite.ID == id {
 			return suite.Name
 		}
@@ -50,7 +50,7 @@ func suiteName(id uint16) string {
 // certificateValue is tlsValue for a client that has shown a certificate to this host.
 func (x *exchange) certificateValue(name string) string {
 	const date = "Jan _2 15:04:05 2006 GMT"
-	c, v := x.in.Conn.Session.Certificates[0], x.verdict
+	c, v := x.in.Conn.Session.PeerCertificates[0], x.verdict
 	switch name {
 	case "client_verify":
 		if v.Failure != "" {

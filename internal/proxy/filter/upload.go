@@ -81,7 +81,7 @@ func (u *upload) Close() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.closed = true; u.reading {
-		return u.client.SetReadDeadline(wire.Past())
+		return u.client.SetReadDeadline(wire.ExpiredDeadline())
 	}
 	return nil
 }

@@ -55,7 +55,8 @@ func TestAClientMayBeSilentWhileItIsAnswered(t *testing.T) {
 			}
 		}()
 		began := time.Now()
-		if _, err := u.Read(make([]byte, 1)); !wire.Timeout(err) || time.Since(began).Truncate(time.Second) != 6*time.Minute {
+		if _, err := u.Read(make([]byte, 1)); !wire.IsTimeout(err) ||
+			time.Since(began).Truncate(time.Second) != 6*time.Minute {
 			t.Errorf("after five minutes of messages, the upload ends at %s: %v", time.Since(began), err)
 		}
 	})

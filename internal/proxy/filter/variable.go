@@ -17,18 +17,18 @@ import (
 var errTooLong = errors.New("the values of variables are too long")
 
 // expand returns a text with the values for the request.
-func (x *exchange) expand(t model.Text) string { return x.texts.Of(t, x.variable) }
+func (x *exchange) expand(t model.Template) string { return x.texts.Expand(t, x.variable) }
 
 // checkTexts refuses a request for which some text could not be expanded.
 func checkTexts(x *exchange) bool {
-	return x.texts.Exceeded() &&
+	return x.texts.LimitExceeded() &&
 		x.refuse(http.StatusInternalServerError, "The variables in the rules for this address are too long.")
 }
 
 // value returns the value of a variable for the request, as nginx defines it.
 func (x *exchange) value(name string) string {
 	if x.rule != nil {
-		if value, ok := x.rule.Run.Value(name); ok {
+		if value, ok := x.rule.SnippetResult.Variable(name); ok {
 			return value
 		}
 	}
@@ -37,7 +37,7 @@ func (x *exchange) value(name string) string {
 	case "scheme", "pass_access_scheme":
 		return x.scheme
 	case "host":
-		return table.Hostname(r.Host)
+		return table.NormalizeHost(r.Host)
 	case "http_host":
 		return r.Host
 	case "best_http_host":
@@ -46,10 +46,10 @@ func (x *exchange) value(name string) string {
 		return x.uri()
 	case "escaped_request_uri":
 		return url.QueryEscape(x.uri())
-	case table.RawTarget:
+	case table.RawRequestURIVariable:
 		return r.Path + r.Query
 	case "uri", "document_uri":
-		return x.path.Match
+		return x.path.Normalized
 	case "remote_addr", "binary_remote_addr":
 		return x.client
 	case "request_method":
@@ -64,11 +64,11 @@ func (x *exchange) value(name string) string {
 		user, _, _ := r.Header.BasicAuth()
 		return user
 	}
-	if value, ok := x.rule.Value(name); ok {
+	if value, ok := x.rule.Variable(name); ok {
 		return value
 	}
 	if x.gateway == nil {
-		if value, ok := table.QueryValue(r.Query, name); ok {
+		if value, ok := table.QueryVariable(r.Query, name); ok {
 			return value
 		}
 	}
@@ -79,7 +79,7 @@ func (x *exchange) value(name string) string {
 			return x.field(rest)
 		}
 		if x.class != nil {
-			return x.rareValue(table.AllFields + name)
+			return x.rareValue(table.AllValuesPrefix + name)
 		}
 		return r.Header.Get(strings.ReplaceAll(rest, "_", "-"))
 	case "arg":
@@ -92,7 +92,7 @@ func (x *exchange) value(name string) string {
 	if len(name) > 1 || x.rule == nil {
 		return x.rareValue(name)
 	}
-	if groups := x.rule.Groups(x.path); int(name[0]-'0') < len(groups) {
+	if groups := x.rule.CaptureGroups(x.path); int(name[0]-'0') < len(groups) {
 		return groups[name[0]-'0']
 	}
 	return ""
@@ -108,13 +108,13 @@ func (x *exchange) rareValue(name string) string {
 			return "on"
 		}
 	case "server_name":
-		return table.Hostname(r.Host)
+		return table.NormalizeHost(r.Host)
 	case "server_protocol":
 		return r.Protocol
 	case "request":
 		return r.Method + " " + x.uri() + " " + r.Protocol
 	case "realip_remote_addr":
-		return r.Conn.PeerText
+		return r.Conn.PeerString
 	case "content_type", "content_length":
 		return r.Header.Get(dashes.Replace(name))
 	case "connection_upgrade":
@@ -136,9 +136,9 @@ func (x *exchange) rareValue(name string) string {
 		return ok
 	}
 	switch {
-	case name == table.AllFields+"http_cookie":
-		return r.Header.JoinBy("Cookie", "; ")
-	case begins(table.AllFields + "http_"):
+	case name == table.AllValuesPrefix+"http_cookie":
+		return r.Header.JoinWith("Cookie", "; ")
+	case begins(table.AllValuesPrefix + "http_"):
 		return x.fields(rest, ", ")
 	case begins("sent_http_"):
 		return x.response.Header.Join(dashes.Replace(rest))
@@ -153,7 +153,7 @@ func (x *exchange) rareValue(name string) string {
 				return value
 			}
 		}
-	case begins(model.MapVariable) && x.class != nil:
+	case begins(model.MapVariablePrefix) && x.class != nil:
 		return x.class.Snippets.Maps[name].Value(&x.texts, x.variable)
 	}
 	return ""
@@ -171,19 +171,19 @@ func (x *exchange) escaped(name string) string {
 func (x *exchange) escapedQuery(name string) string {
 	value := x.value(name)
 	if name == "uri" || len(name) == 1 { // a part of the path
-		return table.PathAsArgument(value, x.in.Path)
+		return table.EscapePathForQuery(value, x.in.Path)
 	}
 	return strings.ReplaceAll(value, " ", "%20") // a space would end the address
 }
 
 // address returns the address of a redirect.
-func (x *exchange) address(t model.Text) string {
+func (x *exchange) address(t model.Template) string {
 	for i, part := range t {
 		if strings.Contains(part.Literal, "?") {
-			return x.texts.Of(t[:i+1], x.escaped) + x.texts.Of(t[i+1:], x.escapedQuery)
+			return x.texts.Expand(t[:i+1], x.escaped) + x.texts.Expand(t[i+1:], x.escapedQuery)
 		}
 	}
-	return x.texts.Of(t, x.escaped)
+	return x.texts.Expand(t, x.escaped)
 }
 
 // uri returns the path and the query as the backend gets them without a rewrite. nginx has them as the client wrote
@@ -194,8 +194,8 @@ func (x *exchange) uri() string { return x.path.Escaped + x.in.Query }
 // fields joins the values of the header that a variable names. If names may have "_", it stands for "-" too.
 func (x *exchange) fields(name, separator string) string {
 	name = dashes.Replace(name)
-	if x.class == nil || !x.class.Edge.Underscores {
-		return x.in.Header.JoinBy(name, separator)
+	if x.class == nil || !x.class.TrustedProxies.AllowUnderscores {
+		return x.in.Header.JoinWith(name, separator)
 	}
 	var all []string
 	for _, f := range x.in.Header {
@@ -208,7 +208,7 @@ func (x *exchange) fields(name, separator string) string {
 
 // rawCookie reads a cookie as nginx does: its name in any case, and its value whatever characters it has.
 func rawCookie(h message.Header, name string) string {
-	for pair := range strings.SplitSeq(h.JoinBy("Cookie", ";"), ";") {
+	for pair := range strings.SplitSeq(h.JoinWith("Cookie", ";"), ";") {
 		if key, value, has := strings.Cut(pair, "="); has && strings.EqualFold(strings.Trim(key, " "), name) {
 			return strings.TrimLeft(value, " ")
 		}
@@ -221,7 +221,7 @@ func (x *exchange) field(name string) string {
 	if strings.EqualFold(name, "Host") {
 		return x.in.Host
 	}
-	return x.in.Header.JoinBy(name, ",")
+	return x.in.Header.JoinWith(name, ",")
 }
 
 // argument returns the first argument of a query with a name, without escapes. A malformed escape stands for itself.

@@ -20,7 +20,7 @@ const (
 // body reads the content of one message, and nothing behind it.
 type body struct {
 	r          *bufio.Reader
-	left       int64 // of the content or the chunk; message.Unknown: until the connection ends
+	left       int64 // of the content or the chunk; message.UnknownLength: until the connection ends
 	chunked    bool
 	inChunk    bool // the end of a chunk comes before the next size
 	extensions int  // their bytes, less those of the content
@@ -29,7 +29,7 @@ type body struct {
 	trailer    message.Header
 }
 
-// open begins a body. A length of message.Unknown without chunks ends with the connection.
+// open begins a body. A length of message.UnknownLength without chunks ends with the connection.
 func (b *body) open(r *bufio.Reader, length int64, chunked bool) {
 	b.lines.reset(maxTrailer)
 	*b = body{r: r, left: length, chunked: chunked, lines: b.lines, trailer: b.trailer.Reset()}
@@ -48,7 +48,7 @@ func (b *body) Read(p []byte) (n int, err error) {
 	if b.err != nil || len(p) == 0 {
 		return 0, b.err
 	}
-	if b.left == message.Unknown {
+	if b.left == message.UnknownLength {
 		n, b.err = b.r.Read(p)
 		return n, b.err
 	}
@@ -87,7 +87,7 @@ func (b *body) nextChunk() error {
 		if end, err := b.r.Peek(2); err != nil {
 			return unexpected(err)
 		} else if string(end) != "\r\n" {
-			return message.ErrFraming
+			return message.ErrAmbiguousFraming
 		}
 		_, _ = b.r.Discard(2) // they are there
 	}
@@ -95,7 +95,7 @@ func (b *body) nextChunk() error {
 	if err != nil && err != bufio.ErrBufferFull {
 		return unexpected(err)
 	}
-	line, crlf := strings.CutSuffix(message.View(raw), "\r\n")
+	line, crlf := strings.CutSuffix(message.UnsafeString(raw), "\r\n")
 	digits, extension, has := strings.Cut(line, ";")
 	if !has {
 		digits = strings.TrimRight(digits, " \t")
@@ -104,7 +104,7 @@ func (b *body) nextChunk() error {
 	b.extensions += max(0, len(line)-16)
 	if !crlf || !ok || len(digits) > 16 || !isText(extension) || len(raw) >= maxChunkLine ||
 		b.extensions > maxExtensions {
-		return message.ErrFraming
+		return message.ErrAmbiguousFraming
 	}
 	if b.left, b.inChunk = size, true; size > 0 {
 		return nil
@@ -120,7 +120,7 @@ func (b *body) readTrailer() error {
 		case err != nil:
 			return err
 		case !crlf || line != "" && !ok:
-			return message.ErrFraming
+			return message.ErrAmbiguousFraming
 		case line == "":
 			return io.EOF
 		}
@@ -182,7 +182,7 @@ func appendChunk(out []byte, from io.Reader) ([]byte, int, error) {
 // control characters become spaces.
 func appendFields(b []byte, h message.Header) []byte {
 	for _, f := range h {
-		if message.Framing(f.Name) || !isToken(f.Name) {
+		if message.IsFramingHeader(f.Name) || !isToken(f.Name) {
 			continue
 		}
 		b = appendField(b, f.Name, f.Value)

@@ -18,12 +18,12 @@ import (
 
 // Client is a message.Transport for one backend that speaks HTTP/1.1.
 type Client struct {
-	dial message.Dial
+	dial message.DialFunc
 	idle idleConns
 }
 
 // NewClient returns a Client that keeps a connection for the time idle after a response.
-func NewClient(dial message.Dial, idle time.Duration) *Client {
+func NewClient(dial message.DialFunc, idle time.Duration) *Client {
 	return &Client{dial: dial, idle: idleConns{limit: idle}}
 }
 
@@ -73,18 +73,18 @@ func (x *call) send(ctx context.Context, req *message.Request, kept *backendConn
 		}
 		x.conn = &backendConn{Conn: top, socket: socket}
 	}
-	x.conn.socket.CloseWith(ctx)
+	x.conn.socket.WatchContext(ctx)
 	x.in.Reset(x.conn.Conn)
 	var err error
 	if req.Body.Stream == nil && x.conn.Conn == net.Conn(x.conn.socket) && kept != nil {
-		x.conn.socket.Ask(x.out)
+		x.conn.socket.WriteOnNextRead(x.out)
 	} else if _, err = x.conn.Write(x.out); err == nil && req.Body.Stream != nil {
 		x.upload = startUpload(x.conn, req.Body)
 	}
 	if err == nil {
 		_, err = x.in.Peek(1)
 	}
-	if err != nil && kept != nil && req.Repeatable() && !wire.Timeout(err) && ctx.Err() == nil {
+	if err != nil && kept != nil && req.IsReplayable() && !wire.IsTimeout(err) && ctx.Err() == nil {
 		x.release(false)
 		x.upload = nil
 		return x.send(ctx, req, nil)
@@ -107,17 +107,17 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 		if !isToken(f.Name) || !isText(f.Value) {
 			return b, fmt.Errorf("header %q has control characters", f.Name)
 		}
-		if !message.Framing(f.Name) && !f.Is("Host") {
+		if !message.IsFramingHeader(f.Name) && !f.Is("Host") {
 			b = appendField(b, f.Name, f.Value)
 		}
 	}
 	if r.Upgrade != "" {
 		b = appendField(appendField(b, "Connection", "Upgrade"), "Upgrade", r.Upgrade)
-	} else if r.Last {
+	} else if r.CloseConn {
 		b = appendField(b, "Connection", "close")
 	}
 	switch m := r.Method; {
-	case r.Body.Length == message.Unknown:
+	case r.Body.Length == message.UnknownLength:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
 	case r.Body.Length > 0, m == http.MethodPost, m == http.MethodPut, m == http.MethodPatch:
 		b = appendLength(b, r.Body.Length)
@@ -131,7 +131,7 @@ func (x *call) release(whole bool) {
 	if c == nil {
 		return
 	}
-	keep := c.socket.Release() && whole && x.reusable && x.in.Buffered() == 0 && x.upload.succeeds()
+	keep := c.socket.UnwatchContext() && whole && x.reusable && x.in.Buffered() == 0 && x.upload.succeeds()
 	if x.conn = nil; keep {
 		x.client.idle.keep(c)
 	} else {

@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	hello = proxytest.Hello
+	hello = proxytest.HelloResponse
 	wait  = time.Minute
 )
 
-func dialer(addr string) message.Dial {
-	return func(context.Context) (net.Conn, *wire.Backend, error) {
+func dialer(addr string) message.DialFunc {
+	return func(context.Context) (net.Conn, *wire.BackendConn, error) {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			return nil, nil, err
 		}
-		socket, err := wire.NewBackend(c, wait, wait)
+		socket, err := wire.NewBackendConn(c, wait, wait)
 		return socket, socket, err
 	}
 }
 
 // answering returns a client whose backend answers its first request with this text.
 func answering(t *testing.T, answer string) *Client {
-	c := NewClient(dialer(proxytest.Scripted(t, []string{answer})), wait)
+	c := NewClient(dialer(proxytest.StartScriptedBackend(t, []string{answer})), wait)
 	t.Cleanup(c.CloseIdle)
 	return c
 }
@@ -107,7 +107,7 @@ func TestMalformedResponsesAreRefused(t *testing.T) {
 		"a space after a length": "HTTP/1.1 200 OK\r\nContent-Length : 1\r\n\r\nx",
 		"an unknown encoding":    "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n",
 		"a carriage return":      "HTTP/1.1 200 OK\r\nA: 1\rB: 2\r\n\r\n",
-		"hints without end":      strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", message.MaxInterim+1) + hello,
+		"hints without end":      strings.Repeat("HTTP/1.1 103 Early Hints\r\n\r\n", message.MaxInterimResponses+1) + hello,
 	} {
 		d := answering(t, answer)
 		if res, err := ask(t, d, "GET"); err == nil || d.idle.kept() > 0 {
@@ -150,7 +150,7 @@ func TestAnAnswerBeforeItsRequestIsDropped(t *testing.T) {
 }
 
 func TestControlCharactersReachNoBackend(t *testing.T) {
-	d := NewClient(func(context.Context) (net.Conn, *wire.Backend, error) {
+	d := NewClient(func(context.Context) (net.Conn, *wire.BackendConn, error) {
 		t.Error("it connects")
 		return nil, nil, net.ErrClosed
 	}, wait)
@@ -174,7 +174,7 @@ func TestIdleConnectionsExpire(t *testing.T) {
 		idle := idleConns{limit: time.Minute}
 		for range 2 {
 			ours, _ := net.Pipe()
-			idle.keep(&backendConn{socket: &wire.Backend{Conn: &wire.Conn{Conn: ours}}})
+			idle.keep(&backendConn{socket: &wire.BackendConn{Conn: &wire.Conn{Conn: ours}}})
 			time.Sleep(40 * time.Second)
 		}
 		for _, want := range []int{1, 0} { // after 80 s and 120 s

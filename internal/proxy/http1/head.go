@@ -59,7 +59,7 @@ func (h *head) line(r *bufio.Reader) (line string, crlf bool, err error) {
 	if err != nil {
 		return "", false, unexpected(err)
 	}
-	line, crlf = strings.CutSuffix(message.View(h.text[start:len(h.text)-1]), "\r")
+	line, crlf = strings.CutSuffix(message.UnsafeString(h.text[start:len(h.text)-1]), "\r")
 	return line, crlf, nil
 }
 
@@ -75,7 +75,7 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 		if folded, err := h.skipIndent(r); err != nil || !folded {
 			return line, err
 		}
-		if name, _, _ := strings.Cut(line, ":"); message.Framing(name) { // readers disagree about such a value
+		if name, _, _ := strings.Cut(line, ":"); message.IsFramingHeader(name) { // readers disagree about such a value
 			return "", errMalformed
 		}
 		h.text = append(h.text[:start+len(strings.TrimRight(line, " \t"))], ' ')
@@ -83,7 +83,7 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 		if line, _, err = h.line(r); err != nil {
 			return "", err
 		}
-		line = message.View(h.text[start : joint+len(line)])
+		line = message.UnsafeString(h.text[start : joint+len(line)])
 	}
 }
 
@@ -184,14 +184,14 @@ func isWord(s string) bool {
 
 // persists reports whether the sender of a message keeps its connection open afterwards.
 func persists(protocol string, h message.Header) bool {
-	return !h.Lists("Connection", "close") && (protocol != http10 || h.Lists("Connection", "keep-alive"))
+	return !h.HasToken("Connection", "close") && (protocol != http10 || h.HasToken("Connection", "keep-alive"))
 }
 
 // announcesFraming reports whether a header promises a trailer with a field that is needed before the content
 // (RFC 9110, section 6.5.1). net/http refuses such a message if it has chunks.
 func announcesFraming(h message.Header) bool {
-	return h.Lists("Trailer", "Content-Length") || h.Lists("Trailer", "Transfer-Encoding") ||
-		h.Lists("Trailer", "Trailer")
+	return h.HasToken("Trailer", "Content-Length") || h.HasToken("Trailer", "Transfer-Encoding") ||
+		h.HasToken("Trailer", "Trailer")
 }
 
 const (

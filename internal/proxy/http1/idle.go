@@ -13,7 +13,7 @@ import (
 // backendConn is a connection that carries one request at a time. It has no buffer and no goroutine while it is idle.
 type backendConn struct {
 	net.Conn
-	socket    *wire.Backend // below TLS, or the same
+	socket    *wire.BackendConn // below TLS, or the same
 	idleSince time.Time
 }
 
@@ -39,7 +39,7 @@ func (i *idleConns) take(scratch []byte) *backendConn {
 		c := i.conns[last]
 		i.conns = slices.Delete(i.conns, last, last+1)
 		i.mu.Unlock()
-		if c.socket.Silent(c.Conn, scratch) {
+		if c.socket.IsReusable(c.Conn, scratch) {
 			return c
 		}
 		c.socket.Close()

@@ -29,14 +29,14 @@ func statusFor(err error) int {
 		return http.StatusHTTPVersionNotSupported
 	case errors.Is(err, errExpectation):
 		return http.StatusExpectationFailed
-	case errors.Is(err, errMalformed), errors.Is(err, message.ErrFraming):
+	case errors.Is(err, errMalformed), errors.Is(err, message.ErrAmbiguousFraming):
 		return http.StatusBadRequest
 	}
 	return 0
 }
 
 // faultOf classifies an error that has a status.
-func faultOf(err error) message.Fault {
+func faultOf(err error) message.RejectReason {
 	switch err {
 	case errFirstLine:
 		return message.BadRequestLine
@@ -44,10 +44,10 @@ func faultOf(err error) message.Fault {
 		return message.BadHost
 	case errMalformed:
 		return message.BadHeader
-	case message.ErrFraming:
+	case message.ErrAmbiguousFraming:
 		return message.BadLength
 	}
-	return message.FaultOf(statusFor(err))
+	return message.RejectReasonForStatus(statusFor(err))
 }
 
 // readRequest reads the head of the next request, and opens its body.
@@ -69,7 +69,7 @@ func (x *exchange) readRequest() error {
 	}
 	x.last = !persists(r.Protocol, r.Header)
 	x.expects = expects && r.Protocol == http11 && r.Body.Length != 0
-	x.upload.open(x.in, r.Body.Length, r.Body.Length == message.Unknown)
+	x.upload.open(x.in, r.Body.Length, r.Body.Length == message.UnknownLength)
 	if r.Body.Length != 0 {
 		r.Body.Stream = (*requestBody)(x)
 	}
@@ -168,7 +168,7 @@ func (x *exchange) readFields() error {
 		switch {
 		case !ok:
 			return errMalformed
-		case len(r.Header) == message.MaxFields:
+		case len(r.Header) == message.MaxHeaderFields:
 			return errTooLarge
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.
@@ -183,19 +183,19 @@ func (x *exchange) readFields() error {
 			r.Body.Length, ok = message.ParseNumber(f.Value, 10)
 			framings++
 		case f.Is("Transfer-Encoding"):
-			r.Body.Length, ok = message.Unknown, r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
+			r.Body.Length, ok = message.UnknownLength, r.Protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
 			framings++
 		}
 		if !ok || framings > 1 {
-			return message.ErrFraming
+			return message.ErrAmbiguousFraming
 		}
 		r.Header.Add(f.Name, trim(f.Value))
 	}
 	if hosts > 1 || hosts == 0 && r.Protocol == http11 || !httpguts.ValidHostHeader(r.Host) {
 		return errHost
 	}
-	if r.Body.Length == message.Unknown && announcesFraming(r.Header) {
-		return message.ErrFraming
+	if r.Body.Length == message.UnknownLength && announcesFraming(r.Header) {
+		return message.ErrAmbiguousFraming
 	}
 	return nil
 }
@@ -211,8 +211,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := x.upload.Read(p)
 	if err == io.EOF && x.progress.CompareAndSwap(begun, ended) {
 		x.conn.watch.allow()
-	} else if err == message.ErrFraming || err == errTooLarge {
-		x.conn.server.Refusals.Count(faultOf(err))
+	} else if err == message.ErrAmbiguousFraming || err == errTooLarge {
+		x.conn.server.Rejections.Inc(faultOf(err))
 	}
 	return n, err
 }

@@ -46,7 +46,7 @@ func forward(t *testing.T, input string, pieces []byte) (requests []accepted, to
 			backend.Write(out)
 			if r.Body.Stream != nil {
 				block, body := blocks.Get().(*[blockSize]byte), &recorded{Stream: r.Body.Stream}
-				_, err = copyBody(backend, block[:0], body, r.Body.Length, r.Body.Length == message.Unknown)
+				_, err = copyBody(backend, block[:0], body, r.Body.Length, r.Body.Length == message.UnknownLength)
 				blocks.Put(block)
 				a.Body, a.Broken = string(body.content), err != nil
 			}
@@ -56,7 +56,7 @@ func forward(t *testing.T, input string, pieces []byte) (requests []accepted, to
 		}
 		number := []byte(strconv.Itoa(len(requests)))
 		requests = append(requests, a)
-		if _, err := w.Respond(&message.Response{Status: http.StatusOK, Body: message.Bytes(number)}); err != nil {
+		if _, err := w.Respond(&message.Response{Status: http.StatusOK, Body: message.BytesBody(number)}); err != nil {
 			t.Error(err)
 		}
 	}).Serve(t.Context(), client, &message.Conn{}, func() {})
@@ -72,11 +72,11 @@ const earlier = "PUT /secret?secret HTTP/1.1\r\nHost: secret\r\nSecret: secret\r
 // the server does.
 func FuzzRequests(f *testing.F) {
 	for _, c := range proxytest.AmbiguousRequests {
-		f.Add(c.Request+proxytest.Next, []byte{1})
+		f.Add(c.Request+proxytest.ClosingRequest, []byte{1})
 	}
 	for _, c := range requestCases {
 		if len(c.input) < 1<<10 { // long inputs slow the search down
-			f.Add(c.input+proxytest.Next, []byte{7, 2, 0})
+			f.Add(c.input+proxytest.ClosingRequest, []byte{7, 2, 0})
 		}
 	}
 	f.Add(earlier, []byte{3})

@@ -25,14 +25,14 @@ func withLength(begin string, length int) string {
 	return fmt.Sprintf("%sContent-Length: %d\r\n\r\n%s", begin, length, strings.Repeat("a", length))
 }
 
-// requestCases are sent with proxytest.Next behind them. want has the statuses of all answers, and "broken" if the last
-// body could not be read.
+// requestCases are sent with proxytest.ClosingRequest behind them. want has the statuses of all answers, and "broken"
+// if the last body could not be read.
 var requestCases = []struct{ name, input, want string }{
 	{"the largest head", padded(get+"A: ", message.MaxRequestHead, "\r\n\r\n"), "200 200"},
 	{"a larger head", padded(get+"A: ", message.MaxRequestHead+1, "\r\n\r\n"), "431"},
 	{"empty lines without end", strings.Repeat("\n", message.MaxRequestHead), "431"},
-	{"the most fields", get + strings.Repeat("A: b\r\n", message.MaxFields) + "\r\n", "200 200"},
-	{"more fields", get + strings.Repeat("A: b\r\n", message.MaxFields+1) + "\r\n", "431"},
+	{"the most fields", get + strings.Repeat("A: b\r\n", message.MaxHeaderFields) + "\r\n", "200 200"},
+	{"more fields", get + strings.Repeat("A: b\r\n", message.MaxHeaderFields+1) + "\r\n", "431"},
 	{"the longest chunk line", chunks + padded("1;", maxChunkLine-1, "\r\n") + "x\r\n0\r\n\r\n", "200 200"},
 	{"a longer chunk line", chunks + padded("1;", maxChunkLine, "\r\n") + "x\r\n0\r\n\r\n", "200 broken"},
 	{"many extensions", chunks + strings.Repeat(padded("1;", 1<<10, "\r\nx\r\n"), 16) + "0\r\n\r\n", "200 200"},
@@ -97,7 +97,7 @@ func TestRequests(t *testing.T) {
 	for _, c := range requestCases {
 		t.Run(c.name, func(t *testing.T) {
 			for _, pieces := range [][]byte{nil, {1}, {255, 3}} {
-				requests, toBackend, toClient := forward(t, c.input+proxytest.Next, pieces)
+				requests, toBackend, toClient := forward(t, c.input+proxytest.ClosingRequest, pieces)
 				got := statuses(toClient)
 				if n := len(requests); n > 0 && requests[n-1].Broken {
 					got = append(got, "broken")
@@ -105,7 +105,7 @@ func TestRequests(t *testing.T) {
 				if strings.Join(got, " ") != c.want {
 					t.Fatalf("in pieces of %v: %v, want %s", pieces, got, c.want)
 				}
-				checkAccepted(t, requests, c.input+proxytest.Next)
+				checkAccepted(t, requests, c.input+proxytest.ClosingRequest)
 				checkForwarded(t, requests, toBackend)
 				checkAnswers(t, requests, c.input, toClient)
 			}

@@ -14,8 +14,8 @@ import (
 // SetReadDeadline is for message.Responder.
 func (x *exchange) SetReadDeadline(t time.Time) error { return x.conn.SetReadDeadline(t) }
 
-// Inform is for message.Responder.
-func (x *exchange) Inform(status int, h message.Header) {
+// WriteInterim is for message.Responder.
+func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.request.Protocol == http10 { // it knows no such responses
 		return
 	}
@@ -44,9 +44,9 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		return 0, x.switchProtocols(r)
 	}
 	hasBody := message.HasBody(x.request.Method, r.Status)
-	endless := hasBody && r.Body.Length == message.Unknown
+	endless := hasBody && r.Body.Length == message.UnknownLength
 	chunked := endless && x.request.Protocol == http11
-	x.last = x.last || r.Last || x.conn.server.Draining() || endless && !chunked || withheld || !x.findsNext()
+	x.last = x.last || r.CloseConn || x.conn.server.Draining() || endless && !chunked || withheld || !x.findsNext()
 
 	out := x.out[:0]
 	if hasBody && (endless || r.Body.Length > smallBlockSize/2) {
@@ -106,7 +106,7 @@ func appendStatus(b []byte, status int, reason string) []byte {
 // switchProtocols joins the client and the backend until one of them ends.
 func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.progress.Load() != ended {
-		return message.ErrFraming
+		return message.ErrAmbiguousFraming
 	}
 	c := x.conn
 	c.watch.stop()
@@ -120,7 +120,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	if c.early {
 		early = append(early, c.first[0])
 	}
-	wire.Join(c.life, wire.WithPrefix(c.Conn, early), r.Tunnel, c.server.Silence)
+	wire.CopyBidirectional(c.life, wire.WithPrefix(c.Conn, early), r.Tunnel, c.server.IOTimeout)
 	return nil
 }
 
@@ -128,7 +128,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 func (x *exchange) refuse(status int) error {
 	text := fmt.Sprintf("%d %s\n", status, http.StatusText(status))
 	x.last = true
-	out := x.appendHead(x.out[:0], &message.Response{Status: status, Body: message.Bytes([]byte(text)),
+	out := x.appendHead(x.out[:0], &message.Response{Status: status, Body: message.BytesBody([]byte(text)),
 		Header: message.Header{{Name: "Content-Type", Value: "text/plain; charset=utf-8"}}}, false)
 	if x.request.Method != http.MethodHead {
 		out = append(out, text...)

@@ -12,7 +12,7 @@ import (
 
 // receive reads the head of the response, and opens its body.
 func (x *call) receive(req *message.Request, res *message.Response) error {
-	for range message.MaxInterim + 1 {
+	for range message.MaxInterimResponses + 1 {
 		protocol, err := x.readHead(res)
 		if err != nil {
 			return x.upload.explain(err)
@@ -26,12 +26,12 @@ func (x *call) receive(req *message.Request, res *message.Response) error {
 			return nil
 		case res.Status == http.StatusSwitchingProtocols:
 			return x.openTunnel(req, res)
-		case res.Status != http.StatusContinue && req.Informer != nil: // the client's engine sends its own 100
+		case res.Status != http.StatusContinue && req.InterimWriter != nil: // the client's engine sends its own 100
 			res.Header.DelHopByHop()
-			req.Informer.Inform(res.Status, res.Header)
+			req.InterimWriter.WriteInterim(res.Status, res.Header)
 		}
 	}
-	return message.ErrInterim
+	return message.ErrTooManyInterim
 }
 
 func (x *call) readHead(res *message.Response) (protocol string, err error) {
@@ -75,7 +75,7 @@ func mayFrame(line string) bool {
 
 // framing returns what the header of a response says about its body. ok is false if that is ambiguous.
 func framing(protocol string, h message.Header) (length int64, chunked, ok bool) {
-	length, digits := int64(message.Unknown), ""
+	length, digits := int64(message.UnknownLength), ""
 	for _, f := range h {
 		switch {
 		case f.Is("Content-Length"):
@@ -95,12 +95,12 @@ func framing(protocol string, h message.Header) (length int64, chunked, ok bool)
 
 func (x *call) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
 	x.upload.answered()
-	if length == message.Unknown && announcesFraming(res.Header) { // the client may get the body in chunks
+	if length == message.UnknownLength && announcesFraming(res.Header) { // the client may get the body in chunks
 		res.Header.Del("Trailer")
 	}
-	x.reusable = !req.Last && !x.sloppy && persists(protocol, res.Header) && !(chunked && length >= 0)
+	x.reusable = !req.CloseConn && !x.sloppy && persists(protocol, res.Header) && !(chunked && length >= 0)
 	if chunked {
-		length = message.Unknown
+		length = message.UnknownLength
 	}
 	res.Header.DelHopByHop()
 	res.Body = message.Body{Length: length, Stream: x}
@@ -116,10 +116,10 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 }
 
 func (x *call) openTunnel(req *message.Request, res *message.Response) error {
-	if !res.AcceptSwitch(req) || !x.upload.succeeds() {
-		return message.ErrSwitch
+	if !res.AcceptUpgrade(req) || !x.upload.succeeds() {
+		return message.ErrUnexpectedUpgrade
 	}
-	x.conn.socket.Release()
+	x.conn.socket.UnwatchContext()
 	res.Header.DelHopByHop()
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	res.Tunnel = wire.WithPrefix(x.conn.Conn, bytes.Clone(buffered))

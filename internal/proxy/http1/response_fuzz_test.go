@@ -50,8 +50,8 @@ type relayed struct {
 // relay answers one request of a client with the bytes of a backend.
 func relay(t *testing.T, answer string, pieces []byte, s situation) relayed {
 	backend := &script{text: answer, pieces: pieces, end: s.end()}
-	c := NewClient(func(context.Context) (net.Conn, *wire.Backend, error) {
-		return backend, &wire.Backend{Conn: &wire.Conn{Conn: backend}}, nil
+	c := NewClient(func(context.Context) (net.Conn, *wire.BackendConn, error) {
+		return backend, &wire.BackendConn{Conn: &wire.Conn{Conn: backend}}, nil
 	}, wait)
 	c.idle.expiring = true // or each run would leave a timer
 	client, outcome := &script{text: s.method() + " / HTTP/1.1\r\nHost: x\r\n\r\n"}, "refused"
@@ -60,7 +60,7 @@ func relay(t *testing.T, answer string, pieces []byte, s situation) relayed {
 	}
 	newServer(t, func(r *message.Request, w message.Responder) {
 		var res message.Response
-		if r.Informer = w; c.RoundTrip(t.Context(), r, &res) != nil {
+		if r.InterimWriter = w; c.RoundTrip(t.Context(), r, &res) != nil {
 			return
 		}
 		defer res.Body.Close()

@@ -58,7 +58,8 @@ func (l failingLog) Write(p []byte) (int, error) {
 }
 
 func newServer(t *testing.T, h handlerFunc) *Server {
-	return &Server{Handler: h, Silence: wait, Idle: 2 * wait, Log: slog.New(slog.NewTextHandler(failingLog{t}, nil))}
+	return &Server{Handler: h, IOTimeout: wait, IdleTimeout: 2 * wait,
+		Log: slog.New(slog.NewTextHandler(failingLog{t}, nil))}
 }
 
 // reference is the input of net/http's parsers, with its position.

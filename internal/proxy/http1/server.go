@@ -18,15 +18,15 @@ import (
 
 // Server serves the connections of clients. Its fields must not change after the first call.
 type Server struct {
-	Handler message.Handler
-	Head    time.Duration // for the whole head of a request; 0: Silence
-	Silence time.Duration // in which a client sends or takes nothing
-	Idle    time.Duration // between requests
-	Log     *slog.Logger
+	Handler           message.Handler
+	ReadHeaderTimeout time.Duration // for the whole head of a request; 0: Silence
+	IOTimeout         time.Duration // in which a client sends or takes nothing
+	IdleTimeout       time.Duration // between requests
+	Log               *slog.Logger
 
-	Refusals *message.Refusals // may be nil
+	Rejections *message.RejectionCounter // may be nil
 
-	wire.Roster
+	wire.ConnTracker
 }
 
 // conn is the connection of a client.
@@ -59,7 +59,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	}
 	if c.headBegins {
 		c.headBegins = false
-		_ = c.SetReadDeadline(time.Now().Add(cmp.Or(c.server.Head, c.server.Silence))) // an error shows in Read
+		// an error shows in Read
+		_ = c.SetReadDeadline(time.Now().Add(cmp.Or(c.server.ReadHeaderTimeout, c.server.IOTimeout)))
 	}
 	return c.Conn.Read(p)
 }
@@ -108,7 +109,7 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, about *message.Conn
 	c := &conn{Conn: socket, server: s, about: about, life: ctx, ended: ended}
 	c.watch.init(ctx, c)
 	s.Add(c)
-	c.serve(cmp.Or(s.Head, s.Silence))
+	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
 
 // serve waits for a request, and serves its burst. A new goroutine waits for the next one, because the stack of this
@@ -120,7 +121,7 @@ func (c *conn) serve(limit time.Duration) {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
 		if open {
-			go c.serve(c.server.Idle - c.server.busyTime())
+			go c.serve(c.server.IdleTimeout - c.server.busyTime())
 			return
 		}
 		c.watch.cancel()
@@ -132,7 +133,7 @@ func (c *conn) serve(limit time.Duration) {
 }
 
 // busyTime is how long a connection keeps its memory between requests.
-func (s *Server) busyTime() time.Duration { return min(time.Second, s.Idle/2) }
+func (s *Server) busyTime() time.Duration { return min(time.Second, s.IdleTimeout/2) }
 
 // await waits for the first byte of a request, without a buffer.
 func (c *conn) await(limit time.Duration) bool {
@@ -149,7 +150,7 @@ func (c *conn) serveBurst() (open bool) {
 			break
 		}
 		if err := x.awaitNext(); err != nil {
-			open = wire.Timeout(err)
+			open = wire.IsTimeout(err)
 			break
 		}
 	}
@@ -191,7 +192,7 @@ func (x *exchange) serve() bool {
 	err := x.readRequest()
 	if c.headBegins = false; err != nil {
 		if status := statusFor(err); status != 0 {
-			c.server.Refusals.Count(faultOf(err))
+			c.server.Rejections.Inc(faultOf(err))
 			if x.refuse(status) == nil {
 				wire.Linger(c.Conn)
 			}
@@ -221,18 +222,18 @@ func (x *exchange) serve() bool {
 const maxDiscard = 256 << 10
 
 func (x *exchange) discardBody() bool {
-	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.Silence)); err != nil {
+	if err := x.conn.SetReadDeadline(time.Now().Add(x.conn.server.IOTimeout)); err != nil {
 		return false
 	}
 	_, err := io.Copy(io.Discard, &x.upload)
-	if err != nil && !wire.Timeout(err) {
+	if err != nil && !wire.IsTimeout(err) {
 		wire.Linger(x.conn.Conn)
 	}
 	return err == nil
 }
 
-// Dismiss is for wire.Member. An active connection ends by itself, after its response.
-func (c *conn) Dismiss(unused bool) {
+// CloseWhenIdle is for wire.TrackedConn. An active connection ends by itself, after its response.
+func (c *conn) CloseWhenIdle(unused bool) {
 	waiting := int32(idle)
 	if unused {
 		waiting = fresh

@@ -22,15 +22,15 @@ type upload struct {
 }
 
 func startUpload(c *backendConn, b message.Body) *upload {
-	u := &upload{Stream: b.Open(), resume: sync.OnceFunc(c.socket.Resume), done: make(chan struct{})}
-	c.socket.Pause()
+	u := &upload{Stream: b.Open(), resume: sync.OnceFunc(c.socket.ResumeReadTimeout), done: make(chan struct{})}
+	c.socket.PauseReadTimeout()
 	go func() {
 		block := blocks.Get().(*[blockSize]byte)
 		defer blocks.Put(block)
-		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.Unknown)
+		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.UnknownLength)
 		u.resume()
 		// After other errors, the backend has closed the connection, and may have sent a response before.
-		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.Timeout(u.err))
+		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
 		if close(u.done); abort {
 			c.socket.Close()
 		}
@@ -64,7 +64,7 @@ func (u *upload) succeeds() bool {
 	select {
 	case <-u.done:
 		return u.err == nil
-	case <-time.After(wire.Patience):
+	case <-time.After(wire.SlowPathDelay):
 		return false
 	}
 }

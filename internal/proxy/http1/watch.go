@@ -55,7 +55,7 @@ func (w *watch) start() {
 	go func() {
 		err := w.conn.readEarly()
 		close(done) // before cancel, which may lead to Done
-		if err != nil && !wire.Timeout(err) {
+		if err != nil && !wire.IsTimeout(err) {
 			w.cancel()
 		}
 	}()
@@ -66,7 +66,8 @@ func (w *watch) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.reading != nil {
-		_ = w.conn.SetReadDeadline(wire.Past()) // an error says that the connection is gone, which ends the read too
+		// an error says that the connection is gone, which ends the read too
+		_ = w.conn.SetReadDeadline(wire.ExpiredDeadline())
 		<-w.reading
 	}
 	w.wanted, w.allowed, w.reading = false, false, nil

@@ -23,7 +23,7 @@ import (
 
 // client has a connection without a buffer to a Server of its own, on the clock of synctest. It is also the Handler.
 type client struct {
-	*proxytest.Frames
+	*proxytest.FrameClient
 	t       *testing.T
 	server  *Server
 	socket  net.Conn
@@ -48,12 +48,12 @@ func connected(t *testing.T, f func(*client)) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
 		c := &client{t: t, socket: near, reading: make(chan struct{}, 1), release: make(chan struct{})}
-		c.server = &Server{Handler: c, Head: headTime, Silence: silenceTime, Idle: idleTime,
-			Window: connlimit.Window{Stream: 128 << 10, Streams: 2}, Log: slog.New(slog.DiscardHandler)}
+		c.server = &Server{Handler: c, ReadHeaderTimeout: headTime, WriteTimeout: silenceTime, IdleTimeout: idleTime,
+			Window: connlimit.FlowControlWindow{StreamBytes: 128 << 10, MaxStreams: 2}, Log: slog.New(slog.DiscardHandler)}
 		ended := make(chan struct{})
 		c.server.Serve(far, new(message.Conn), func() { close(ended) })
 		defer func() { near.Close(); <-ended; time.Sleep(workerTime) }() // synctest fails if a goroutine is left
-		c.Frames = proxytest.NewFrames(near, near)
+		c.FrameClient = proxytest.NewFrameClient(near, near)
 		go c.collect()
 		c.expect("0 SETTINGS", "0 WINDOW_UPDATE 196609", "0 SETTINGS")
 		f(c)
@@ -64,7 +64,7 @@ func (c *client) collect() {
 	for text := ""; text != "closed"; {
 		text = "closed"
 		if frame, err := c.ReadFrame(); err == nil {
-			text = proxytest.Describe(frame)
+			text = proxytest.DescribeFrame(frame)
 		}
 		c.mu.Lock()
 		c.frames = append(c.frames, text)
@@ -97,12 +97,12 @@ func (c *client) expect(want ...string) {
 }
 
 func (c *client) get(id uint32, path string, more ...string) {
-	c.Headers(id, true, proxytest.Fields("GET", path, more...)...)
+	c.SendHeaders(id, true, proxytest.RequestFields("GET", path, more...)...)
 	synctest.Wait()
 }
 
 func (c *client) post(id uint32, path string, more ...string) {
-	c.Headers(id, false, proxytest.Fields("POST", path, more...)...)
+	c.SendHeaders(id, false, proxytest.RequestFields("POST", path, more...)...)
 	synctest.Wait()
 }
 
@@ -121,7 +121,7 @@ func (c *client) Serve(ctx context.Context, r *message.Request, w message.Respon
 	if r.Query == "?late" {
 		<-c.release
 	}
-	w.(message.Pacer).Counted()
+	w.(message.Pacer).MarkCounted()
 	switch r.Path {
 	case "/wait":
 		<-ctx.Done()
@@ -136,7 +136,7 @@ func (c *client) Serve(ctx context.Context, r *message.Request, w message.Respon
 			}
 		}
 		size, _ := strconv.Atoi(strings.TrimPrefix(r.Path, "/"))
-		w.Respond(&message.Response{Status: 200, Body: message.Bytes(make([]byte, size))})
+		w.Respond(&message.Response{Status: 200, Body: message.BytesBody(make([]byte, size))})
 	}
 }
 

@@ -71,7 +71,7 @@ var errFinished = errors.New("the connection has served its last request")
 
 func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 	c := &conn{server: s, socket: socket, about: about, streams: map[uint32]*stream{}, idleSince: time.Now(),
-		inflow: inflow{left: s.Window.Connection()}, outflow: outflow{window: initialWindow, initial: initialWindow}}
+		inflow: inflow{left: s.Window.ConnectionBytes()}, outflow: outflow{window: initialWindow, initial: initialWindow}}
 	c.relieved.L = &c.mu
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wake)
@@ -84,9 +84,9 @@ func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timer = time.AfterFunc(s.Idle, c.expire)
+	c.timer = time.AfterFunc(s.IdleTimeout, c.expire)
 	_ = c.framer.WriteSettings(h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
-		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.Stream)},
+		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
 		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHead})
 	c.widen(0, c.inflow.left-initialWindow)
 	return c
@@ -104,10 +104,10 @@ func (c *conn) read() error {
 
 func (c *conn) readPreface() error {
 	if s := c.about.Session; s != nil &&
-		(s.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(s.Suite), "_CBC_")) { // section 9.2
+		(s.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(s.CipherSuite), "_CBC_")) { // section 9.2
 		return h2.ConnectionError(h2.ErrCodeInadequateSecurity)
 	}
-	c.setDeadline(time.Now().Add(c.server.Head))
+	c.setDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	preface := make([]byte, len(h2.ClientPreface))
 	if _, err := io.ReadFull(c.in, preface); err != nil || string(preface) != h2.ClientPreface {
 		return cmp.Or[error](err, errProtocol)
@@ -123,7 +123,7 @@ func (c *conn) readFrame(first bool) error {
 	case first && (head.Type != h2.FrameSettings || head.Flags.Has(h2.FlagSettingsAck)):
 		return errProtocol
 	case head.Type == h2.FrameHeaders:
-		c.setDeadline(time.Now().Add(c.server.Head))
+		c.setDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	}
 	frame, err := c.framer.ReadFrameForHeader(head)
 	if begin, ok := frame.(*h2.HeadersFrame); ok {
@@ -157,8 +157,8 @@ func (c *conn) setDeadline(t time.Time) {
 	}
 }
 
-// Dismiss is for wire.Member.
-func (c *conn) Dismiss(bool) {
+// CloseWhenIdle is for wire.TrackedConn.
+func (c *conn) CloseWhenIdle(bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dismiss()
@@ -213,7 +213,7 @@ func (c *conn) finish() {
 func (c *conn) finishIfIdle() {
 	if c.phase == finishing && c.working == 0 {
 		c.phase = finished
-		_ = c.socket.SetReadDeadline(wire.Past()) // an error ends the read too
+		_ = c.socket.SetReadDeadline(wire.ExpiredDeadline()) // an error ends the read too
 	}
 }
 
@@ -221,11 +221,11 @@ func (c *conn) finishIfIdle() {
 func (c *conn) expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch left := c.server.Idle - time.Since(c.idleSince); {
+	switch left := c.server.IdleTimeout - time.Since(c.idleSince); {
 	case c.phase != serving:
 		c.finish()
 	case c.working > 0:
-		c.timer.Reset(c.server.Idle)
+		c.timer.Reset(c.server.IdleTimeout)
 	case left > 0:
 		c.timer.Reset(left)
 	default:
@@ -240,7 +240,7 @@ func (c *conn) close(cause error) {
 	if c.timer.Stop(); c.phase != finished {
 		c.phase = finished
 		defer time.AfterFunc(roundTrip, func() {
-			_ = c.socket.SetWriteDeadline(wire.Past()) // or the alert of TLS waits for a blocked write
+			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or the alert of TLS waits for a blocked write
 			c.socket.Close()
 		}).Stop()
 		c.abort(cause)
@@ -267,7 +267,7 @@ func (c *conn) abort(cause error) {
 		code, broken = h2.ConnectionError(h2.ErrCodeFrameSize), true
 	}
 	if broken && cause != io.ErrUnexpectedEOF { // which is also how a client goes away
-		c.server.Refusals.Count(message.BadFrame)
+		c.server.Rejections.Inc(message.BadFrame)
 	}
 	if broken {
 		_ = c.framer.WriteGoAway(c.lastTaken, h2.ErrCode(code), nil)

@@ -62,11 +62,11 @@ func (e *encoder) trailer(h message.Header) []byte {
 // allowed reports whether a response may have a field. A policy can make it from anything that a client has sent.
 func allowed(f message.Field) bool {
 	return httpguts.ValidHeaderFieldName(f.Name) && httpguts.ValidHeaderFieldValue(f.Value) &&
-		!message.Framing(f.Name) && !ofConnection.Has(f.Name)
+		!message.IsFramingHeader(f.Name) && !ofConnection.Has(f.Name)
 }
 
 func (e *encoder) addNumber(name string, n int64) {
-	e.add(message.Field{Name: name, Value: message.View(strconv.AppendInt(e.number[:0], n, 10))})
+	e.add(message.Field{Name: name, Value: message.UnsafeString(strconv.AppendInt(e.number[:0], n, 10))})
 }
 
 func (e *encoder) add(f message.Field) {

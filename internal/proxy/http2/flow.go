@@ -31,7 +31,7 @@ func (f *inflow) grant(least int64) (increment int64) {
 // free lets the client send n more bytes over the connection.
 func (c *conn) free(n int64) {
 	c.inflow.freed += n
-	c.widen(0, c.inflow.grant(c.server.Window.Stream/2))
+	c.widen(0, c.inflow.grant(c.server.Window.StreamBytes/2))
 }
 
 func (c *conn) widen(id uint32, increment int64) {
@@ -90,7 +90,7 @@ func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
 	}
 	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {
 		waited.streams = max(waited.streams, f.sending)
-		if !wait(&s.changed, waited.since.Add(time.Duration(waited.streams)*c.server.Silence)) {
+		if !wait(&s.changed, waited.since.Add(time.Duration(waited.streams)*c.server.WriteTimeout)) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
 		}
 	}

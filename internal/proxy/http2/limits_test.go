@@ -21,7 +21,7 @@ func TestAFloodEndsItsConnection(t *testing.T) {
 		"no increment":     func(c *client, id uint32) { c.get(id, "/wait"); c.WriteWindowUpdate(id, 0) },
 		"a huge increment": func(c *client, id uint32) { c.get(id, "/wait"); c.WriteWindowUpdate(id, maxWindow) },
 		"late DATA":        func(c *client, id uint32) { c.get(id, "/wait"); c.WriteData(id, true, []byte{1}) },
-		"a late trailer":   func(c *client, id uint32) { c.get(id, "/wait"); c.Headers(id, true, "a=b") },
+		"a late trailer":   func(c *client, id uint32) { c.get(id, "/wait"); c.SendHeaders(id, true, "a=b") },
 		"too many streams": func(c *client, id uint32) { c.get(id, "/wait") },
 		"bad requests":     func(c *client, id uint32) { c.get(id, "malformed") },
 		"PING":             func(c *client, _ uint32) { c.WritePing(false, [8]byte{}) },
@@ -142,7 +142,9 @@ func TestLittleOfAnUploadIsReadBeforeABudgetCountsIt(t *testing.T) {
 func TestOnlyCountedRequestsWaitForAClientThatDoesNotRead(t *testing.T) {
 	connected(t, func(c *client) {
 		defer c.stopReading()()
-		c.answer = func(_ *message.Request, w message.Responder) { w.Respond(&message.Response{Status: 503, Last: true}) }
+		c.answer = func(_ *message.Request, w message.Responder) {
+			w.Respond(&message.Response{Status: 503, CloseConn: true})
+		}
 		c.get(1, "/100")
 		c.get(3, "/100")
 		c.WriteRSTStream(3, h2.ErrCodeCancel)

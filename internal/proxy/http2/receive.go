@@ -81,12 +81,12 @@ func (c *conn) refuse(id uint32, code h2.ErrCode, cause error) error {
 	case c.unused(id):
 		return errProtocol
 	case s != nil:
-		s.reset(code, message.ErrFraming)
+		s.reset(code, message.ErrAmbiguousFraming)
 	case id > c.lastReset && id <= c.lastTaken:
 		c.sendReset(id, code)
 	}
 	if code == h2.ErrCodeProtocol {
-		c.server.Refusals.Count(faultOf(cause))
+		c.server.Rejections.Inc(faultOf(cause))
 	}
 	c.server.Log.Debug("ingress: stream refused", "client", c.about.Peer, "code", code, "error", cause)
 	return c.spend(&c.resets, 1)
@@ -117,8 +117,8 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		return c.spend(&c.resets, 1)
 	case len(c.streams) == message.MaxStreams:
 		return c.refuse(id, h2.ErrCodeRefusedStream, nil)
-	case f.Truncated || len(f.RegularFields()) > message.MaxFields:
-		c.server.Refusals.Count(message.HeaderTooLarge)
+	case f.Truncated || len(f.RegularFields()) > message.MaxHeaderFields:
+		c.server.Rejections.Inc(message.HeaderTooLarge)
 		c.out.head(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
 		if c.out.flushSoon(); !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)

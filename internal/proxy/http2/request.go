@@ -27,7 +27,7 @@ var (
 )
 
 // faultOf classifies the cause of a refusal, which may be nil.
-func faultOf(cause error) message.Fault {
+func faultOf(cause error) message.RejectReason {
 	switch cause {
 	case errCharacter, errConnection, errTrailer:
 		return message.BadHeader
@@ -42,12 +42,12 @@ func faultOf(cause error) message.Fault {
 }
 
 // ofConnection are the fields that HTTP/2 forbids (section 8.2.2).
-var ofConnection = message.NewNames("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
+var ofConnection = message.NewNameSet("Connection", "Keep-Alive", "Proxy-Connection", "TE", "Transfer-Encoding",
 	"Upgrade")
 
 // readRequest fills all of a request but its Conn and its Stream.
 func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
-	r.Protocol, r.Body.Length = "HTTP/2.0", message.Unknown
+	r.Protocol, r.Body.Length = "HTTP/2.0", message.UnknownLength
 	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
 	if f.StreamEnded() {
 		if r.Body.Length > 0 {
@@ -134,7 +134,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 			continue
 		case "content-length":
 			length, ok := message.ParseNumber(f.Value, 10)
-			if !ok || r.Body.Length != message.Unknown {
+			if !ok || r.Body.Length != message.UnknownLength {
 				return errLength
 			}
 			r.Body.Length = length
@@ -144,7 +144,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), textproto.TrimString(f.Value))
 	}
 	if cookies > 1 { // section 8.2.3
-		r.Header.Set("Cookie", r.Header.JoinBy("Cookie", "; "))
+		r.Header.Set("Cookie", r.Header.JoinWith("Cookie", "; "))
 		if cap(r.Header) > 4*len(r.Header) { // no budget would count the room of the crumbs
 			r.Header = slices.Clone(r.Header)
 		}

@@ -14,10 +14,11 @@ import (
 
 func TestAMalformedRequestLosesOnlyItsStream(t *testing.T) {
 	all := [][]string{
-		proxytest.Fields("GET", "http://y/"), proxytest.Fields("GET", "/a b"), proxytest.Fields("GET", "*"),
-		proxytest.Fields("GET", ""), proxytest.Fields("", "/"), proxytest.Fields("CONNECT", "/"),
-		proxytest.Fields("GET", "/\r\n"), {":method=GET", ":path=/"}, {":method=GET", ":scheme=ftp", ":path=/"},
-		proxytest.Fields("GET ", "/"), proxytest.Fields("GET", "/?a\t"),
+		proxytest.RequestFields("GET", "http://y/"), proxytest.RequestFields("GET", "/a b"),
+		proxytest.RequestFields("GET", "*"),
+		proxytest.RequestFields("GET", ""), proxytest.RequestFields("", "/"), proxytest.RequestFields("CONNECT", "/"),
+		proxytest.RequestFields("GET", "/\r\n"), {":method=GET", ":path=/"}, {":method=GET", ":scheme=ftp", ":path=/"},
+		proxytest.RequestFields("GET ", "/"), proxytest.RequestFields("GET", "/?a\t"),
 	}
 	for _, fields := range []string{
 		"host=y", "host=x:443", "host=x|host=x", "host=", "connection=close", "keep-alive=1", "proxy-connection=a",
@@ -26,13 +27,13 @@ func TestAMalformedRequestLosesOnlyItsStream(t *testing.T) {
 		"a=b\r\nc: d", "a=b\n", "a=\x00", ":path=/", ":protocol=websocket", "a=b|:status=200",
 		"a= b\r", "a =b", "host=x ", "content-length= 0",
 	} {
-		all = append(all, proxytest.Fields("POST", "/", strings.Split(fields, "|")...))
+		all = append(all, proxytest.RequestFields("POST", "/", strings.Split(fields, "|")...))
 	}
 	for _, fields := range all {
 		connected(t, func(c *client) {
-			c.Headers(1, false, fields...)
+			c.SendHeaders(1, false, fields...)
 			c.WriteData(1, false, []byte("these frames cross the reset"))
-			c.Headers(1, true, "a=b")
+			c.SendHeaders(1, true, "a=b")
 			c.get(3, "/")
 			if c.expect("1 RST_STREAM PROTOCOL_ERROR", served(3)); c.begun.Load() != 1 || c.t.Failed() {
 				c.t.Errorf("%q: %d requests have begun", fields, c.begun.Load())
@@ -49,7 +50,7 @@ func TestTheHandlerGetsARequestAsFromHTTP1(t *testing.T) {
 		connected(t, func(c *client) {
 			got := make(chan string, 1)
 			c.answer = func(r *message.Request, _ message.Responder) { got <- fmt.Sprint(r.Query, r.Host, " ", r.Header) }
-			c.Headers(1, true, strings.Fields(":method=GET :scheme=https :path=/answer?q= "+fields)...)
+			c.SendHeaders(1, true, strings.Fields(":method=GET :scheme=https :path=/answer?q= "+fields)...)
 			if got := <-got; got != "?q="+want {
 				c.t.Errorf("%s: got %s, want %s", fields, got, want)
 			}

@@ -15,7 +15,7 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// A frame with dataSize bytes fills a record of TLS, and a block fills a wire.Batch.
+// A frame with dataSize bytes fills a record of TLS, and a block fills a wire.BatchConn.
 const (
 	dataSize  = maxFrame - frameHead
 	blockSize = 4 * dataSize
@@ -34,15 +34,15 @@ type part struct {
 	flush   bool // the next part is not ready
 }
 
-// Inform is for message.Responder.
-func (s *stream) Inform(status int, h message.Header) {
+// WriteInterim is for message.Responder.
+func (s *stream) WriteInterim(status int, h message.Header) {
 	_ = s.send(part{head: &message.Response{Status: status, Header: h}, flush: true}) // an error shows in Respond
 }
 
 // Respond is for message.Responder. It returns when the socket has the stream's last frame, even after a reset. So the
 // budget of the request also covers its frames.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
-	if r.Last && s.endConn(r) {
+	if r.CloseConn && s.endConn(r) {
 		return 0, nil
 	}
 	switch {
@@ -79,7 +79,7 @@ func (s *stream) endConn(r *message.Response) (queued bool) {
 func (s *stream) delayReset() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	for end := time.Now().Add(wire.Patience); !s.closed() && wait(&s.changed, end); {
+	for end := time.Now().Add(wire.SlowPathDelay); !s.closed() && wait(&s.changed, end); {
 	}
 }
 

@@ -61,7 +61,7 @@ func TestNoHeaderKeepsTheMemoryOfAMessage(t *testing.T) {
 		memory := make([]byte, 3)
 		c.answer = func(r *message.Request, w message.Responder) {
 			copy(memory, r.Query[1:])
-			w.Respond(&message.Response{Status: 204, Header: header(message.View(memory))})
+			w.Respond(&message.Response{Status: 204, Header: header(message.UnsafeString(memory))})
 		}
 		for i, field := range []string{"a=1", "a=2", "b=2", "a=1"} {
 			c.get(uint32(2*i+1), "/answer?"+field)
@@ -73,17 +73,17 @@ func TestNoHeaderKeepsTheMemoryOfAMessage(t *testing.T) {
 func TestAnAnswerDuringAnUpload(t *testing.T) {
 	connected(t, func(c *client) {
 		c.answer = func(r *message.Request, w message.Responder) {
-			w.Inform(103, header("Link=</a>"))
+			w.WriteInterim(103, header("Link=</a>"))
 			w.SetReadDeadline(time.Now().Add(time.Second))
-			if _, err := r.Body.Stream.Read(make([]byte, 1)); wire.Timeout(err) {
-				w.Respond(&message.Response{Status: 408, Body: message.Bytes([]byte("late"))})
+			if _, err := r.Body.Stream.Read(make([]byte, 1)); wire.IsTimeout(err) {
+				w.Respond(&message.Response{Status: 408, Body: message.BytesBody([]byte("late"))})
 			}
 		}
 		c.post(1, "/answer", "expect=100-continue")
 		c.expect("1 HEADERS :status=103 link=</a>", "1 HEADERS :status=100")
 		time.Sleep(time.Second)
 		c.expect("1 HEADERS :status=408 content-length=4", "1 DATA 4 END")
-		time.Sleep(wire.Patience)
+		time.Sleep(wire.SlowPathDelay)
 		c.expect("1 RST_STREAM NO_ERROR")
 	})
 }

@@ -30,16 +30,16 @@ import (
 
 // Server serves the connections of clients. Its fields must not change after the first call.
 type Server struct {
-	Handler message.Handler
-	Head    time.Duration // for the preface, and for each header block
-	Silence time.Duration // in which a stream must take the next block of its response
-	Idle    time.Duration // without a request
-	Window  connlimit.Window
-	Log     *slog.Logger
+	Handler           message.Handler
+	ReadHeaderTimeout time.Duration // for the preface, and for each header block
+	WriteTimeout      time.Duration // in which a stream must take the next block of its response
+	IdleTimeout       time.Duration // without a request
+	Window            connlimit.FlowControlWindow
+	Log               *slog.Logger
 
-	Refusals *message.Refusals // may be nil
+	Rejections *message.RejectionCounter // may be nil
 
-	conns   wire.Roster
+	conns   wire.ConnTracker
 	workers workers
 }
 
@@ -48,7 +48,7 @@ type Server struct {
 func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
 	c := newConn(s, socket, about)
 	if s.conns.Add(c); s.conns.Closing() {
-		c.Dismiss(true)
+		c.CloseWhenIdle(true)
 	}
 	go func() { // the caller's stack has grown in the handshake of TLS
 		defer ended()
@@ -57,7 +57,7 @@ func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
 	}()
 }
 
-// Shutdown tells each client to leave: after its next request, or else as wire.Roster.Shutdown says.
+// Shutdown tells each client to leave: after its next request, or else as wire.ConnTracker.Shutdown says.
 func (s *Server) Shutdown(ctx context.Context, linger, first time.Duration) {
 	s.workers.stop()
 	s.conns.Shutdown(ctx, linger, first)

@@ -78,8 +78,8 @@ func (s *stream) serve() {
 	}
 }
 
-// Counted is for message.Pacer.
-func (s *stream) Counted() {
+// MarkCounted is for message.Pacer.
+func (s *stream) MarkCounted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	s.hold(-s.unclaimed)

@@ -16,15 +16,15 @@ type upload struct {
 	stream   *stream
 	content  queue
 	inflow   inflow
-	missing  int64 // of the length that the header names; message.Unknown if it names none
+	missing  int64 // of the length that the header names; message.UnknownLength if it names none
 	ended    bool
 	expects  bool // the client waits for 100 Continue
 	deadline time.Time
 }
 
 func newUpload(s *stream) *upload {
-	return &upload{stream: s, inflow: inflow{left: s.conn.server.Window.Stream}, missing: s.request.Body.Length,
-		expects: s.request.Header.Lists("Expect", "100-continue")}
+	return &upload{stream: s, inflow: inflow{left: s.conn.server.Window.StreamBytes}, missing: s.request.Body.Length,
+		expects: s.request.Header.HasToken("Expect", "100-continue")}
 }
 
 // complete reports whether the client has sent its whole request. It may be called on nil.
@@ -32,7 +32,7 @@ func (u *upload) complete() bool { return u == nil || u.ended }
 
 // add takes content from the client. It returns false if that does not fit the length.
 func (u *upload) add(content []byte, end bool) bool {
-	if n := int64(len(content)); u.missing != message.Unknown {
+	if n := int64(len(content)); u.missing != message.UnknownLength {
 		if n > u.missing || end && n < u.missing {
 			return false
 		}
@@ -51,7 +51,7 @@ func (u *upload) free(n int64) {
 	c := u.stream.conn
 	c.free(n)
 	u.inflow.freed += n
-	if !u.ended && (u.missing == message.Unknown || u.inflow.left-maxFrame < u.missing) { // or the window is enough
+	if !u.ended && (u.missing == message.UnknownLength || u.inflow.left-maxFrame < u.missing) { // or the window is enough
 		c.widen(u.stream.id, u.inflow.grant(maxFrame/4))
 	}
 }
@@ -81,7 +81,7 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	defer c.mu.Unlock()
 	if u.expects && s.err == nil {
 		u.expects = false
-		c.out.head(s.id, http.StatusContinue, nil, message.Unknown, false)
+		c.out.head(s.id, http.StatusContinue, nil, message.UnknownLength, false)
 		c.out.flushSoon()
 	}
 	for !u.ready() {

@@ -47,10 +47,10 @@ func (h Header) Values(name string) iter.Seq[string] {
 }
 
 // Join returns the values of all fields with this name as one list.
-func (h Header) Join(name string) string { return h.JoinBy(name, ", ") }
+func (h Header) Join(name string) string { return h.JoinWith(name, ", ") }
 
-// JoinBy is Join with another separator.
-func (h Header) JoinBy(name, separator string) string {
+// JoinWith is Join with another separator.
+func (h Header) JoinWith(name, separator string) string {
 	first, n := "", 0
 	for value := range h.Values(name) {
 		first, n = value, n+1
@@ -61,8 +61,8 @@ func (h Header) JoinBy(name, separator string) string {
 	return strings.Join(slices.Collect(h.Values(name)), separator)
 }
 
-// Lists reports whether a field with this name has the token in its list, as "Connection: keep-alive, Upgrade" does.
-func (h Header) Lists(name, token string) bool {
+// HasToken reports whether a field with this name has the token in its list, as "Connection: keep-alive, Upgrade" does.
+func (h Header) HasToken(name, token string) bool {
 	for value := range h.Values(name) {
 		for part := range strings.SplitSeq(value, ",") {
 			if (Field{Name: strings.Trim(part, " \t")}).Is(token) {
@@ -133,7 +133,7 @@ func (h Header) only(name string) *http.Request {
 
 // Upgrade returns the protocols that the sender of an HTTP/1.1 message wants to switch to; empty if there are none.
 func (h Header) Upgrade() string {
-	if protocols := h.Get("Upgrade"); protocols != "" && h.Lists("Connection", "upgrade") {
+	if protocols := h.Get("Upgrade"); protocols != "" && h.HasToken("Connection", "upgrade") {
 		return protocols
 	}
 	return ""
@@ -158,21 +158,22 @@ func (h *Header) DelHopByHop() {
 }
 
 var (
-	framing  = NewNames("Connection", "Content-Length", "Transfer-Encoding", "Upgrade")
+	framing  = NewNameSet("Connection", "Content-Length", "Transfer-Encoding", "Upgrade")
 	hopByHop = framing.With("Keep-Alive", "Proxy-Connection", "Proxy-Authenticate", "Proxy-Authorization", "TE")
 )
 
-// Framing reports whether only an engine may write a field with this name, because it says where a message ends.
-func Framing(name string) bool { return framing.Has(name) }
+// IsFramingHeader reports whether only an engine may write a field with this name, because it says where a message
+// ends.
+func IsFramingHeader(name string) bool { return framing.Has(name) }
 
-// Names is a set of field names. They are sorted by length, which excludes most names without a comparison.
-type Names [32][]string
+// NameSet is a set of field names. They are sorted by length, which excludes most names without a comparison.
+type NameSet [32][]string
 
-// NewNames returns the set of these names, each of which is shorter than 32 bytes.
-func NewNames(names ...string) *Names { return new(Names).With(names...) }
+// NewNameSet returns the set of these names, each of which is shorter than 32 bytes.
+func NewNameSet(names ...string) *NameSet { return new(NameSet).With(names...) }
 
 // With returns a set that also has these names.
-func (n *Names) With(names ...string) *Names {
+func (n *NameSet) With(names ...string) *NameSet {
 	more := *n
 	for _, name := range names {
 		more[len(name)] = append(slices.Clip(more[len(name)]), name)
@@ -181,7 +182,7 @@ func (n *Names) With(names ...string) *Names {
 }
 
 // Has reports whether the set has the name, in any case.
-func (n *Names) Has(name string) bool {
+func (n *NameSet) Has(name string) bool {
 	if len(name) >= len(n) {
 		return false
 	}

@@ -62,7 +62,7 @@ func TestChangingAHeader(t *testing.T) {
 
 func TestACloneOutlivesItsBuffer(t *testing.T) {
 	buffer := []byte("ab")
-	clone := Header{{View(buffer[:1]), View(buffer[1:])}}.Clone()
+	clone := Header{{UnsafeString(buffer[:1]), UnsafeString(buffer[1:])}}.Clone()
 	if clear(buffer); !slices.Equal(clone, header("a: b")) {
 		t.Errorf("%q", clone)
 	}
@@ -80,7 +80,7 @@ func TestResetKeepsNoFieldAndNoLargeMemory(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	base := NewNames("Aa", "Bb", "Cc")
+	base := NewNameSet("Aa", "Bb", "Cc")
 	one, other := base.With("Dd"), base.With("Ee")
 	for name, want := range map[string]bool{"aA": true, "dd": true, "Ee": false, "Ab": false, "": false,
 		strings.Repeat("a", 32): false} {

@@ -34,7 +34,7 @@ type Handler interface {
 
 // Responder is the engine's side of one request.
 type Responder interface {
-	Informer
+	InterimWriter
 	// Respond sends the response, and returns the number of bytes of its body that were sent. It does not close the body.
 	Respond(*Response) (sent int64, err error)
 	// SetReadDeadline bounds the reads of the request's body. It may be called while one of them waits.
@@ -43,11 +43,11 @@ type Responder interface {
 
 // Pacer is a Responder that reads little more from its client until a budget counts the request. So a Handler must not
 // wait for anything before it has called Counted.
-type Pacer interface{ Counted() }
+type Pacer interface{ MarkCounted() }
 
-// Informer passes on responses with a status 1xx, such as early hints.
-type Informer interface {
-	Inform(status int, h Header)
+// InterimWriter passes on responses with a status 1xx, such as early hints.
+type InterimWriter interface {
+	WriteInterim(status int, h Header)
 }
 
 // Transport sends requests to one backend, and keeps its connections.
@@ -60,8 +60,8 @@ type Transport interface {
 	CloseIdle()
 }
 
-// Dial connects to a backend. top is the connection itself, or TLS on top of it.
-type Dial func(context.Context) (top net.Conn, socket *wire.Backend, err error)
+// DialFunc connects to a backend. top is the connection itself, or TLS on top of it.
+type DialFunc func(context.Context) (top net.Conn, socket *wire.BackendConn, err error)
 
 // DialError says that a backend could not be reached or takes no requests, so that it has processed nothing.
 type DialError struct{ Err error }
@@ -72,53 +72,56 @@ func (e DialError) Unwrap() error { return e.Err }
 // ErrUnprocessed says that a backend of HTTP/2 has refused a request, and does not get it again.
 var ErrUnprocessed = errors.New("the backend has refused the request with REFUSED_STREAM or GOAWAY")
 
-// ErrFraming says that another reader could divide a client's bytes into other requests (RFC 9112, section 11.2).
-var ErrFraming = errors.New("ambiguous message framing")
+// ErrAmbiguousFraming says that another reader could divide a client's bytes into other requests (RFC 9112, section
+// 11.2).
+var ErrAmbiguousFraming = errors.New("ambiguous message framing")
 
-// ErrSwitch says that a backend has answered with status 101, and the client has not asked for that protocol.
-var ErrSwitch = errors.New("the backend has switched to another protocol than was asked for")
+// ErrUnexpectedUpgrade says that a backend has answered with status 101, and the client has not asked for that
+// protocol.
+var ErrUnexpectedUpgrade = errors.New("the backend has switched to another protocol than was asked for")
 
-// MaxInterim is how many responses with a status 1xx may come before the final one.
-const MaxInterim = 15
+// MaxInterimResponses is how many responses with a status 1xx may come before the final one.
+const MaxInterimResponses = 15
 
-// ErrInterim says that a backend has sent more.
-var ErrInterim = errors.New("the backend has sent too many responses with a status 1xx")
+// ErrTooManyInterim says that a backend has sent more.
+var ErrTooManyInterim = errors.New("the backend has sent too many responses with a status 1xx")
 
-// AcceptSwitch sets Upgrade in a response with status 101, and reports whether the request has asked for that protocol.
-func (r *Response) AcceptSwitch(req *Request) bool {
+// AcceptUpgrade sets Upgrade in a response with status 101, and reports whether the request has asked for that
+// protocol.
+func (r *Response) AcceptUpgrade(req *Request) bool {
 	r.Upgrade = r.Header.Upgrade()
 	return req.Upgrade != "" && strings.EqualFold(r.Upgrade, req.Upgrade)
 }
 
 // The limits of the engines.
 const (
-	MaxRequestHead  = 36 << 10 // bytes of the request line and the header
-	MaxFields       = 1000     // of a request, as in nginx
-	MaxStreams      = 128      // of a connection, as in nginx
-	MaxResponseHead = 1 << 20
-	MaxIdleConns    = 320       // to one backend, as in ingress-nginx
-	BackendWindow   = 256 << 10 // bytes of a response over HTTP/2 that can wait in the proxy
+	MaxRequestHead    = 36 << 10 // bytes of the request line and the header
+	MaxHeaderFields   = 1000     // of a request, as in nginx
+	MaxStreams        = 128      // of a connection, as in nginx
+	MaxResponseHead   = 1 << 20
+	MaxIdleConns      = 320       // to one backend, as in ingress-nginx
+	BackendWindowSize = 256 << 10 // bytes of a response over HTTP/2 that can wait in the proxy
 )
 
 // Conn describes the connection of a client.
 type Conn struct {
-	Socket    netip.Addr // of the other end of the socket, which no header can change
-	Peer      netip.Addr // after the PROXY protocol
-	PeerText  string     // the same
-	PeerPort  uint16     // the peer's source port
-	LocalPort uint16     // the port to which the peer has connected
-	// Believes is nil unless these come from a PROXY header. It says whether other settings would believe it too.
-	Believes   func(*model.Controller) bool
-	TLS        bool
-	ServerName string   // that the client has asked for (SNI), in lower case
-	ClientCA   []byte   // the CA that has signed the client's certificate, as DER; nil unless that was verified
-	Session    *Session // nil without TLS
+	SocketAddr netip.Addr // of the other end of the socket, which no header can change
+	Peer       netip.Addr // after the PROXY protocol
+	PeerString string     // the same
+	PeerPort   uint16     // the peer's source port
+	LocalPort  uint16     // the port to which the peer has connected
+	// TrustsProxyHeader is nil unless these come from a PROXY header. It says whether other settings would believe it too.
+	TrustsProxyHeader func(*model.ProxyConfig) bool
+	TLS               bool
+	ServerName        string      // that the client has asked for (SNI), in lower case
+	ClientCA          []byte      // the CA that has signed the client's certificate, as DER; nil unless that was verified
+	Session           *TLSSession // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway *GatewayPort
 	HTTP2   bool // or HTTP/3, whose streams also share a connection and its buffer
-	// HasTwin says whether the same port serves HTTP/3 now; nil if it never does.
-	HasTwin *atomic.Bool
-	Limited *connlimit.Slot // may be closed between requests; nil if its listener has no limit
+	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
+	HasHTTP3  *atomic.Bool
+	LimitSlot *connlimit.Slot // may be closed between requests; nil if its listener has no limit
 	// Postgres says that the backend of a TLS connection must be asked for TLS, as PostgreSQL wants it.
 	Postgres bool
 
@@ -126,18 +129,18 @@ type Conn struct {
 	atEnd atomic.Pointer[func(*Conn)]
 }
 
-// AtEnd sets the one function that End calls. It returns false if the connection has ended already.
-func (c *Conn) AtEnd(f func(*Conn)) bool {
+// OnClose sets the one function that End calls. It returns false if the connection has ended already.
+func (c *Conn) OnClose(f func(*Conn)) bool {
 	c.atEnd.Store(&f)
 	return !c.ended.Load()
 }
 
-// Awaited reports whether AtEnd was called.
-func (c *Conn) Awaited() bool { return c.atEnd.Load() != nil }
+// HasOnClose reports whether OnClose was called.
+func (c *Conn) HasOnClose() bool { return c.atEnd.Load() != nil }
 
-// End says that the connection brings no more requests.
-func (c *Conn) End() {
-	if c.ended.Store(true); c.Awaited() {
+// MarkClosed says that the connection brings no more requests.
+func (c *Conn) MarkClosed() {
+	if c.ended.Store(true); c.HasOnClose() {
 		(*c.atEnd.Load())(c)
 	}
 }
@@ -146,7 +149,7 @@ func (c *Conn) End() {
 type GatewayPort struct {
 	Name           model.ObjectName // of the Gateway
 	Target, Public uint16           // where the proxy listens, and where clients connect
-	PublicText     string
+	PublicString   string
 }
 
 // Request is a request from a client, or for a backend.
@@ -166,15 +169,16 @@ type Request struct {
 	Conn     *Conn
 
 	// Of a request for a backend:
-	Informer Informer // nil: responses with a status 1xx are dropped
-	Last     bool     // the connection ends after the response, unless it is upgraded
+	InterimWriter InterimWriter // nil: responses with a status 1xx are dropped
+	CloseConn     bool          // the connection ends after the response, unless it is upgraded
 }
 
-// Repeatable reports whether sending the request twice is possible, and the same as sending it once (RFC 9110, 9.2.2).
-func (r *Request) Repeatable() bool {
+// IsReplayable reports whether sending the request twice is possible, and the same as sending it once (RFC 9110,
+// 9.2.2).
+func (r *Request) IsReplayable() bool {
 	switch r.Method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodPut, http.MethodDelete:
-		return r.Body.Whole()
+		return r.Body.IsBuffered()
 	}
 	return false
 }
@@ -194,12 +198,12 @@ func (r *Request) SetTarget(target string) {
 
 // Response is the response of a backend, or of a filter.
 type Response struct {
-	Status int
-	Reason string // empty: the usual one for the status
-	Header Header // without the fields that are only for one connection
-	Body   Body
-	Last   bool // the client shall send no more requests over its connection
-	Flush  bool // Respond also waits for the last bytes of the body, which net/http would send afterwards
+	Status    int
+	Reason    string // empty: the usual one for the status
+	Header    Header // without the fields that are only for one connection
+	Body      Body
+	CloseConn bool // the client shall send no more requests over its connection
+	Flush     bool // Respond also waits for the last bytes of the body, which net/http would send afterwards
 	// Tunnel is the backend's connection after status 101, and Upgrade the protocol that it speaks now. Closing the Body
 	// closes it.
 	Tunnel  net.Conn
@@ -212,8 +216,8 @@ func HasBody(method string, status int) bool {
 	return method != http.MethodHead && status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// Unknown is the Length of a body whose end only its Stream knows.
-const Unknown = -1
+// UnknownLength is the Length of a body whose end only its Stream knows.
+const UnknownLength = -1
 
 // Body is the content of a message. The zero value is empty.
 type Body struct {
@@ -222,8 +226,8 @@ type Body struct {
 	Stream Stream
 }
 
-// Bytes returns a body that is in memory.
-func Bytes(content []byte) Body { return Body{Length: int64(len(content)), Bytes: content} }
+// BytesBody returns a body that is in memory.
+func BytesBody(content []byte) Body { return Body{Length: int64(len(content)), Bytes: content} }
 
 // Close closes the Stream, if there is one.
 func (b *Body) Close() {
@@ -244,5 +248,5 @@ type Stream interface {
 	Trailer() Header
 }
 
-// View returns the bytes as a string without copying them. It changes when they do.
-func View(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+// UnsafeString returns the bytes as a string without copying them. It changes when they do.
+func UnsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }

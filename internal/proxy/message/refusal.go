@@ -6,12 +6,12 @@ import (
 	"sync/atomic"
 )
 
-// Fault says which part of a request is malformed.
-type Fault uint8
+// RejectReason says which part of a request is malformed.
+type RejectReason uint8
 
-// The faults. OtherFault is for a library that does not name the cause.
+// The faults. OtherReason is for a library that does not name the cause.
 const (
-	OtherFault Fault = iota
+	OtherReason RejectReason = iota
 	BadRequestLine
 	BadHost
 	BadHeader
@@ -20,11 +20,11 @@ const (
 	BadFrame
 )
 
-var faultNames = [...]string{OtherFault: "other", BadRequestLine: "request_line", BadHost: "host", BadHeader: "header",
+var faultNames = [...]string{OtherReason: "other", BadRequestLine: "request_line", BadHost: "host", BadHeader: "header",
 	HeaderTooLarge: "header_size", BadLength: "body_length", BadFrame: "frame"}
 
-// FaultOf returns the fault that the status of a refusal stands for.
-func FaultOf(status int) Fault {
+// RejectReasonForStatus returns the fault that the status of a refusal stands for.
+func RejectReasonForStatus(status int) RejectReason {
 	switch status {
 	case http.StatusRequestHeaderFieldsTooLarge:
 		return HeaderTooLarge
@@ -33,23 +33,23 @@ func FaultOf(status int) Fault {
 	case http.StatusExpectationFailed:
 		return BadHeader
 	}
-	return OtherFault
+	return OtherReason
 }
 
-// Refusals counts the requests that engines refuse as malformed. Most of them never reach a Handler.
-type Refusals struct {
+// RejectionCounter counts the requests that engines refuse as malformed. Most of them never reach a Handler.
+type RejectionCounter struct {
 	byFault [len(faultNames)]atomic.Uint64
 }
 
-// Count may be called on nil.
-func (r *Refusals) Count(f Fault) {
+// Inc may be called on nil.
+func (r *RejectionCounter) Inc(f RejectReason) {
 	if r != nil {
 		r.byFault[f].Add(1)
 	}
 }
 
 // All returns the name of each fault with its count.
-func (r *Refusals) All() iter.Seq2[string, uint64] {
+func (r *RejectionCounter) All() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		for f, name := range faultNames {
 			if !yield(name, r.byFault[f].Load()) {

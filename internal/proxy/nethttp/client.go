@@ -28,12 +28,12 @@ type Client struct {
 
 // NewClient returns a Client that keeps a connection for the time idle after a response. The backend has the time
 // silence to begin a response.
-func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle time.Duration) *Client {
+func NewClient(dial message.DialFunc, protocol model.UpstreamProtocol, silence, idle time.Duration) *Client {
 	c := &Client{server: "http://backend"}
-	if protocol.TLS() {
+	if protocol.UsesTLS() {
 		c.server = "https://backend"
 	}
-	if protocol.HTTP2() {
+	if protocol.UsesHTTP2() {
 		c.pool = newConnPool(dial, idle)
 		return c
 	}
@@ -42,7 +42,7 @@ func NewClient(dial message.Dial, protocol model.UpstreamProtocol, silence, idle
 		top, socket, err := dial(ctx)
 		if err == nil {
 			// If a kept connection ends by its silence, a Transport sends the request again. So its own timeout comes first.
-			socket.Silence += socket.Silence / 8
+			socket.ReadTimeout += socket.ReadTimeout / 8
 		}
 		return top, err
 	}
@@ -64,7 +64,7 @@ func newTransport(idleTimeout time.Duration) *http.Transport {
 		MaxResponseHeaderBytes: message.MaxResponseHead,
 		WriteBufferSize:        8 << 10,
 		ReadBufferSize:         8 << 10,
-		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindow},
+		HTTP2:                  &http.HTTP2Config{MaxReceiveBufferPerStream: message.BackendWindowSize},
 	}
 }
 
@@ -82,7 +82,7 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	switch {
 	case c.pool != nil:
 		return c.sendUntilProcessed(ctx, req, res)
-	case req.Body.Whole():
+	case req.Body.IsBuffered():
 		return c.send(ctx, c.http, req, nil, res)
 	}
 	return c.send(ctx, c.http, req, req.Body.Stream, res)
@@ -91,7 +91,7 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 // send makes one attempt. arriving is nil if the proxy has the whole body.
 func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Request, arriving io.ReadCloser,
 	res *message.Response) error {
-	call := &call{informer: req.Informer, body: arriving}
+	call := &call{informer: req.InterimWriter, body: arriving}
 	out, err := call.convert(ctx, c.server, req)
 	if err != nil {
 		return err
@@ -105,10 +105,10 @@ func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Re
 		Body: message.Body{Length: in.ContentLength, Stream: &responseBody{response: in}}}
 	if in.StatusCode == http.StatusSwitchingProtocols {
 		switched, ok := in.Body.(io.ReadWriter)
-		if !ok || !res.AcceptSwitch(req) {
+		if !ok || !res.AcceptUpgrade(req) {
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}
-			return message.ErrSwitch
+			return message.ErrUnexpectedUpgrade
 		}
 		res.Tunnel = tunnel{conn, switched}
 	}
@@ -124,12 +124,12 @@ type call struct {
 	body io.ReadCloser // nil unless it is still arriving
 
 	mu       sync.Mutex
-	informer message.Informer // nil once the response has come
-	interim  int              // how many responses with a status 1xx have come
-	informed chan struct{}    // closed when the client has taken them; nil if there were none
+	informer message.InterimWriter // nil once the response has come
+	interim  int                   // how many responses with a status 1xx have come
+	informed chan struct{}         // closed when the client has taken them; nil if there were none
 	conn     net.Conn
-	paused   *wire.Backend // whose silence does not count, because it waits for the body
-	reading  bool          // the body has been touched
+	paused   *wire.BackendConn // whose silence does not count, because it waits for the body
+	reading  bool              // the body has been touched
 	closed   bool
 	done     bool
 }
@@ -144,7 +144,7 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	u.RawQuery, u.ForceQuery = strings.Clone(query), has
 	out := &http.Request{Method: strings.Clone(req.Method), URL: u, Host: strings.Clone(req.Host),
 		Header: make(http.Header, len(req.Header)+1), ContentLength: req.Body.Length,
-		Close: req.Last && req.Upgrade == ""}
+		Close: req.CloseConn && req.Upgrade == ""}
 	copyHeader(out.Header, req.Header)
 	if out.Header["User-Agent"] == nil {
 		out.Header["User-Agent"] = []string{""} // or it sends its own
@@ -153,10 +153,10 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{strings.Clone(req.Upgrade)}
 		spellWebSocket(out.Header)
 	}
-	markRepeatable(out.Header, req.Repeatable())
+	markRepeatable(out.Header, req.IsReplayable())
 	if c.body != nil {
 		out.Body = c
-	} else if stored, ok := req.Body.Stream.(message.Stored); ok {
+	} else if stored, ok := req.Body.Stream.(message.BufferedStream); ok {
 		out.GetBody = func() (io.ReadCloser, error) { return stored.Reopen(), nil }
 		out.Body = stored.Reopen()
 	} else if content := bytes.Clone(req.Body.Bytes); len(content) > 0 {
@@ -176,15 +176,15 @@ func (c *call) connected(got httptrace.GotConnInfo) {
 	if secure, ok := below.(*tls.Conn); ok {
 		below = secure.NetConn()
 	}
-	if socket, ok := below.(*wire.Backend); ok && c.body != nil && !c.done {
-		socket.Pause()
+	if socket, ok := below.(*wire.BackendConn); ok && c.body != nil && !c.done {
+		socket.PauseReadTimeout()
 		c.paused = socket
 	}
 }
 
 func (c *call) resume() {
 	if c.paused != nil {
-		c.paused.Resume()
+		c.paused.ResumeReadTimeout()
 		c.paused = nil
 	}
 }
@@ -193,11 +193,11 @@ func (c *call) resume() {
 func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.interim++; c.interim > message.MaxInterim {
-		return message.ErrInterim
+	if c.interim++; c.interim > message.MaxInterimResponses {
+		return message.ErrTooManyInterim
 	}
 	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports it here, and has no upgrades
-		return message.ErrSwitch
+		return message.ErrUnexpectedUpgrade
 	}
 	if c.informer == nil || status == http.StatusContinue { // the client's engine sends its own 100
 		return nil
@@ -211,7 +211,7 @@ func (c *call) inform(status int, h textproto.MIMEHeader) error {
 		if previous != nil {
 			<-previous
 		}
-		informer.Inform(status, fields)
+		informer.WriteInterim(status, fields)
 	}()
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 
 type informerFunc func(message.Header)
 
-func (f informerFunc) Inform(_ int, h message.Header) { f(h) }
+func (f informerFunc) WriteInterim(_ int, h message.Header) { f(h) }
 
 // hinting starts a backend that sends numbered early hints. It returns a function that asks for some.
 func hinting(t *testing.T, protocol model.UpstreamProtocol) func(hints int, to informerFunc) error {
@@ -35,12 +35,12 @@ func hinting(t *testing.T, protocol model.UpstreamProtocol) func(hints int, to i
 	s.Config.Protocols.SetUnencryptedHTTP2(true)
 	s.Start()
 	t.Cleanup(s.Close)
-	c := NewClient(func(context.Context) (net.Conn, *wire.Backend, error) {
+	c := NewClient(func(context.Context) (net.Conn, *wire.BackendConn, error) {
 		conn, err := net.Dial("tcp", s.Listener.Addr().String())
 		if err != nil {
 			return nil, nil, err
 		}
-		socket, err := wire.NewBackend(conn, time.Hour, time.Hour)
+		socket, err := wire.NewBackendConn(conn, time.Hour, time.Hour)
 		return socket, socket, err
 	}, protocol, time.Hour, time.Hour)
 	t.Cleanup(c.CloseIdle)
@@ -49,7 +49,7 @@ func hinting(t *testing.T, protocol model.UpstreamProtocol) func(hints int, to i
 		defer cancel()
 		var res message.Response
 		if err := c.RoundTrip(ctx, &message.Request{Method: http.MethodGet, Host: "a", Path: "/",
-			Query: "?" + strconv.Itoa(hints), Informer: to}, &res); err != nil {
+			Query: "?" + strconv.Itoa(hints), InterimWriter: to}, &res); err != nil {
 			return err
 		}
 		res.Body.Close()
@@ -79,7 +79,7 @@ func TestHintsArriveInOrderUpToTheirLimit(t *testing.T) {
 		if err != nil || len(got) != 15 || !slices.IsSorted(got) {
 			t.Errorf("%v: got the hints %v, and %v", protocol, got, err)
 		}
-		if err := ask(16, func(message.Header) {}); !strings.Contains(fmt.Sprint(err), message.ErrInterim.Error()) {
+		if err := ask(16, func(message.Header) {}); !strings.Contains(fmt.Sprint(err), message.ErrTooManyInterim.Error()) {
 			t.Errorf("%v: with one more, got %v", protocol, err)
 		}
 	}

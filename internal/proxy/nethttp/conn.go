@@ -20,7 +20,7 @@ type framedConn struct {
 	closed  atomic.Bool
 
 	handled  atomic.Bool // the current request has reached the handler
-	refusals *message.Refusals
+	refusals *message.RejectionCounter
 }
 
 func (c *framedConn) Read(p []byte) (int, error) {
@@ -35,14 +35,14 @@ func (c *framedConn) Read(p []byte) (int, error) {
 		good, ambiguous := c.framing.scan(p[:n])
 		if ambiguous != nil {
 			c.refused.Store(true)
-			c.refusals.Count(message.BadLength)
+			c.refusals.Inc(message.BadLength)
 		}
 		c.midway.Store(c.framing.state != beforeRequest)
 		if good > 0 || err != nil {
 			return good, err
 		}
 	}
-	return 0, message.ErrFraming
+	return 0, message.ErrAmbiguousFraming
 }
 
 // CloseWrite tells the client that no more comes.

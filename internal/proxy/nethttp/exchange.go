@@ -37,7 +37,7 @@ var exchanges = sync.Pool{New: func() any { return new(exchange) }}
 
 // serve gives a request of net/http to the handler.
 func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence time.Duration,
-	refusals *message.Refusals) {
+	refusals *message.RejectionCounter) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
 		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
@@ -57,7 +57,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		x.request.Header[i].Value = textproto.TrimString(f.Value)
 	}
 	if !validTarget(r.URL) {
-		refusals.Count(message.BadRequestLine)
+		refusals.Inc(message.BadRequestLine)
 		w.Header().Set("Connection", "close")
 		http.Error(w, "400 Bad Request", http.StatusBadRequest)
 		return
@@ -71,7 +71,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	}
 	if h.Serve(r.Context(), &x.request, x); !x.complete {
 		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
-			_ = x.control.SetReadDeadline(wire.Past())
+			_ = x.control.SetReadDeadline(wire.ExpiredDeadline())
 		}
 		panic(http.ErrAbortHandler)
 	}
@@ -131,8 +131,8 @@ func (x *exchange) uploading() bool { return x.request.Body.Stream != nil && !x.
 // SetReadDeadline is for message.Responder.
 func (x *exchange) SetReadDeadline(t time.Time) error { return x.control.SetReadDeadline(t) }
 
-// Inform is for message.Responder.
-func (x *exchange) Inform(status int, h message.Header) {
+// WriteInterim is for message.Responder.
+func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.request.Protocol == "HTTP/1.0" { // it knows no such responses
 		return
 	}
@@ -176,7 +176,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	// What follows a body that was read in part must never be taken for another request.
 	uploading := x.uploading()
 	partial := uploading && x.client.framed != nil
-	if r.Last || partial {
+	if r.CloseConn || partial {
 		h.Set("Connection", "close")
 	}
 	if partial {
@@ -195,13 +195,13 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if uploading && !partial && r.Status >= http.StatusMultipleChoices && sent > 0 && err == nil {
 		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
 		err = x.flush()
-		time.Sleep(wire.Patience)
+		time.Sleep(wire.SlowPathDelay)
 	}
 	if r.Flush && sent > 0 && err == nil {
 		err = x.flushEnd()
 	}
 	if partial && err == nil { // the server must not wait for the rest of the body
-		err = errors.Join(x.flushEnd(), x.control.SetReadDeadline(wire.Past()))
+		err = errors.Join(x.flushEnd(), x.control.SetReadDeadline(wire.ExpiredDeadline()))
 	}
 	x.complete = err == nil
 	return sent, err
@@ -260,7 +260,7 @@ func (x *exchange) write(p []byte, before int64) error {
 func (x *exchange) mayStall() {
 	if x.client.framed == nil && x.stall == nil {
 		x.stall = &stall{limit: x.silence, writers: &x.client.writers,
-			reset: func() { _ = x.control.SetWriteDeadline(wire.Past()) }} // HTTP/2 supports it
+			reset: func() { _ = x.control.SetWriteDeadline(wire.ExpiredDeadline()) }} // HTTP/2 supports it
 	}
 }
 
@@ -282,7 +282,7 @@ func (x *exchange) flush() error {
 // switchProtocols joins the client and the backend until one of them ends.
 func (x *exchange) switchProtocols(r *message.Response) error {
 	if x.uploading() { // the upload and the tunnel would both read from the client
-		return message.ErrFraming
+		return message.ErrAmbiguousFraming
 	}
 	x.client.framed.tunnel.Store(true)
 	c, rw, err := x.control.Hijack()
@@ -300,6 +300,6 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 		return err
 	}
 	early, _ := rw.Peek(rw.Reader.Buffered())
-	wire.Join(x.client.framed.life, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.silence)
+	wire.CopyBidirectional(x.client.framed.life, wire.WithPrefix(c, bytes.Clone(early)), r.Tunnel, x.silence)
 	return nil
 }

@@ -15,7 +15,7 @@ func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 	w := httptest.NewRecorder()
 	w.Header().Set("Connection", "close")
 	x := &exchange{client: new(client), silence: time.Minute, w: w, request: message.Request{Protocol: "HTTP/1.1"}}
-	x.Inform(http.StatusEarlyHints, message.Header{{Name: "Link", Value: "</a>"}})
+	x.WriteInterim(http.StatusEarlyHints, message.Header{{Name: "Link", Value: "</a>"}})
 	if hints := w.Result().Header; len(hints) != 1 || hints.Get("Link") != "</a>" {
 		t.Errorf("the hints have %v", hints)
 	}
@@ -31,7 +31,7 @@ func TestEarlyHintsAreNotWrittenBesideA100Continue(t *testing.T) {
 		x.request.Header.Add("Expect", "100-continue")
 		x.request.Body.Stream = &x.upload
 		x.upload.ended.Store(ended)
-		if x.Inform(http.StatusEarlyHints, nil); w.Code != want {
+		if x.WriteInterim(http.StatusEarlyHints, nil); w.Code != want {
 			t.Errorf("the body has ended: %t; the client gets %d", ended, w.Code)
 		}
 	}
@@ -42,8 +42,8 @@ func TestAnErrorDuringAnUploadIsSentWellBeforeItsStreamIsReset(t *testing.T) {
 	x := &exchange{w: w, control: *http.NewResponseController(w), client: new(client), silence: time.Minute}
 	x.request.Body.Stream = &x.upload
 	began := time.Now()
-	_, err := x.Respond(&message.Response{Status: 413, Body: message.Bytes([]byte("too large"))})
-	if took := time.Since(began); err != nil || !w.Flushed || took < wire.Patience {
+	_, err := x.Respond(&message.Response{Status: 413, Body: message.BytesBody([]byte("too large"))})
+	if took := time.Since(began); err != nil || !w.Flushed || took < wire.SlowPathDelay {
 		t.Errorf("it returns after %s with %v; flushed: %t", took, err, w.Flushed)
 	}
 }
@@ -60,7 +60,7 @@ func (s fullStream) SetWriteDeadline(time.Time) error { close(s.expired); return
 func TestNoResponseFollowsEarlyHintsThatWereCut(t *testing.T) {
 	w := fullStream{httptest.NewRecorder(), make(chan struct{})}
 	x := &exchange{client: new(client), silence: time.Millisecond, w: w, control: *http.NewResponseController(w)}
-	x.Inform(http.StatusEarlyHints, nil)
+	x.WriteInterim(http.StatusEarlyHints, nil)
 	if _, err := x.Respond(&message.Response{Status: http.StatusNoContent}); err == nil || x.complete {
 		t.Errorf("the response counts as sent: %v", err)
 	}

@@ -60,7 +60,7 @@ func (f *framing) scan(p []byte) (int, error) {
 			n := bytes.IndexByte(p[i:], '\n')
 			if n < 0 {
 				if f.line = append(f.line, p[i:]...); len(f.line) > maxLine {
-					return i, message.ErrFraming
+					return i, message.ErrAmbiguousFraming
 				}
 				return len(p), nil
 			}
@@ -69,7 +69,7 @@ func (f *framing) scan(p []byte) (int, error) {
 				line = append(f.line, line...)
 			}
 			if !f.endLine(line) {
-				return i, message.ErrFraming
+				return i, message.ErrAmbiguousFraming
 			}
 			if f.line = f.line[:0]; cap(f.line) > 1<<10 {
 				f.line = nil

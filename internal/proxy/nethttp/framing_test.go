@@ -27,7 +27,7 @@ func (f *framing) scanBy(size int, requests []byte) (read []byte, refused bool) 
 // ends it.
 func FuzzFraming(f *testing.F) {
 	for _, c := range proxytest.AmbiguousRequests {
-		f.Add([]byte(c.Request + proxytest.Next))
+		f.Add([]byte(c.Request + proxytest.ClosingRequest))
 	}
 	f.Fuzz(func(t *testing.T, requests []byte) {
 		if len(requests) > maxLine {

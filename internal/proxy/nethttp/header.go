@@ -32,7 +32,7 @@ func copyHeader(to http.Header, from message.Header) {
 	}
 	values := make([]string, len(from))
 	for i, f := range from {
-		if message.Framing(f.Name) {
+		if message.IsFramingHeader(f.Name) {
 			continue
 		}
 		name := http.CanonicalHeaderKey(own(f.Name))

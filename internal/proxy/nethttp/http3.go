@@ -23,29 +23,30 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// HTTP3 serves the clients at one UDP socket. It accepts no early data (0-RTT), which anybody could replay.
+// HTTP3Server serves the clients at one UDP socket. It accepts no early data (0-RTT), which anybody could replay.
 //
 // It accepts the streams itself, because http3.Server would let each connection hold 128 unfinished heads without
 // asking anybody. The price is that it cannot say GOAWAY; it rejects the requests instead, and clients repeat those.
-type HTTP3 struct {
+type HTTP3Server struct {
 	Handler message.Handler
 	TLS     *tls.Config
 	// Admit decides about a client whose address is proven, before the handshake. That gets the context of the result.
 	Admit func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*QUICClient, error)
-	// Key stays the same across processes, so that clients learn at once that a new one lacks their connections.
-	Key      [32]byte
-	Silence  time.Duration // in which a client sends or takes nothing of a request
-	Budget   *connlimit.Budget
-	Refusals *message.Refusals
-	Log      *slog.Logger
+	// StatelessResetKey stays the same across processes, so that clients learn at once that a new one lacks their
+	// connections.
+	StatelessResetKey [32]byte
+	IOTimeout         time.Duration // in which a client sends or takes nothing of a request
+	Budget            *connlimit.Budget
+	Rejections        *message.RejectionCounter
+	Log               *slog.Logger
 }
 
 // QUICClient is a client that was admitted.
 type QUICClient struct {
-	Context    context.Context
-	Head, Idle time.Duration // for the head of a request, and between requests
-	// Describe is called after the handshake.
-	Describe func(tls.ConnectionState) *message.Conn
+	Context                        context.Context
+	ReadHeaderTimeout, IdleTimeout time.Duration // for the head of a request, and between requests
+	// DescribeConn is called after the handshake.
+	DescribeConn func(tls.ConnectionState) *message.Conn
 }
 
 // quicConn is a connection from its admission on.
@@ -67,8 +68,8 @@ const streamMemory = 80 << 10
 
 // Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
-func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
-	transport := &quic.Transport{Conn: socket, StatelessResetKey: (*quic.StatelessResetKey)(&h.Key),
+func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) error {
+	transport := &quic.Transport{Conn: socket, StatelessResetKey: (*quic.StatelessResetKey)(&h.StatelessResetKey),
 		// As with TCP, a forged address must not count for source ranges, or use up the connections of its owner.
 		VerifySourceAddress: func(net.Addr) bool { return true },
 		ConnContext: func(ctx context.Context, from *quic.ClientInfo) (_ context.Context, err error) {
@@ -78,19 +79,19 @@ func (h *HTTP3) Serve(life, stop context.Context, socket net.PacketConn) error {
 			abort, closeConn := context.WithCancel(life)
 			context.AfterFunc(ctx, closeConn)
 			c := &quicConn{abort: abort}
-			if c.QUICClient, err = h.Admit(ctx, wire.AddrOf(from.RemoteAddr), closeConn); err != nil {
+			if c.QUICClient, err = h.Admit(ctx, wire.ToAddrPort(from.RemoteAddr), closeConn); err != nil {
 				return nil, err
 			}
 			return context.WithValue(c.Context, quicKey{}, c), nil
 		}}
 	defer transport.Close()
 	window := h.Budget.HTTP3Window()
-	streamWindow, connWindow := uint64(window.Stream), uint64(window.Connection())
+	streamWindow, connWindow := uint64(window.StreamBytes), uint64(window.ConnectionBytes())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
 		MaxIncomingStreams: message.MaxStreams, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
 		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: connWindow,
 		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: connWindow,
-		MaxIdleTimeout: h.Silence, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request
+		MaxIdleTimeout: h.IOTimeout, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request
 	if err != nil {
 		return err
 	}
@@ -125,10 +126,10 @@ func farewell(c *quic.Conn) {
 }
 
 // serveConn returns when the connection has ended. Its client is always told so, because UDP has no reset.
-func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
+func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 	c := conn.Context().Value(quicKey{}).(*quicConn)
-	c.conn, c.about = conn, c.Describe(conn.ConnectionState().TLS)
-	defer c.about.End()
+	c.conn, c.about = conn, c.DescribeConn(conn.ConnectionState().TLS)
+	defer c.about.MarkClosed()
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer farewell(conn)
@@ -136,8 +137,8 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	defer leave()
 	c.leave = leave
 	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
-	holder := connlimit.Holder{Client: c.about.Socket, Namespace: "(HTTP/3)"}
-	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.Head,
+	holder := connlimit.Holder{Client: c.about.SocketAddr, Namespace: "(HTTP/3)"}
+	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.ReadHeaderTimeout,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
 			return context.WithValue(ctx, clientKey{}, &c.client)
@@ -154,7 +155,7 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 	})
 	running.Go(func() {
 		for s, err := conn.AcceptStream(c.abort); err == nil; s, err = conn.AcceptStream(c.abort) {
-			claim, ok := h.Budget.TakeMemory(holder, streamMemory)
+			claim, ok := h.Budget.AcquireMemory(holder, streamMemory)
 			if !ok || leaving.Err() != nil {
 				claim.Release()
 				reject(s)
@@ -173,7 +174,7 @@ func (h *HTTP3) serveConn(stop context.Context, conn *quic.Conn) {
 		}
 	})
 	c.awaitIdle(leaving)
-	if leaving.Err() == nil && c.Idle > quietTries*quiet {
+	if leaving.Err() == nil && c.IdleTimeout > quietTries*quiet {
 		return // the last response has long arrived, and a client that is rejected would turn to TCP
 	}
 	leave()
@@ -198,7 +199,7 @@ func reject(s *quic.Stream) {
 // awaitIdle returns when the connection has had no request for too long, or must end. The timer of http3.Server would
 // keep the memory of a closed connection for as long.
 func (c *quicConn) awaitIdle(leaving context.Context) {
-	for left := c.Idle; left > 0; {
+	for left := c.IdleTimeout; left > 0; {
 		select {
 		case <-leaving.Done():
 			return
@@ -207,9 +208,9 @@ func (c *quicConn) awaitIdle(leaving context.Context) {
 		case <-time.After(left):
 		}
 		if c.streams.Load() > 0 {
-			left = c.Idle
+			left = c.IdleTimeout
 		} else if last := c.ended.Load(); last != nil {
-			left = c.Idle - time.Since(*last)
+			left = c.IdleTimeout - time.Since(*last)
 		} else {
 			return
 		}
@@ -238,9 +239,9 @@ func (c *quicConn) awaitQuiet() {
 	}
 }
 
-func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
+func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request) {
 	// QUIC lets a client move, but only one address was admitted.
-	if wire.AddrOf(c.conn.RemoteAddr()).Addr() != c.about.Peer {
+	if wire.ToAddrPort(c.conn.RemoteAddr()).Addr() != c.about.Peer {
 		_ = c.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeRequestRejected), "the address has changed")
 		return
 	}
@@ -251,15 +252,15 @@ func (h *HTTP3) serveRequest(c *quicConn, w http.ResponseWriter, r *http.Request
 		w.WriteHeader(http.StatusContinue) // quic-go buffers so few bytes, whatever the window of the client
 	}
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
-	findBody(w, r, h.Silence)
+	findBody(w, r, h.IOTimeout)
 	c.releaseHead(stream) // the request now counts for its own site, so that a slow one cannot stop HTTP/3 for all
-	serve(h.Handler, w, r, h.Silence, h.Refusals)
+	serve(h.Handler, w, r, h.IOTimeout, h.Rejections)
 	// Beside another stream, which may last for hours, it would have to reject all requests for as long.
 	if w.Header().Get("Connection") == "close" && c.streams.Load() == 1 {
 		c.leave()
 	}
 	// The rest in quic-go's buffer gets the time of a write; see stall.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.Silence))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Duration(1+c.writers.Load()) * h.IOTimeout))
 }
 
 // findBody gives a request without a body the length 0. In HTTP/3, only the end of its stream says so. With other

@@ -20,11 +20,12 @@ import (
 func TestASuccessorWithTheSameKeyResetsLostConnections(t *testing.T) {
 	certified := httptest.NewTLSServer(nil)
 	certified.Close()
-	h := HTTP3{TLS: &tls.Config{Certificates: certified.TLS.Certificates}, Key: [32]byte{1}, Silence: time.Minute,
+	h := HTTP3Server{TLS: &tls.Config{Certificates: certified.TLS.Certificates},
+		StatelessResetKey: [32]byte{1}, IOTimeout: time.Minute,
 		Log: slog.New(slog.DiscardHandler), Budget: connlimit.New(slog.Default(), 0).Budget,
 		Admit: func(ctx context.Context, _ netip.AddrPort, _ func()) (*QUICClient, error) {
-			return &QUICClient{Context: ctx, Idle: time.Minute,
-				Describe: func(tls.ConnectionState) *message.Conn { return new(message.Conn) }}, nil
+			return &QUICClient{Context: ctx, IdleTimeout: time.Minute,
+				DescribeConn: func(tls.ConnectionState) *message.Conn { return new(message.Conn) }}, nil
 		}}
 	serve := func(addr string) (at string, kill func()) {
 		socket, err := net.ListenPacket("udp", addr)

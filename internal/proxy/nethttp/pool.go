@@ -18,7 +18,7 @@ import (
 // connPool has the connections of HTTP/2 to one backend. The pool of net/http would put 100 requests on a new
 // connection before it knows the backend's limit, and would go on using one whose packets are dropped.
 type connPool struct {
-	dial        message.Dial
+	dial        message.DialFunc
 	idleTimeout time.Duration
 	limit       atomic.Uint32 // of streams, as the backend has last announced it
 	detached    atomic.Bool   // a dial is running that may outlive its request
@@ -29,7 +29,7 @@ type connPool struct {
 
 type pooledConn struct {
 	*http.ClientConn
-	socket   *wire.Backend
+	socket   *wire.BackendConn
 	requests uint32
 	starting atomic.Int32 // the requests that ClientConn does not count yet, because they have no stream
 	answered bool         // so it knows its limit
@@ -45,7 +45,7 @@ func (c *pooledConn) freeStreams() int {
 	return c.Available() - starting
 }
 
-func newConnPool(dial message.Dial, idleTimeout time.Duration) *connPool {
+func newConnPool(dial message.DialFunc, idleTimeout time.Duration) *connPool {
 	p := &connPool{dial: dial, idleTimeout: idleTimeout}
 	p.limit.Store(1)
 	return p
@@ -134,12 +134,12 @@ func (p *connPool) acquire(ctx context.Context, private bool) (*pooledConn, erro
 
 // connect lets one dial at a time outlive its request. Otherwise, deadlines shorter than the handshake would never get
 // a connection.
-func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error) {
+func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 	if p.detached.Swap(true) {
 		return p.dial(ctx)
 	}
 	var top net.Conn
-	var socket *wire.Backend
+	var socket *wire.BackendConn
 	result, gone, lasting := make(chan error), ctx.Done(), context.WithoutCancel(ctx)
 	go func() {
 		defer p.detached.Store(false)
@@ -162,7 +162,7 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.Backend, error)
 }
 
 func (p *connPool) add(top net.Conn, c *pooledConn) (_ *pooledConn, err error) {
-	c.socket.ReadsOn = true // a GOAWAY may be waiting
+	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may be waiting
 	if c.ClientConn, err = newHTTP2Conn(top, p.idleTimeout); err != nil {
 		return nil, message.DialError{Err: err}
 	}

@@ -19,9 +19,9 @@ import (
 )
 
 // pooled returns a Client for a backend of HTTP/2. Each new connection passes through wrap.
-func pooled(t *testing.T, serve http.HandlerFunc, wrap func(*wire.Backend) *wire.Backend) *Client {
+func pooled(t *testing.T, serve http.HandlerFunc, wrap func(*wire.BackendConn) *wire.BackendConn) *Client {
 	s := startBackend(t, serve, 200)
-	c := NewClient(func(ctx context.Context) (net.Conn, *wire.Backend, error) {
+	c := NewClient(func(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 		socket := wrap(dialBackend(t, s.Listener))
 		return socket, socket, ctx.Err()
 	}, model.GRPC, time.Hour, time.Hour)
@@ -38,12 +38,12 @@ func startBackend(t *testing.T, serve http.HandlerFunc, maxStreams int) *httptes
 	return s
 }
 
-func dialBackend(t *testing.T, l net.Listener) *wire.Backend {
+func dialBackend(t *testing.T, l net.Listener) *wire.BackendConn {
 	conn, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Error(err)
 	}
-	socket, _ := wire.NewBackend(conn, time.Hour, time.Hour)
+	socket, _ := wire.NewBackendConn(conn, time.Hour, time.Hour)
 	return socket
 }
 
@@ -71,7 +71,7 @@ func TestAColdBurstLeavesFewConnections(t *testing.T) {
 	var arrived, callers sync.WaitGroup
 	arrived.Add(len(responses))
 	c := pooled(t, func(http.ResponseWriter, *http.Request) { arrived.Done(); arrived.Wait() },
-		func(b *wire.Backend) *wire.Backend { return b })
+		func(b *wire.BackendConn) *wire.BackendConn { return b })
 	for i := range responses {
 		callers.Go(func() { responses[i], _ = post(t.Context(), c) })
 	}
@@ -91,7 +91,7 @@ func outliveRequest(t *testing.T, closes bool, wantDials int32) {
 	var dials atomic.Int32
 	brief, cancel := context.WithCancel(t.Context())
 	returned := make(chan struct{})
-	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend {
+	c := pooled(t, http.NotFound, func(b *wire.BackendConn) *wire.BackendConn {
 		dials.Add(1)
 		cancel()
 		<-returned
@@ -125,7 +125,7 @@ func TestAGoAwayCountsAlsoIfWritesFail(t *testing.T) {
 	defer peer.Close()
 	closing.CloseWrite() // writes get EPIPE, as after a reset
 	var dials atomic.Int32
-	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend {
+	c := pooled(t, http.NotFound, func(b *wire.BackendConn) *wire.BackendConn {
 		if dials.Add(1) > 1 {
 			return b
 		}
@@ -143,7 +143,7 @@ func TestAGoAwayCountsAlsoIfWritesFail(t *testing.T) {
 }
 
 func TestAConnectionThatTheBackendClosesLeavesThePool(t *testing.T) {
-	c := pooled(t, http.NotFound, func(b *wire.Backend) *wire.Backend { return b })
+	c := pooled(t, http.NotFound, func(b *wire.BackendConn) *wire.BackendConn { return b })
 	res, err := post(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)
@@ -183,7 +183,7 @@ func TestARequestThatWasSentIsNotUnprocessedWhenItsConnectionIsClosed(t *testing
 
 		conn.Close()
 		<-r.Context().Done()
-	}, func(b *wire.Backend) *wire.Backend { return b })
+	}, func(b *wire.BackendConn) *wire.BackendConn { return b })
 	pool.Store(c.pool)
 
 	_, err := post(t.Context(), c)
@@ -196,7 +196,7 @@ func TestARequestThatWasSentIsNotUnprocessedWhenItsConnectionIsClosed(t *testing
 func TestNoRequestHangsWhenABackendReturnsWithALowerLimit(t *testing.T) {
 	backend := startBackend(t, http.NotFound, 2)
 	for range 100 {
-		c := NewClient(func(context.Context) (net.Conn, *wire.Backend, error) {
+		c := NewClient(func(context.Context) (net.Conn, *wire.BackendConn, error) {
 			socket := dialBackend(t, backend.Listener)
 			return socket, socket, nil
 		}, model.GRPC, time.Hour, time.Hour)

@@ -20,7 +20,7 @@ func (c *framedConn) Write(p []byte) (int, error) {
 	if !c.handled.Swap(true) && !c.refused.Load() {
 		if rest, ok := bytes.CutPrefix(p, []byte("HTTP/1.")); ok && len(rest) >= len("1 400") {
 			status, _ := strconv.Atoi(string(rest[2:5]))
-			c.refusals.Count(message.FaultOf(status))
+			c.refusals.Inc(message.RejectReasonForStatus(status))
 		}
 	}
 	return c.Conn.Write(p)
@@ -30,24 +30,24 @@ func (c *framedConn) Write(p []byte) (int, error) {
 func (s *Server) countHTTP2(label string) {
 	switch detail, ofRequest := strings.CutPrefix(label, "stream_PROTOCOL_ERROR_"); {
 	case strings.HasPrefix(label, "frame_"), strings.HasPrefix(label, "conn_PROTOCOL_ERROR_"):
-		s.refusals.Count(message.BadFrame)
+		s.refusals.Inc(message.BadFrame)
 	case !ofRequest || detail == "over_max_streams":
 	case strings.HasPrefix(detail, "bad_"):
-		s.refusals.Count(message.BadRequestLine)
+		s.refusals.Inc(message.BadRequestLine)
 	case detail == "send_too_much":
-		s.refusals.Count(message.BadLength)
+		s.refusals.Inc(message.BadLength)
 	default:
-		s.refusals.Count(message.OtherFault)
+		s.refusals.Inc(message.OtherReason)
 	}
 }
 
 // countUnhandled counts a stream that has ended without a handler, unless its client has given up.
-func (h *HTTP3) countUnhandled(s *quic.Stream) {
+func (h *HTTP3Server) countUnhandled(s *quic.Stream) {
 	cause := context.Cause(s.Context())
 	switch reset, ok := errors.AsType[*quic.StreamError](cause); {
 	case errors.Is(cause, quic.ErrStreamClosed): // closed after a response, and quic-go has only error 431
-		h.Refusals.Count(message.HeaderTooLarge)
+		h.Rejections.Inc(message.HeaderTooLarge)
 	case ok && !reset.Remote && reset.ErrorCode == quic.StreamErrorCode(http3.ErrCodeMessageError):
-		h.Refusals.Count(message.OtherFault)
+		h.Rejections.Inc(message.OtherReason)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // maxReplay is how much of a body is kept. The budget has this room for the response, which has not begun yet.
-const maxReplay = message.BackendWindow
+const maxReplay = message.BackendWindowSize
 
 // replay keeps the beginning of a body that is still arriving, so that another attempt can send it again. It is read
 // only through open.

@@ -17,7 +17,7 @@ const (
 // sendUntilProcessed is RoundTrip for HTTP/2.
 func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, res *message.Response) error {
 	kept, _ := req.Body.Stream.(*replay) // from the attempts at another backend
-	if kept == nil && !req.Body.Whole() {
+	if kept == nil && !req.Body.IsBuffered() {
 		kept = newReplay(req.Body.Stream)
 		req.Body.Stream = kept
 	}

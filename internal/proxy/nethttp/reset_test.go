@@ -23,7 +23,7 @@ type earlyHints message.Header
 
 func (h earlyHints) Serve(_ context.Context, _ *message.Request, client message.Responder) {
 	for range 3 {
-		client.Inform(http.StatusEarlyHints, message.Header(h))
+		client.WriteInterim(http.StatusEarlyHints, message.Header(h))
 	}
 	client.Respond(&message.Response{Status: http.StatusNoContent})
 }
@@ -34,12 +34,13 @@ func TestAResetDuringEarlyHintsLeavesTheirHeaderAlone(t *testing.T) {
 	for i := range 50 {
 		hints.Add(fmt.Sprint("Link-", i), "</a>")
 	}
-	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute, connlimit.Window{}, nil,
+	s := NewServer(t.Context(), earlyHints(hints), time.Minute, time.Minute, time.Minute,
+		connlimit.FlowControlWindow{}, nil,
 		slog.New(slog.DiscardHandler))
 	defer s.Shutdown(t.Context(), 0, func() {})
 	c, server := net.Pipe()
 	defer c.Close()
-	s.Add(server, new(message.Conn), true)
+	s.AddConn(server, new(message.Conn), true)
 
 	var head bytes.Buffer
 	for _, f := range [][2]string{{":method", "GET"}, {":scheme", "http"}, {":path", "/"}, {":authority", "a"}} {

@@ -23,7 +23,7 @@ type Server struct {
 	life     context.Context
 	http     *drain.Server
 	queue    chan net.Conn
-	refusals *message.Refusals
+	refusals *message.RejectionCounter
 	requests sync.WaitGroup // also tunnels, which http.Server does not know
 
 	mu      sync.Mutex
@@ -41,8 +41,9 @@ type clientKey struct{}
 
 // NewServer starts a Server, which runs until Shutdown. A client has the time head for the head of a request,
 // silence within a body, and idle between requests. Requests and tunnels are cancelled when ctx ends.
-func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration, window connlimit.Window,
-	refusals *message.Refusals, log *slog.Logger) *Server {
+func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.Duration,
+	window connlimit.FlowControlWindow,
+	refusals *message.RejectionCounter, log *slog.Logger) *Server {
 	s := &Server{life: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*client{}, refusals: refusals}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -64,10 +65,10 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		ReadHeaderTimeout:   head,
 		IdleTimeout:         idle,
 		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // it allows 4 KB more
-		MaxHeaderValueCount: message.MaxFields,
+		MaxHeaderValueCount: message.MaxHeaderFields,
 		Protocols:           protocols,
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: message.MaxStreams, MaxReadFrameSize: 16 << 10, // as in nginx
-			MaxReceiveBufferPerStream: int(window.Stream), MaxReceiveBufferPerConnection: int(window.Connection()),
+			MaxReceiveBufferPerStream: int(window.StreamBytes), MaxReceiveBufferPerConnection: int(window.ConnectionBytes()),
 			CountError: s.countHTTP2},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
@@ -92,12 +93,12 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	delete(s.clients, c)
 	s.mu.Unlock()
 	if client != nil {
-		client.about.End()
+		client.about.MarkClosed()
 	}
 }
 
-// Add takes over a connection. With HTTP/2, it is a *tls.Conn that has agreed on that, or one without TLS.
-func (s *Server) Add(c net.Conn, about *message.Conn, http2 bool) {
+// AddConn takes over a connection. With HTTP/2, it is a *tls.Conn that has agreed on that, or one without TLS.
+func (s *Server) AddConn(c net.Conn, about *message.Conn, http2 bool) {
 	client := &client{about: about}
 	if !http2 {
 		client.framed = &framedConn{Conn: c, life: s.life, refusals: s.refusals}

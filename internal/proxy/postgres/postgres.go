@@ -20,9 +20,9 @@ const (
 	gssRequest = "\x00\x00\x00\x08\x04\xd2\x16\x30"
 )
 
-// Accept agrees if a client asks for TLS. It declines GSSAPI, for which a client with a Kerberos ticket asks first. The
-// result has all other bytes again.
-func Accept(c net.Conn) (_ net.Conn, asked bool, err error) {
+// AcceptSSLRequest agrees if a client asks for TLS. It declines GSSAPI, for which a client with a Kerberos ticket asks
+// first. The result has all other bytes again.
+func AcceptSSLRequest(c net.Conn) (_ net.Conn, asked bool, err error) {
 	first := make([]byte, len(sslRequest))
 	if _, err = io.ReadFull(c, first); err == nil && string(first) == gssRequest {
 		if _, err = io.WriteString(c, "N"); err == nil {
@@ -36,8 +36,8 @@ func Accept(c net.Conn) (_ net.Conn, asked bool, err error) {
 	return c, true, err
 }
 
-// Ask asks a server for TLS.
-func Ask(c net.Conn) error {
+// SendSSLRequest asks a server for TLS.
+func SendSSLRequest(c net.Conn) error {
 	answer := make([]byte, 1) // anything after it must go through TLS (CVE-2021-23222)
 	_, err := io.WriteString(c, sslRequest)
 	if err == nil {

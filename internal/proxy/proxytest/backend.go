@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// Hello is a whole response.
-const Hello = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"
+// HelloResponse is a whole response.
+const HelloResponse = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"
 
-// Scripted is a backend whose connections answer their requests one after the other with the texts given, and then end.
-// Each connection begins with the next script.
-func Scripted(t *testing.T, scripts ...[]string) (addr string) {
+// StartScriptedBackend is a backend whose connections answer their requests one after the other with the texts given,
+// and then end. Each connection begins with the next script.
+func StartScriptedBackend(t *testing.T, scripts ...[]string) (addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -1,8 +1,8 @@
 // Package proxytest has the inputs that the tests of several parts of the proxy share.
 package proxytest
 
-// Next is a request that asks for the end of its connection.
-const Next = "GET /next HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+// ClosingRequest is a request that asks for the end of its connection.
+const ClosingRequest = "GET /next HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
 // AmbiguousRequests are sent with Next behind them. Want is the statuses of all answers.
 var AmbiguousRequests = []struct{ Name, Request, Want string }{
@@ -75,14 +75,16 @@ var AmbiguousRequests = []struct{ Name, Request, Want string }{
 	{"a length with a space in it", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4 0\r\n\r\nbody", "400"},
 	{"an encoding in quotes", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: \"chunked\"\r\n\r\n0\r\n\r\n", "400"},
 	{"an encoding with a comma", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked,\r\n\r\n0\r\n\r\n", "400"},
-	{"an encoding with a parameter", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked;q=1\r\n\r\n0\r\n\r\n", "400"},
+	{"an encoding with a parameter", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked;q=1\r\n\r\n0\r\n\r\n",
+		"400"},
 	{"a length that the connection is to forget",
 		"POST / HTTP/1.1\r\nHost: x\r\nConnection: Content-Length\r\nContent-Length: 4\r\n\r\nbody", "200 200"},
 	{"a carriage return that ends a line", "GET / HTTP/1.1\r\nHost: x\rX-A: 1\r\n\r\n", "400"},
 	{"a tab in the request line", "GET\t/\tHTTP/1.1\r\nHost: x\r\n\r\n", "400"},
 	{"a chunk size that overflows",
 		"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n10000000000000004\r\nbody\r\n0\r\n\r\n", "400"},
-	{"a chunk without a size", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n\r\nbody\r\n0\r\n\r\n", "400"},
+	{"a chunk without a size", "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n\r\nbody\r\n0\r\n\r\n",
+		"400"},
 	{"a length in the trailer",
 		"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nContent-Length: 40\r\n\r\n", "200 200"},
 	{"a method in lower case", "get / HTTP/1.1\r\nHost: x\r\n\r\n", "400"},

@@ -10,17 +10,17 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Frames is a client of HTTP/2 that sends single frames, also forbidden ones. One goroutine may write while another one
-// reads.
-type Frames struct {
+// FrameClient is a client of HTTP/2 that sends single frames, also forbidden ones. One goroutine may write while
+// another one reads.
+type FrameClient struct {
 	*http2.Framer
 	encoder *hpack.Encoder
 	block   bytes.Buffer
 }
 
-// NewFrames sends the preface. An error shows in the next read.
-func NewFrames(w io.Writer, r io.Reader, settings ...http2.Setting) *Frames {
-	f := &Frames{Framer: http2.NewFramer(w, r)}
+// NewFrameClient sends the preface. An error shows in the next read.
+func NewFrameClient(w io.Writer, r io.Reader, settings ...http2.Setting) *FrameClient {
+	f := &FrameClient{Framer: http2.NewFramer(w, r)}
 	f.AllowIllegalWrites, f.ReadMetaHeaders, f.encoder = true, hpack.NewDecoder(4096, nil), hpack.NewEncoder(&f.block)
 	f.SetMaxReadFrameSize(16 << 10)
 	_, _ = io.WriteString(w, http2.ClientPreface)
@@ -28,13 +28,13 @@ func NewFrames(w io.Writer, r io.Reader, settings ...http2.Setting) *Frames {
 	return f
 }
 
-// Fields returns the fields of a request for the host x.
-func Fields(method, path string, more ...string) []string {
+// RequestFields returns the fields of a request for the host x.
+func RequestFields(method, path string, more ...string) []string {
 	return append([]string{":method=" + method, ":scheme=http", ":authority=x", ":path=" + path}, more...)
 }
 
-// Block compresses fields, each of which is written as name=value.
-func (f *Frames) Block(fields ...string) []byte {
+// EncodeHeaderBlock compresses fields, each of which is written as name=value.
+func (f *FrameClient) EncodeHeaderBlock(fields ...string) []byte {
 	f.block.Reset()
 	for _, field := range fields {
 		name, value, _ := strings.Cut(field, "=")
@@ -43,13 +43,17 @@ func (f *Frames) Block(fields ...string) []byte {
 	return bytes.Clone(f.block.Bytes())
 }
 
-// Headers sends a header block in as few frames as it needs.
-func (f *Frames) Headers(id uint32, end bool, fields ...string) error {
-	return f.Fragments(http2.HeadersFrameParam{StreamID: id, EndStream: end, BlockFragment: f.Block(fields...)}, 16<<10)
+// SendHeaders sends a header block in as few frames as it needs.
+func (f *FrameClient) SendHeaders(id uint32, end bool, fields ...string) error {
+	return f.SendHeaderFragments(http2.HeadersFrameParam{
+		StreamID:      id,
+		EndStream:     end,
+		BlockFragment: f.EncodeHeaderBlock(fields...),
+	}, 16<<10)
 }
 
-// Fragments sends a header block in parts of a size.
-func (f *Frames) Fragments(p http2.HeadersFrameParam, size int) error {
+// SendHeaderFragments sends a header block in parts of a size.
+func (f *FrameClient) SendHeaderFragments(p http2.HeadersFrameParam, size int) error {
 	n := min(size, len(p.BlockFragment))
 	rest := p.BlockFragment[n:]
 	p.BlockFragment, p.EndHeaders = p.BlockFragment[:n], len(rest) == 0
@@ -61,8 +65,8 @@ func (f *Frames) Fragments(p http2.HeadersFrameParam, size int) error {
 	return err
 }
 
-// Describe returns the stream and the content of a frame, such as "1 DATA 5 END". It leaves out the header Date.
-func Describe(frame http2.Frame) string {
+// DescribeFrame returns the stream and the content of a frame, such as "1 DATA 5 END". It leaves out the header Date.
+func DescribeFrame(frame http2.Frame) string {
 	text := fmt.Sprint(frame.Header().StreamID, " ", frame.Header().Type)
 	switch f := frame.(type) {
 	case *http2.MetaHeadersFrame:

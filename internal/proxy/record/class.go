@@ -15,8 +15,8 @@ import (
 	"minato/internal/model"
 )
 
-// NginxPrefix begins the names of the metrics of ingress-nginx.
-const NginxPrefix = "nginx_ingress_controller_"
+// NginxMetricPrefix begins the names of the metrics of ingress-nginx.
+const NginxMetricPrefix = "nginx_ingress_controller_"
 
 // maxLabelSets is how many combinations of labels an Ingress may have. Later ones keep only their status.
 const maxLabelSets = 500
@@ -28,16 +28,16 @@ const other = "other"
 var methods = strings.Fields("GET POST HEAD PUT DELETE PATCH OPTIONS CONNECT TRACE PROPFIND PROPPATCH MKCOL COPY " +
 	"MOVE LOCK UNLOCK REPORT SEARCH MKCALENDAR")
 
-// Sample is a request of a class that was taken over. Its strings need only be valid during Class.Add.
+// Sample is a request of a class that was taken over. Its strings need only be valid during Class.Observe.
 type Sample struct {
 	Source                              model.ObjectRef // zero if no rule has matched
 	Status                              int
 	Method, Host, Path, Service, Canary string
 	DefinedHost                         bool // an Ingress names this host, and not only its wildcard
 
-	Duration                  time.Duration
-	Connect, Header, Response time.Duration // at the backend; negative if they are not known
-	Received, Sent            int64         // bytes, with the headers
+	Duration                                          time.Duration
+	ConnectDuration, HeaderDuration, ResponseDuration time.Duration // at the backend; negative if they are not known
+	BytesReceived, BytesSent                          int64         // bytes, with the headers
 }
 
 // histograms are those that each combination of labels has. A negative value is not counted.
@@ -49,17 +49,17 @@ var histograms = [...]struct {
 	{"request_duration_seconds", "Time from a request to the end of its response.", timeBounds,
 		func(s *Sample) float64 { return s.Duration.Seconds() }},
 	{"connect_duration_seconds", "Time until the backend was connected; 0 on a connection that was kept.", timeBounds,
-		func(s *Sample) float64 { return s.Connect.Seconds() }},
+		func(s *Sample) float64 { return s.ConnectDuration.Seconds() }},
 	{"header_duration_seconds", "Time until the backend had sent the header of its response.", timeBounds,
-		func(s *Sample) float64 { return s.Header.Seconds() }},
+		func(s *Sample) float64 { return s.HeaderDuration.Seconds() }},
 	{"response_duration_seconds", "Time until the backend had sent its whole response.", timeBounds,
-		func(s *Sample) float64 { return s.Response.Seconds() }},
+		func(s *Sample) float64 { return s.ResponseDuration.Seconds() }},
 	{"request_size", "Bytes of a request, with its header.", lengthBounds,
-		func(s *Sample) float64 { return float64(s.Received) }},
+		func(s *Sample) float64 { return float64(s.BytesReceived) }},
 	{"response_size", "Bytes of a response, with its header.", lengthBounds,
-		func(s *Sample) float64 { return float64(s.Sent) }},
+		func(s *Sample) float64 { return float64(s.BytesSent) }},
 	{"bytes_sent", "The same as response_size, with other buckets.", sizeBounds,
-		func(s *Sample) float64 { return float64(s.Sent) }},
+		func(s *Sample) float64 { return float64(s.BytesSent) }},
 }
 
 func timeBounds(o *model.ControllerMetrics) []float64 {
@@ -81,29 +81,29 @@ func or(given, otherwise []float64) []float64 {
 	return otherwise
 }
 
-// Classes has the metrics of the classes that ask for the names of ingress-nginx.
-type Classes struct {
+// ClassRegistry has the metrics of the classes that ask for the names of ingress-nginx.
+type ClassRegistry struct {
 	exists func(model.ObjectRef) bool
 	byName sync.Map // of *Class
 }
 
-// Of returns the metrics of a class. Their options come from flags, so they never change.
-func (all *Classes) Of(of *model.Controller) *Class {
+// Get returns the metrics of a class. Their options come from flags, so they never change.
+func (all *ClassRegistry) Get(of *model.ProxyConfig) *ClassMetrics {
 	c, known := all.byName.Load(of.Class)
 	if !known {
 		c, _ = all.byName.LoadOrStore(of.Class, newClass(of.Flags.Metrics, all.exists))
 	}
-	return c.(*Class)
+	return c.(*ClassMetrics)
 }
 
-func (all *Classes) forget(name model.IngressName) {
+func (all *ClassRegistry) forget(name model.IngressName) {
 	for _, c := range all.byName.Range {
-		c.(*Class).forget(name)
+		c.(*ClassMetrics).forget(name)
 	}
 }
 
-// Class has the series of the requests and connections of one class.
-type Class struct {
+// ClassMetrics has the series of the requests and connections of one class.
+type ClassMetrics struct {
 	Accepted, Closed atomic.Uint64 // connections
 	Requests         atomic.Uint64 // also for hosts that have no series
 
@@ -134,17 +134,17 @@ type counts struct {
 	buckets  [len(histograms)][]uint64 // the last one is above all bounds
 }
 
-func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *Class {
-	c := &Class{options: options, exists: exists, ingresses: map[model.IngressName]*labelSets{}}
+func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
+	c := &ClassMetrics{options: options, exists: exists, ingresses: map[model.IngressName]*labelSets{}}
 	labels := []string{"namespace", "ingress", "status", "method", "path", "service", "canary"}
 	if !options.NoHosts {
 		labels = append(labels, "host")
 	}
 	describe := func(name, help string) *prometheus.Desc {
-		if slices.Contains(options.Excluded, name) || slices.Contains(options.Excluded, NginxPrefix+name) {
+		if slices.Contains(options.Excluded, name) || slices.Contains(options.Excluded, NginxMetricPrefix+name) {
 			return nil
 		}
-		return prometheus.NewDesc(NginxPrefix+name, help, labels, nil)
+		return prometheus.NewDesc(NginxMetricPrefix+name, help, labels, nil)
 	}
 	c.requests = describe("requests", "Requests that have ended.")
 	for n, h := range histograms {
@@ -155,8 +155,8 @@ func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool
 	return c
 }
 
-// Add counts a request that has ended.
-func (c *Class) Add(s *Sample) {
+// Observe counts a request that has ended.
+func (c *ClassMetrics) Observe(s *Sample) {
 	c.Requests.Add(1)
 	key := labelSet{min(s.Status, otherCodes), s.Method, s.Host, s.Path, s.Service, s.Canary}
 	if c.options.NoHosts {
@@ -184,7 +184,7 @@ func (c *Class) Add(s *Sample) {
 	}
 }
 
-func (c *Class) setsOf(source model.ObjectRef) *labelSets {
+func (c *ClassMetrics) setsOf(source model.ObjectRef) *labelSets {
 	c.mu.RLock()
 	sets := c.ingresses[source.ObjectName]
 	c.mu.RUnlock()
@@ -203,7 +203,7 @@ func (c *Class) setsOf(source model.ObjectRef) *labelSets {
 }
 
 // countsOf needs the mutex of sets.
-func (c *Class) countsOf(sets *labelSets, key labelSet) *counts {
+func (c *ClassMetrics) countsOf(sets *labelSets, key labelSet) *counts {
 	const longestHost = 253
 	found := sets.all[key]
 	if found == nil && (len(sets.all) >= maxLabelSets || len(key.host) > longestHost) {
@@ -221,14 +221,14 @@ func (c *Class) countsOf(sets *labelSets, key labelSet) *counts {
 	return found
 }
 
-func (c *Class) forget(name model.IngressName) {
+func (c *ClassMetrics) forget(name model.IngressName) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.ingresses, name)
 }
 
 // Collect sends the series of requests. It holds no lock while it sends.
-func (c *Class) Collect(out chan<- prometheus.Metric) {
+func (c *ClassMetrics) Collect(out chan<- prometheus.Metric) {
 	c.mu.RLock()
 	all := maps.Clone(c.ingresses)
 	c.mu.RUnlock()
@@ -253,7 +253,7 @@ func (sets *labelSets) clone() map[labelSet]counts {
 	return all
 }
 
-func (c *Class) collect(out chan<- prometheus.Metric, name model.IngressName, key labelSet, counted *counts) {
+func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressName, key labelSet, counted *counts) {
 	status := strconv.Itoa(key.status)
 	if key.status == otherCodes {
 		status = other

@@ -12,7 +12,7 @@ import (
 func TestClientsCannotAddSeriesWithoutEnd(t *testing.T) {
 	c := newClass(model.ControllerMetrics{UndefinedHosts: true}, nil)
 	for n := range 3 * maxLabelSets {
-		c.Add(&Sample{Status: 404, Method: fmt.Sprint("M", n), Host: fmt.Sprint(n, ".test")})
+		c.Observe(&Sample{Status: 404, Method: fmt.Sprint("M", n), Host: fmt.Sprint(n, ".test")})
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(c.Collect))
@@ -23,7 +23,7 @@ func TestClientsCannotAddSeriesWithoutEnd(t *testing.T) {
 	var series int
 	var requests float64
 	for _, f := range families {
-		if f.GetName() == NginxPrefix+"requests" {
+		if f.GetName() == NginxMetricPrefix+"requests" {
 			for _, m := range f.Metric {
 				series, requests = series+1, requests+m.Counter.GetValue()
 			}

@@ -12,7 +12,7 @@ var lines = sync.Pool{New: func() any { return new([1024]byte) }}
 
 // WriteFormat writes a line in the format of a class. value says whether a variable is set, which it may be although it
 // is empty.
-func (l Log) WriteFormat(log *model.AccessLog, value func(name string) (text string, set bool)) {
+func (l AccessLogger) WriteFormat(log *model.AccessLog, value func(name string) (text string, set bool)) {
 	buffer := lines.Get().(*[1024]byte)
 	defer lines.Put(buffer)
 	line := buffer[:0]

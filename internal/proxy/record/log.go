@@ -15,18 +15,18 @@ import (
 
 // Request is the outcome of a request that has ended.
 type Request struct {
-	Start          time.Time
-	Duration       time.Duration
-	Source         model.ObjectRef  // the Ingress or route; zero if no rule has matched
-	Gateway        model.ObjectName // zero at the ports of Ingresses
-	Status         int              // 0: the client went away
-	Received, Sent int64            // bytes of the bodies
-	Backend        netip.AddrPort   // that had the request last; zero if there was none
-	Retries        int              // attempts after the first
+	StartTime                time.Time
+	Duration                 time.Duration
+	Source                   model.ObjectRef  // the Ingress or route; zero if no rule has matched
+	Gateway                  model.ObjectName // zero at the ports of Ingresses
+	Status                   int              // 0: the client went away
+	BytesReceived, BytesSent int64            // bytes of the bodies
+	Backend                  netip.AddrPort   // that had the request last; zero if there was none
+	Retries                  int              // attempts after the first
 }
 
-// Log writes a line for each request.
-type Log struct {
+// AccessLogger writes a line for each request.
+type AccessLogger struct {
 	Format route.LogFormat // empty: there is no log
 	Writer io.Writer       // takes whole lines, from several goroutines
 }
@@ -55,10 +55,10 @@ type logLine struct {
 }
 
 // Write writes the line of a request that has ended.
-func (l Log) Write(in *message.Request, client, requestID string, r *Request) {
+func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Request) {
 	user, _, _ := in.Header.BasicAuth()
-	line := logLine{Time: r.Start, Client: client, User: user, Method: in.Method, Host: in.Host, URI: in.Target,
-		Protocol: in.Protocol, Status: r.Status, Received: r.Received, Sent: r.Sent, Duration: r.Duration.Seconds(),
+	line := logLine{Time: r.StartTime, Client: client, User: user, Method: in.Method, Host: in.Host, URI: in.Target,
+		Protocol: in.Protocol, Status: r.Status, Received: r.BytesReceived, Sent: r.BytesSent, Duration: r.Duration.Seconds(),
 		Referer: in.Header.Get("Referer"), UserAgent: in.Header.Get("User-Agent"), RequestID: requestID}
 	if r.Gateway.Name != "" {
 		line.Gateway = r.Gateway.String()

@@ -55,7 +55,7 @@ func describe(labels []string, retriesHelp, requests, responses, seconds, receiv
 
 // Metrics has the series of all Ingresses and routes that have had requests. It is a prometheus.Collector.
 type Metrics struct {
-	Classes   Classes // are not part of this collector
+	Classes   ClassRegistry // are not part of this collector
 	exists    func(model.ObjectRef) bool
 	ingresses family[model.IngressName]
 	routes    family[model.ObjectRef]
@@ -72,7 +72,7 @@ func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
 // family has the series of all Ingresses, or of all routes.
 type family[K comparable] struct {
 	active   atomic.Int64
-	refusals message.Refusals
+	refusals message.RejectionCounter
 	mu       sync.RWMutex
 	all      map[K]*series
 }
@@ -136,8 +136,8 @@ func (m *Metrics) Forget(source model.ObjectRef) {
 	}
 }
 
-// Begin counts a request as active, at the port of a Gateway or at one of Ingresses.
-func (m *Metrics) Begin(gateway bool) {
+// BeginRequest counts a request as active, at the port of a Gateway or at one of Ingresses.
+func (m *Metrics) BeginRequest(gateway bool) {
 	if gateway {
 		m.routes.active.Add(1)
 	} else {
@@ -145,19 +145,19 @@ func (m *Metrics) Begin(gateway bool) {
 	}
 }
 
-// Refusals returns the counters for the ports of Gateways, or for those of Ingresses.
-func (m *Metrics) Refusals(gateway bool) *message.Refusals {
+// Rejections returns the counters for the ports of Gateways, or for those of Ingresses.
+func (m *Metrics) Rejections(gateway bool) *message.RejectionCounter {
 	if gateway {
 		return &m.routes.refusals
 	}
 	return &m.ingresses.refusals
 }
 
-// Active returns the number of requests that have begun and not ended.
-func (m *Metrics) Active() int64 { return m.ingresses.active.Load() + m.routes.active.Load() }
+// ActiveRequests returns the number of requests that have begun and not ended.
+func (m *Metrics) ActiveRequests() int64 { return m.ingresses.active.Load() + m.routes.active.Load() }
 
-// End counts a request that has ended.
-func (m *Metrics) End(r *Request) {
+// EndRequest counts a request that has ended.
+func (m *Metrics) EndRequest(r *Request) {
 	if r.Gateway.Name != "" {
 		m.routes.of(r.Source, &r.Source, m.exists).add(r)
 		m.routes.active.Add(-1)
@@ -176,8 +176,8 @@ func (f *series) add(r *Request) {
 	}
 	f.durations[bucket].Add(1)
 	f.nanoseconds.Add(int64(r.Duration))
-	f.received.Add(uint64(r.Received))
-	f.sent.Add(uint64(r.Sent))
+	f.received.Add(uint64(r.BytesReceived))
+	f.sent.Add(uint64(r.BytesSent))
 	f.retries.Add(uint64(r.Retries))
 }
 

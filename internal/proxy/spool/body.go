@@ -45,7 +45,7 @@ type Body struct {
 
 // NewBody returns an empty body, which stays in memory up to the given size. The caller must close it.
 func (s *Store) NewBody(client netip.Addr, memory int64) *Body {
-	return &Body{store: s, client: connlimit.Client(client), memory: memory, last: blocks.Get().(*block)}
+	return &Body{store: s, client: connlimit.ClientKey(client), memory: memory, last: blocks.Get().(*block)}
 }
 
 // Fill reads up to the end of r. Call it once, before all other methods.
@@ -113,7 +113,7 @@ func (b *Body) reserve() bool {
 // Content returns what Fill has read. It is valid until Close.
 func (b *Body) Content() message.Body {
 	if b.size < blockSize {
-		return message.Bytes(b.last[:b.size])
+		return message.BytesBody(b.last[:b.size])
 	}
 	return message.Body{Length: b.size, Stream: &reader{body: b}}
 }
@@ -140,7 +140,7 @@ func (b *Body) Close() {
 	b.first, b.last = nil, nil
 }
 
-// reader is a message.Stored.
+// reader is a message.BufferedStream.
 type reader struct {
 	body *Body
 	at   int64

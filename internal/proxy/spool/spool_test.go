@@ -29,25 +29,26 @@ func noise(n int) []byte {
 }
 
 func TestABodyHasAllThatWasRead(t *testing.T) {
-	roomy := Limits{Spare: 1}
+	roomy := Limits{MinFreeDisk: 1}
 	for name, c := range map[string]struct {
 		limits       Limits
 		noFolder     bool
 		size, memory int
 		filed, full  bool
 	}{
-		"empty":                         {limits: roomy},
-		"less than a block":             {limits: roomy, size: blockSize - 1},
-		"a block":                       {limits: roomy, size: blockSize, filed: true},
-		"in memory":                     {limits: roomy, size: 2 * mb, memory: 2 * mb},
-		"in memory and in a file":       {limits: roomy, size: 2*mb + 7, memory: 100_000, filed: true},
-		"beyond the limit for memory":   {limits: Limits{Memory: mb, Spare: 1}, size: mb, memory: mb, filed: true},
-		"beyond the limit for the disk": {limits: Limits{Disk: 2 * mb, Spare: 1}, size: 2 * mb, filed: true, full: true},
-		"small without a folder":        {limits: roomy, noFolder: true, size: mb},
-		"large without a folder":        {limits: roomy, noFolder: true, size: 2 * mb, full: true},
-		"beyond the limit for files":    {limits: Limits{Files: 1, Spare: 1}, size: 2 * mb, full: true},
-		"small on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: mb},
-		"large on a full disk":          {limits: Limits{Spare: math.MaxInt64}, size: 2 * mb, full: true},
+		"empty":                       {limits: roomy},
+		"less than a block":           {limits: roomy, size: blockSize - 1},
+		"a block":                     {limits: roomy, size: blockSize, filed: true},
+		"in memory":                   {limits: roomy, size: 2 * mb, memory: 2 * mb},
+		"in memory and in a file":     {limits: roomy, size: 2*mb + 7, memory: 100_000, filed: true},
+		"beyond the limit for memory": {limits: Limits{Memory: mb, MinFreeDisk: 1}, size: mb, memory: mb, filed: true},
+		"beyond the limit for the disk": {limits: Limits{Disk: 2 * mb, MinFreeDisk: 1}, size: 2 * mb,
+			filed: true, full: true},
+		"small without a folder":     {limits: roomy, noFolder: true, size: mb},
+		"large without a folder":     {limits: roomy, noFolder: true, size: 2 * mb, full: true},
+		"beyond the limit for files": {limits: Limits{Files: 1, MinFreeDisk: 1}, size: 2 * mb, full: true},
+		"small on a full disk":       {limits: Limits{MinFreeDisk: math.MaxInt64}, size: mb},
+		"large on a full disk":       {limits: Limits{MinFreeDisk: math.MaxInt64}, size: 2 * mb, full: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			folder := t.TempDir()
@@ -89,7 +90,7 @@ func TestOneClientLeavesRoomForOthers(t *testing.T) {
 	for name, addresses := range map[string][]string{
 		"IPv4": {"192.0.2.1", "192.0.2.1", "192.0.2.1"}, "a network of IPv6": {"2001:db8::1", "2001:db8::2", "2001:db8::3"},
 	} {
-		s := New(t.TempDir(), Limits{Memory: 1, Disk: 8 * mb, Spare: 1}, discard)
+		s := New(t.TempDir(), Limits{Memory: 1, Disk: 8 * mb, MinFreeDisk: 1}, discard)
 		fill := func(client netip.Addr, size int) error {
 			b := s.NewBody(client, 0)
 			t.Cleanup(b.Close)

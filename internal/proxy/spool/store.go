@@ -17,10 +17,10 @@ import (
 
 // Limits are in bytes, for all bodies of a Store together. The zero value of each is its default.
 type Limits struct {
-	Memory int64 // 32 MB, beside one block for each body
-	Disk   int64 // 1 GB
-	Spare  int64 // stays free in the file system, for others: 512 MB
-	Files  int   // their number: 1,024
+	Memory      int64 // 32 MB, beside one block for each body
+	Disk        int64 // 1 GB
+	MinFreeDisk int64 // stays free in the file system, for others: 512 MB
+	Files       int   // their number: 1,024
 }
 
 // Store has the room for the bodies of a process.
@@ -36,7 +36,7 @@ type Store struct {
 
 // New returns a Store with files in a folder. The folder need not be usable.
 func New(folder string, l Limits, log *slog.Logger) *Store {
-	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.Spare, 512<<20), cmp.Or(l.Files, 1024)}
+	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.MinFreeDisk, 512<<20), cmp.Or(l.Files, 1024)}
 	return &Store{folder: folder, limits: l, memory: budget{free: l.Memory}, disk: budget{free: l.Disk}, log: log,
 		files: budget{free: int64(l.Files)}, noRoom: rate.Sometimes{Interval: time.Hour}}
 }
@@ -67,7 +67,7 @@ func (s *Store) createFile() *os.File {
 // spares reports whether the file system of a file has more space than it must keep.
 func (s *Store) spares(f *os.File) bool {
 	var fs unix.Statfs_t
-	return unix.Fstatfs(int(f.Fd()), &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > s.limits.Spare
+	return unix.Fstatfs(int(f.Fd()), &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > s.limits.MinFreeDisk
 }
 
 func (s *Store) reportFull() {

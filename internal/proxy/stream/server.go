@@ -2,7 +2,7 @@
 // reads nothing but the PROXY protocol.
 //
 // A socket stays open as long as its class has the port. Each new connection takes the newest route.Stream, and open
-// ones go on until model.Drains ends them.
+// ones go on until model.Timers ends them.
 //
 //	server.go  opens and closes the ports, and chooses backends
 //	tcp.go     forwards connections
@@ -32,22 +32,22 @@ import (
 
 // Config is what a Server needs. All but Sockets is required.
 type Config struct {
-	Netns   netns.NS
-	Sockets *handover.Set
-	Addrs   []netip.Addr
-	Budget  *connlimit.Budget
-	Dial    func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
-	Connect time.Duration // how long a backend may take to accept a connection
-	// Target returns the port to listen at; 0 if there is none.
-	Target func(*route.Stream) uint16
+	Netns          netns.NS
+	Sockets        *handover.Set
+	Addrs          []netip.Addr
+	Budget         *connlimit.Budget
+	Dial           func(context.Context, model.ServiceName, model.BackendKey) (net.Conn, error)
+	ConnectTimeout time.Duration // how long a backend may take to accept a connection
+	// TargetPort returns the port to listen at; 0 if there is none.
+	TargetPort func(*route.Stream) uint16
 	// Admit reports whether a peer may use the streams of a class. socket is nil for UDP.
-	Admit func(class *model.Controller, peer netip.Addr, socket net.Conn) bool
+	Admit func(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool
 	// ReadProxyHeader returns the client that the PROXY protocol names, if any, and the connection after the header.
-	ReadProxyHeader func(net.Conn, *model.Controller) (rest net.Conn, client netip.AddrPort, err error)
-	// External returns the addresses of an ExternalName Service.
-	External func(context.Context, route.External, model.Protocol) ([]netip.AddrPort, error)
-	OnChange func() // called when Problems has changed; must not block
-	Log      *slog.Logger
+	ReadProxyHeader func(net.Conn, *model.ProxyConfig) (rest net.Conn, client netip.AddrPort, err error)
+	// ResolveExternalName returns the addresses of an ExternalName Service.
+	ResolveExternalName func(context.Context, route.ExternalAddr, model.Protocol) ([]netip.AddrPort, error)
+	OnChange            func() // called when Problems has changed; must not block
+	Log                 *slog.Logger
 }
 
 // Server serves the streams of all classes. Make it with New, and call Run once.
@@ -81,13 +81,13 @@ type port struct {
 
 // New returns a Server without ports.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, failed: wake.New(), sessions: sessions{limit: min(maxSessions, cfg.Budget.Spare)}}
+	s := &Server{cfg: cfg, failed: wake.New(), sessions: sessions{limit: min(maxSessions, cfg.Budget.SpareFiles)}}
 	s.life, s.end = context.WithCancel(context.Background())
 	return s
 }
 
-// Follow serves the streams of a plan. When it returns, it has tried all their ports.
-func (s *Server) Follow(plan *route.Plan) {
+// Apply serves the streams of a plan. When it returns, it has tried all their ports.
+func (s *Server) Apply(plan *route.Plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	streams := plan.Streams(s.streams)
@@ -96,7 +96,7 @@ func (s *Server) Follow(plan *route.Plan) {
 	}
 	next := map[portKey]*port{}
 	for _, stream := range streams {
-		key := portKey{stream.Class.Class, stream.Name(), s.cfg.Target(stream)}
+		key := portKey{stream.Class.Class, stream.Name(), s.cfg.TargetPort(stream)}
 		p := s.ports[key]
 		if delete(s.ports, key); p == nil {
 			p = &port{portKey: key}
@@ -218,8 +218,8 @@ var errNoBackend = errors.New("no backend is ready")
 
 // backends returns the addresses behind a stream.
 func (s *Server) backends(stream *route.Stream) (all []netip.AddrPort, err error) {
-	if e := stream.Pool.External; e != (route.External{}) {
-		return s.cfg.External(s.life, e, stream.Protocol)
+	if e := stream.Pool.External; e != (route.ExternalAddr{}) {
+		return s.cfg.ResolveExternalName(s.life, e, stream.Protocol)
 	}
 	for _, b := range stream.Pool.Backends {
 		all = append(all, b.Addr)
@@ -236,11 +236,11 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.turn.Add(1)
 	err = errNoBackend
 	for n := range all {
-		if n > 0 && (n == settings.Tries || settings.TryFor > 0 && time.Since(began) >= settings.TryFor) {
+		if n > 0 && (n == settings.MaxAttempts || settings.RetryTimeout > 0 && time.Since(began) >= settings.RetryTimeout) {
 			break
 		}
 		var c net.Conn
-		ctx, cancel := context.WithTimeout(s.life, s.cfg.Connect)
+		ctx, cancel := context.WithTimeout(s.life, s.cfg.ConnectTimeout)
 		to := model.BackendKey{Backend: all[(first+uint32(n))%uint32(len(all))], Protocol: stream.Protocol}
 		c, err = s.cfg.Dial(ctx, stream.Service, to)
 		if cancel(); err == nil {

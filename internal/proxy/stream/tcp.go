@@ -50,19 +50,19 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 	if !s.cfg.Admit(stream.Class, peer.Addr(), client) {
 		return errRefused
 	}
-	if stream.Decode {
+	if stream.AcceptProxyProtocol {
 		rest, named, err := s.cfg.ReadProxyHeader(client, stream.Class)
 		if err != nil {
 			return err
 		}
-		if client = rest; named.IsValid() && stream.Believes(peer.Addr()) {
+		if client = rest; named.IsValid() && stream.TrustsProxyHeader(peer.Addr()) {
 			peer = unmapped(named)
 		}
 	}
-	claim, ok := s.cfg.Budget.Take(connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace,
+	claim, ok := s.cfg.Budget.Acquire(connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace,
 		Host: p.name}, 0)
 	if !ok {
-		return connlimit.ErrNoRoom
+		return connlimit.ErrBudgetExhausted
 	}
 	defer claim.Release()
 	backend, err := s.cfg.Budget.Dial(nil, func() (net.Conn, error) { return s.connect(p, stream) })
@@ -70,13 +70,13 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 		return err
 	}
 	defer backend.Close()
-	if stream.Encode {
+	if stream.SendProxyProtocol {
 		local := netip.AddrPortFrom(tcpAddr(client.LocalAddr()).Addr(), stream.Port)
 		if _, err := io.WriteString(backend, proxyHeader(peer, local)); err != nil {
 			return err
 		}
 	}
-	join(s.life, client, backend, stream.Class.StreamSettings.Silence)
+	join(s.life, client, backend, stream.Class.StreamSettings.IdleTimeout)
 	return nil
 }
 

@@ -110,7 +110,7 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 			return err
 		}
 		s = &session{client: client, backend: c.(*net.UDPConn), stream: stream, awaited: responses,
-			silence: stream.Class.StreamSettings.Silence}
+			silence: stream.Class.StreamSettings.IdleTimeout}
 		if s.touch(); responses == 0 || !u.begin(s) {
 			defer c.Close()
 		}

@@ -22,22 +22,22 @@ type udpWorld struct {
 	*Server
 	t     *testing.T
 	ns    netns.NS
-	class *model.Controller
+	class *model.ProxyConfig
 }
 
 var dns = model.ServiceName{Namespace: "default", Name: "dns"}
 
 func startUDP(t *testing.T, settings model.StreamSettings) *udpWorld {
-	w := &udpWorld{t: t, ns: netnstest.Namespace(t, "proxy"), class: &model.Controller{Class: "nginx",
+	w := &udpWorld{t: t, ns: netnstest.NewNamespace(t, "proxy"), class: &model.ProxyConfig{Class: "nginx",
 		StreamSettings: settings, Streams: []model.Stream{{Protocol: model.UDP, Port: 53, Service: dns, PortName: "dns"},
 			{Protocol: model.UDP, Port: 54, Service: dns, PortName: "dns"}}}}
 	dial := func(ctx context.Context, _ model.ServiceName, to model.BackendKey) (net.Conn, error) {
 		return w.ns.DialContext(ctx, to.Protocol.String(), to.Backend.String())
 	}
-	w.Server = New(Config{Budget: connlimit.For(1<<20, 1<<30, slog.Default()).Budget, Dial: dial,
-		Netns: w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Connect: netnstest.Wait,
-		Target: func(s *route.Stream) uint16 { return s.Port }, OnChange: func() {}, Log: slog.New(slog.DiscardHandler),
-		Admit: func(_ *model.Controller, peer netip.Addr, _ net.Conn) bool { return peer.String() != "127.0.0.9" }})
+	w.Server = New(Config{Budget: connlimit.NewWithCapacity(1<<20, 1<<30, slog.Default()).Budget, Dial: dial,
+		Netns: w.ns, Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, ConnectTimeout: netnstest.LongTimeout,
+		TargetPort: func(s *route.Stream) uint16 { return s.Port }, OnChange: func() {}, Log: slog.New(slog.DiscardHandler),
+		Admit: func(_ *model.ProxyConfig, peer netip.Addr, _ net.Conn) bool { return peer.String() != "127.0.0.9" }})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -71,8 +71,8 @@ func (w *udpWorld) serve(name string, answers int) {
 			}
 		}
 	}()
-	w.Follow(route.New(model.Empty().With(func(e *model.Edit) {
-		e.SetControllers([]*model.Controller{w.class})
+	w.Apply(route.New(model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e.SetTakenOverConfigs([]*model.ProxyConfig{w.class})
 		e.SetService(&model.Service{Name: dns, Ports: []model.Port{{Name: "dns", Protocol: model.UDP, Port: 53}},
 			Slices: []*model.BackendSlice{{Backends: []model.Backend{{Addr: netip.MustParseAddrPort(c.LocalAddr().String()),
 				Protocol: model.UDP, PortName: "dns", Ready: true, Serving: true}}}}})
@@ -98,7 +98,7 @@ func (w *udpWorld) ask(c net.Conn, text string) (answer, source string) {
 	if text != "" {
 		c.Write([]byte(text))
 	}
-	c.SetDeadline(time.Now().Add(netnstest.Wait))
+	c.SetDeadline(time.Now().Add(netnstest.LongTimeout))
 	buf := make([]byte, maxDatagram)
 	n, err := c.Read(buf)
 	if err != nil {
@@ -116,7 +116,7 @@ func (w *udpWorld) open() int {
 
 func TestASessionEndsWithTheExpectedResponses(t *testing.T) {
 	for _, c := range []struct{ expected, sent, open int }{{1, 1, 0}, {2, 2, 0}, {2, 1, 1}} {
-		w := startUDP(t, model.StreamSettings{Silence: time.Hour, Responses: c.expected})
+		w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: c.expected})
 		w.serve("a", c.sent)
 		client, large := w.dial("127.0.0.2", 53), strings.Repeat("x", 60_000)
 		client.Write([]byte(large))
@@ -132,7 +132,7 @@ func TestASessionEndsWithTheExpectedResponses(t *testing.T) {
 }
 
 func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{Silence: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
 	w.serve("old", 1)
 	client := w.dial("127.0.0.2", 53)
 	_, first := w.ask(client, "1")
@@ -146,7 +146,7 @@ func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
 }
 
 func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{Silence: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
 	w.sessions.limit = 5
 	w.serve("a", 1)
 	quiet := w.dial("127.0.0.2", 54)
@@ -160,7 +160,7 @@ func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
 }
 
 func TestRefusedClientsGetNoSession(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{Silence: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
 	w.serve("a", 1)
 	w.dial("127.0.0.9", 53).Write([]byte("refused"))
 	if w.ask(w.dial("127.0.0.2", 53), "admitted"); w.open() != 1 {
@@ -169,7 +169,7 @@ func TestRefusedClientsGetNoSession(t *testing.T) {
 }
 
 func TestSilentSessionsEnd(t *testing.T) {
-	w := startUDP(t, model.StreamSettings{Silence: time.Hour, Responses: 100})
+	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
 	w.serve("a", 1)
 	client := w.dial("127.0.0.2", 53)
 	w.ask(client, "1")
@@ -178,7 +178,7 @@ func TestSilentSessionsEnd(t *testing.T) {
 	w.sessions.mu.Unlock()
 	long := time.Now().Add(-2 * time.Hour)
 	s.active.Store(&long)
-	for deadline := time.Now().Add(netnstest.Wait); w.open() > 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(netnstest.LongTimeout); w.open() > 0; time.Sleep(time.Millisecond) {
 		if s.backend.SetReadDeadline(long); time.Now().After(deadline) { // as if the hour had passed
 			t.Fatal("the session stays")
 		}

@@ -23,9 +23,9 @@ type attributeSET []struct {
 	Value asn1.RawValue
 }
 
-// Name writes the subject or the issuer of a certificate as nginx does (RFC 2253), in printable ASCII. Package pkix
+// FormatDN writes the subject or the issuer of a certificate as nginx does (RFC 2253), in printable ASCII. Package pkix
 // would change the order of the parts, and write an e-mail address as a number.
-func Name(der []byte) string {
+func FormatDN(der []byte) string {
 	var elements []attributeSET
 	if _, err := asn1.Unmarshal(der, &elements); err != nil {
 		return ""

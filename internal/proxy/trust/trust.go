@@ -12,57 +12,57 @@ import (
 	"minato/internal/model"
 )
 
-// Failure says why a certificate is not valid.
-type Failure string
+// VerifyError says why a certificate is not valid.
+type VerifyError string
 
-func (f Failure) Error() string { return string(f) }
+func (f VerifyError) Error() string { return string(f) }
 
 const (
-	selfSigned     Failure = "self-signed certificate"
-	unknownRoot    Failure = "self-signed certificate in certificate chain"
-	unknownIssuer  Failure = "unable to verify the first certificate"
-	incomplete     Failure = "unable to get local issuer certificate"
-	expired        Failure = "certificate has expired"
-	early          Failure = "certificate is not yet valid"
-	wrongPurpose   Failure = "unsuitable certificate purpose"
-	revoked        Failure = "certificate revoked"
-	noRevocations  Failure = "unable to get certificate CRL"
-	oldRevocations Failure = "CRL has expired"
-	rejected       Failure = "certificate rejected"
+	selfSigned     VerifyError = "self-signed certificate"
+	unknownRoot    VerifyError = "self-signed certificate in certificate chain"
+	unknownIssuer  VerifyError = "unable to verify the first certificate"
+	incomplete     VerifyError = "unable to get local issuer certificate"
+	expired        VerifyError = "certificate has expired"
+	early          VerifyError = "certificate is not yet valid"
+	wrongPurpose   VerifyError = "unsuitable certificate purpose"
+	revoked        VerifyError = "certificate revoked"
+	noRevocations  VerifyError = "unable to get certificate CRL"
+	oldRevocations VerifyError = "CRL has expired"
+	rejected       VerifyError = "certificate rejected"
 )
 
-// UnknownCA reports whether the only fault of a certificate is that no known CA has signed it.
-func (f Failure) UnknownCA() bool {
+// IsUnknownCA reports whether the only fault of a certificate is that no known CA has signed it.
+func (f VerifyError) IsUnknownCA() bool {
 	return f == selfSigned || f == unknownRoot || f == unknownIssuer || f == incomplete
 }
 
-// Client verifies the certificates that a client has sent, its own first. The result is empty if they are valid.
-func Client(sent []*x509.Certificate, a *model.ClientAuth, now time.Time) Failure {
-	chains, failure := chainsOf(sent, a.Authorities, a.Depth, x509.ExtKeyUsageClientAuth, now)
+// VerifyClient verifies the certificates that a client has sent, its own first. The result is empty if they are valid.
+func VerifyClient(sent []*x509.Certificate, a *model.ClientAuth, now time.Time) VerifyError {
+	chains, failure := chainsOf(sent, a.CAs, a.VerifyDepth, x509.ExtKeyUsageClientAuth, now)
 	for _, chain := range chains {
-		if failure = checkRevocations(chain, a.Authorities.Revocations, now); failure == "" || failure == revoked {
+		if failure = checkRevocations(chain, a.CAs.Revocations, now); failure == "" || failure == revoked {
 			break
 		}
 	}
 	return failure
 }
 
-// Backend verifies the certificates that a backend has sent, its own first.
-func Backend(sent []*x509.Certificate, b model.BackendTLS, now time.Time) error {
-	if _, failure := chainsOf(sent, b.Authorities, b.Depth, x509.ExtKeyUsageServerAuth, now); failure != "" {
+// VerifyBackend verifies the certificates that a backend has sent, its own first.
+func VerifyBackend(sent []*x509.Certificate, b model.BackendTLS, now time.Time) error {
+	if _, failure := chainsOf(sent, b.CAs, b.VerifyDepth, x509.ExtKeyUsageServerAuth, now); failure != "" {
 		return failure
 	}
 	leaf := sent[0]
 	if len(leaf.DNSNames) == 0 { // crypto/x509 no longer reads the common name
 		return (&x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}, IPAddresses: leaf.IPAddresses}).
-			VerifyHostname(b.Name)
+			VerifyHostname(b.ServerName)
 	}
-	return leaf.VerifyHostname(b.Name)
+	return leaf.VerifyHostname(b.ServerName)
 }
 
 // chainsOf returns the chains from a certificate to a root, or why there is none.
-func chainsOf(sent []*x509.Certificate, cas *model.Authorities, depth int, purpose x509.ExtKeyUsage,
-	now time.Time) ([][]*x509.Certificate, Failure) {
+func chainsOf(sent []*x509.Certificate, cas *model.CABundle, depth int, purpose x509.ExtKeyUsage,
+	now time.Time) ([][]*x509.Certificate, VerifyError) {
 	leaf := sent[0]
 	switch {
 	case cas == nil:
@@ -96,7 +96,7 @@ func chainsOf(sent []*x509.Certificate, cas *model.Authorities, depth int, purpo
 	return chains, ""
 }
 
-func whyUnknown(sent []*x509.Certificate) Failure {
+func whyUnknown(sent []*x509.Certificate) VerifyError {
 	last := sent[len(sent)-1]
 	switch root := bytes.Equal(last.RawIssuer, last.RawSubject); {
 	case root && len(sent) == 1:
@@ -110,7 +110,7 @@ func whyUnknown(sent []*x509.Certificate) Failure {
 }
 
 // checkRevocations looks up each certificate of a chain. If there is any list, each CA needs one that is current.
-func checkRevocations(chain []*x509.Certificate, lists []*x509.RevocationList, now time.Time) Failure {
+func checkRevocations(chain []*x509.Certificate, lists []*x509.RevocationList, now time.Time) VerifyError {
 	if len(lists) == 0 {
 		return ""
 	}

@@ -13,8 +13,8 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Answer is the response to a request that the proxy makes for itself.
-type Answer struct {
+// FetchResult is the response to a request that the proxy makes for itself.
+type FetchResult struct {
 	Status int
 	Header message.Header
 	Body   []byte // nil if it is too long, or has broken off
@@ -26,22 +26,22 @@ const (
 	maxDropped = 32 << 10
 )
 
-// Ask sends a request to one of the backends, and keeps a body of at most limit bytes. It may be called on nil.
-func (p *Pool) Ask(ctx context.Context, req *message.Request, limit int) (Answer, error) {
+// Fetch sends a request to one of the backends, and keeps a body of at most limit bytes. It may be called on nil.
+func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (FetchResult, error) {
 	if p == nil {
-		return Answer{}, ErrNoBackend
+		return FetchResult{}, ErrNoBackend
 	}
-	call := Call{Limits: Limits{Deadline: time.Now().Add(p.dialer.Silence)}} // the body may have no end
+	call := Call{RetryPolicy: RetryPolicy{Deadline: time.Now().Add(p.dialer.IOTimeout)}} // the body may have no end
 	defer call.End()
 	var res message.Response
 	if err := call.RoundTrip(ctx, p, req, &res); err != nil {
-		return Answer{}, cmp.Or(ctx.Err(), err)
+		return FetchResult{}, cmp.Or(ctx.Err(), err)
 	}
 	defer res.Body.Close()
 	if res.Header.Size() > maxAnswerHead {
-		return Answer{}, fmt.Errorf("the head of the response has more than %d bytes", maxAnswerHead)
+		return FetchResult{}, fmt.Errorf("the head of the response has more than %d bytes", maxAnswerHead)
 	}
-	a := Answer{Status: res.Status, Header: res.Header.Clone()}
+	a := FetchResult{Status: res.Status, Header: res.Header.Clone()}
 	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
 	if limit == 0 {
 		_, _ = io.CopyN(io.Discard, body, maxDropped) // after an error, the connection is just not kept
@@ -53,19 +53,19 @@ func (p *Pool) Ask(ctx context.Context, req *message.Request, limit int) (Answer
 
 // Post sends content to a URL that a tenant has chosen, and returns a body of at most limit bytes. Any status but 200
 // is an error, so no redirect is followed. The server's certificate is not verified: the body must be signed.
-func (n *Names) Post(ctx context.Context, address, contentType string, content []byte, limit int) ([]byte, error) {
+func (n *Resolver) Post(ctx context.Context, address, contentType string, content []byte, limit int) ([]byte, error) {
 	u, err := url.Parse(address)
 	if err != nil {
 		return nil, err
 	}
-	pool, err := n.Pool(Server{URL: u.Scheme + "://" + u.Host})
+	pool, err := n.ServerPool(Server{URL: u.Scheme + "://" + u.Host})
 	if err != nil {
 		return nil, err
 	}
-	req := message.Request{Method: http.MethodPost, Host: u.Host, Last: true, Body: message.Bytes(content)}
+	req := message.Request{Method: http.MethodPost, Host: u.Host, CloseConn: true, Body: message.BytesBody(content)}
 	req.SetTarget(u.RequestURI())
 	req.Header.Add("Content-Type", contentType)
-	switch a, err := pool.Ask(ctx, &req, limit); {
+	switch a, err := pool.Fetch(ctx, &req, limit); {
 	case err != nil:
 		return nil, err
 	case a.Status != http.StatusOK:

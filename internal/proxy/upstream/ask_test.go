@@ -17,7 +17,7 @@ import (
 )
 
 func TestPostIsGuardedAndBounded(t *testing.T) {
-	ns := netnstest.Namespace(t, "proxy") // it has no link, and the server answers at all its addresses
+	ns := netnstest.NewNamespace(t, "proxy") // it has no link, and the server answers at all its addresses
 	for _, a := range []string{"192.0.2.1/32", "169.254.0.9/32"} {
 		netnstest.Run(t, ns, "ip", "addr", "add", a, "dev", "lo")
 	}
@@ -44,16 +44,16 @@ func TestPostIsGuardedAndBounded(t *testing.T) {
 	})}
 	go server.Serve(l)
 	defer server.Close()
-	plan := route.New(model.Empty())
-	names := Names{Plan: func() *route.Plan { return plan }, Domain: "cluster.local",
-		Dialer: &Dialer{Dial: ns.DialContext, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
+	plan := route.New(model.EmptySnapshot())
+	names := Resolver{Plan: func() *route.Plan { return plan }, ClusterDomain: "cluster.local",
+		Dialer: &Dialer{Dial: ns.DialContext, BaseContext: t.Context(), ConnectTimeout: time.Minute, IOTimeout: time.Minute,
 			Lookup: func(_ context.Context, host string) ([]netip.Addr, error) {
 				if strings.HasPrefix(host, "local.") {
 					return []netip.Addr{netip.MustParseAddr("127.0.0.1")}, nil
 				}
 				return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 			}}}
-	names.Dialer.Names = &names
+	names.Dialer.Resolver = &names
 	for _, c := range []struct {
 		url, want string
 		requests  int32

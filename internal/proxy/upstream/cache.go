@@ -17,17 +17,17 @@ import (
 // CacheKey says which requests get the same answer. Settings that have changed are another pointer, so their answers
 // are not used again.
 type CacheKey struct {
-	Settings *model.AuthCache
-	Request  [sha256.Size]byte
+	Settings    *model.AuthCache
+	RequestHash [sha256.Size]byte
 }
 
-// Ask is Pool.Ask without a body, unless an earlier answer with the same key is still valid. The caller must not change
-// the header.
-func (c *AnswerCache) Ask(ctx context.Context, p *Pool, req *message.Request, key CacheKey) (Answer, error) {
+// Fetch is Pool.Resolve without a body, unless an earlier answer with the same key is still valid. The caller must not
+// change the header.
+func (c *FetchCache) Fetch(ctx context.Context, p *Pool, req *message.Request, key CacheKey) (FetchResult, error) {
 	if e := c.get(key, req.Header, time.Now()); e != nil {
-		return Answer{Status: e.status, Header: e.header}, nil
+		return FetchResult{Status: e.status, Header: e.header}, nil
 	}
-	a, err := p.Ask(ctx, req, 0)
+	a, err := p.Fetch(ctx, req, 0)
 	if err == nil {
 		c.put(key, req.Header, a.Status, a.Header, time.Now())
 	}
@@ -39,8 +39,8 @@ const (
 	maxUnused    = 30 * time.Minute // as in ingress-nginx
 )
 
-// AnswerCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
-type AnswerCache struct {
+// FetchCache keeps answers up to maxCacheSize, and drops those first that were not used for the longest time.
+type FetchCache struct {
 	mu     sync.Mutex
 	byKey  map[CacheKey]*list.Element
 	recent list.List // of *answer, the newest first
@@ -56,7 +56,7 @@ type answer struct {
 	size        int
 }
 
-func (c *AnswerCache) get(key CacheKey, request message.Header, now time.Time) *answer {
+func (c *FetchCache) get(key CacheKey, request message.Header, now time.Time) *answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.byKey[key]
@@ -73,8 +73,8 @@ func (c *AnswerCache) get(key CacheKey, request message.Header, now time.Time) *
 	return a
 }
 
-func (c *AnswerCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
-	valid := validFor(header, key.Settings.Time(status), now)
+func (c *FetchCache) put(key CacheKey, request message.Header, status int, header message.Header, now time.Time) {
+	valid := validFor(header, key.Settings.TTL(status), now)
 	if valid <= 0 {
 		return
 	}
@@ -97,7 +97,7 @@ func (c *AnswerCache) put(key CacheKey, request message.Header, status int, head
 	}
 }
 
-func (c *AnswerCache) remove(e *list.Element) {
+func (c *FetchCache) remove(e *list.Element) {
 	a := c.recent.Remove(e).(*answer)
 	c.size -= a.size
 	delete(c.byKey, a.key)
@@ -120,7 +120,7 @@ func words(list string) []string {
 // there, a header that forbids keeping it always counts.
 func validFor(h message.Header, usual time.Duration, now time.Time) time.Duration {
 	control := strings.ToLower(h.Join("Cache-Control"))
-	if _, has := h.Lookup("Set-Cookie"); has || h.Lists("Vary", "*") || strings.Contains(control, "no-cache") ||
+	if _, has := h.Lookup("Set-Cookie"); has || h.HasToken("Vary", "*") || strings.Contains(control, "no-cache") ||
 		strings.Contains(control, "no-store") || strings.Contains(control, "private") {
 		return 0
 	}

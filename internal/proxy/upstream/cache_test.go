@@ -18,7 +18,7 @@ func fields(lines ...string) (h message.Header) {
 }
 
 var (
-	fiveMinutes = &model.AuthCache{Times: []model.CacheTime{{Status: 200, Time: 5 * time.Minute}}}
+	fiveMinutes = &model.AuthCache{TTLs: []model.StatusTTL{{Status: 200, TTL: 5 * time.Minute}}}
 	noon        = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 )
 
@@ -40,7 +40,7 @@ func TestHowLongAnAnswerIsKept(t *testing.T) {
 		{200, fields("Expires: Thu, 01 Jan 2026 12:00:30 GMT"), 30 * time.Second},
 		{200, fields("Expires: 0"), 0},
 	} {
-		var cache AnswerCache
+		var cache FetchCache
 		key := CacheKey{Settings: fiveMinutes}
 		cache.put(key, nil, c.status, c.header, noon)
 		if c.want > 0 && cache.get(key, nil, noon.Add(c.want-1)) == nil || cache.get(key, nil, noon.Add(c.want)) != nil {
@@ -50,7 +50,7 @@ func TestHowLongAnAnswerIsKept(t *testing.T) {
 }
 
 func TestAnAnswerIsOnlyForItsVariant(t *testing.T) {
-	var cache AnswerCache
+	var cache FetchCache
 	key := CacheKey{Settings: fiveMinutes}
 	cache.put(key, fields("Cookie: ann"), 200, fields("Vary: Origin, cookie"), noon)
 	if cache.get(key, fields("Cookie: ann", "Other: 1"), noon) == nil ||
@@ -60,7 +60,7 @@ func TestAnAnswerIsOnlyForItsVariant(t *testing.T) {
 }
 
 func TestTheCacheIsBounded(t *testing.T) {
-	var cache AnswerCache
+	var cache FetchCache
 	large, first := fields("Token: "+strings.Repeat("x", 60_000)), CacheKey{Settings: fiveMinutes}
 	cache.put(first, nil, 200, nil, noon)
 	for n := 1; n < 1000; n++ {

@@ -22,13 +22,13 @@ var ErrNoBackend = errors.New("no backend is ready")
 
 // Call is one request on its way through a pool. It counts at its Endpoint until End.
 type Call struct {
-	Choice
-	Limits
-	Client   Client
-	Route    *model.ObjectRef // for Dialer.Ejected; may be nil
-	Endpoint *Endpoint        // that has the request, or had it last; nil if none had
-	Retries  int              // attempts after the first
-	Trace    *Trace           // nil: the attempts are not recorded
+	Preference
+	RetryPolicy
+	Downstream Downstream
+	Route      *model.ObjectRef // for Dialer.OnEject; may be nil
+	Endpoint   *Endpoint        // that has the request, or had it last; nil if none had
+	Retries    int              // attempts after the first
+	Trace      *Trace           // nil: the attempts are not recorded
 
 	private *Endpoint     // the copy of Endpoint that has the request; nil without a login
 	timer   *attemptTimer // of the last attempt; nil if it has no limit
@@ -37,24 +37,24 @@ type Call struct {
 // RoundTrip sends a request to one of the pool's backends, and to another one where that cannot have done any harm:
 // when no connection came about, so that nothing was sent, or when the request is repeatable.
 func (c *Call) RoundTrip(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
-	if c.Limits != (Limits{}) {
+	if c.RetryPolicy != (RetryPolicy{}) {
 		return c.roundTripWithin(ctx, p, req, res)
 	}
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		err = c.send(ctx, p, e, req, res)
-		return err != nil && ctx.Err() == nil && (unreached(err) || req.Repeatable()), err
+		return err != nil && ctx.Err() == nil && (unreached(err) || req.IsReplayable()), err
 	})
 }
 
-// Stream says how a whole connection of a client goes to a backend.
-type Stream struct {
-	Plain    bool          // the proxy has terminated TLS, so it begins its own if the pool wants TLS
-	Postgres bool          // see message.Conn
-	Silence  time.Duration // in which neither side sends anything; 0 means no limit
+// StreamOptions says how a whole connection of a client goes to a backend.
+type StreamOptions struct {
+	TLSTerminated bool          // the proxy has terminated TLS, so it begins its own if the pool wants TLS
+	Postgres      bool          // see message.Conn
+	IdleTimeout   time.Duration // in which neither side sends anything; 0 means no limit
 }
 
 // Connect returns a connection to one of the pool's backends.
-func (c *Call) Connect(ctx context.Context, p *Pool, how Stream) (conn net.Conn, err error) {
+func (c *Call) Connect(ctx context.Context, p *Pool, how StreamOptions) (conn net.Conn, err error) {
 	err = c.try(p, func(e *Endpoint) (again bool, err error) {
 		conn, err = p.dialer.dialStream(ctx, destination{p.service, e.Addr}, p.Upstream, how)
 		return ctx.Err() == nil, err
@@ -84,7 +84,7 @@ func (c *Call) try(p *Pool, attempt func(*Endpoint) (again bool, err error)) err
 	if p == nil {
 		return ErrNoBackend
 	}
-	c.loggedIn = p.dialer.logins.endpointOf(c.Client, p)
+	c.loggedIn = p.dialer.logins.endpointOf(c.Downstream, p)
 	return c.tryAfter(nil, p, attempt)
 }
 
@@ -92,7 +92,7 @@ func (c *Call) tries() int {
 	if c.Retry != nil {
 		return 1 + c.Retry.Attempts
 	}
-	return cmp.Or(c.Tries, maxTries)
+	return cmp.Or(c.MaxTries, maxTries)
 }
 
 func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (again bool, err error)) error {
@@ -132,7 +132,7 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			}
 			return nil
 		}
-		if !again || errors.Is(err, connlimit.ErrNoRoom) {
+		if !again || errors.Is(err, connlimit.ErrBudgetExhausted) {
 			break
 		}
 		if tried = append(tried, e); unreached(err) {

@@ -22,9 +22,9 @@ type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
 
-// CauseOf says why an attempt has failed, in one of a few sentences. detail continues that sentence, and may be empty.
-// It never quotes a response, because the owner of a route may read it, and a name can lead to any server.
-func CauseOf(err error) (cause, detail string) {
+// DescribeFailure says why an attempt has failed, in one of a few sentences. detail continues that sentence, and may be
+// empty. It never quotes a response, because the owner of a route may read it, and a name can lead to any server.
+func DescribeFailure(err error) (cause, detail string) {
 	if unreached(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)
 	}
@@ -48,7 +48,7 @@ func CauseOf(err error) (cause, detail string) {
 		return "the port of the backend is closed", detail
 	case unreached(err):
 		return "the backend cannot be reached", detail
-	case TimedOut(err):
+	case IsTimeout(err):
 		return "the backend did not answer in time", ""
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET),
 		errors.Is(err, syscall.EPIPE):

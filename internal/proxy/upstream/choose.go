@@ -7,27 +7,27 @@ import (
 	"time"
 )
 
-// Choice says which backend a request prefers. The zero value takes any.
-type Choice struct {
-	ID     string // of the Endpoint that has the client's session
-	Hashed bool   // requests with the same Key go to the same backend
-	Key    string
-	Tries  int // how many backends are tried at most; 0: three, as in ingress-nginx
+// Preference says which backend a request prefers. The zero value takes any.
+type Preference struct {
+	EndpointID string // of the Endpoint that has the client's session
+	Hashed     bool   // requests with the same Key go to the same backend
+	HashKey    string
+	MaxTries   int // how many backends are tried at most; 0: three, as in ingress-nginx
 
 	loggedIn *Endpoint // see login.go; usually nil
 }
 
 // choose takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil
 // when all have been tried.
-func (c *Choice) choose(all, tried []*Endpoint) *Endpoint {
+func (c *Preference) choose(all, tried []*Endpoint) *Endpoint {
 	if e := c.loggedIn; e != nil && slices.Contains(all, e) && !slices.Contains(tried, e) {
 		return e
 	}
-	if e := named(all, c.ID); e != nil && !slices.Contains(tried, e) {
+	if e := named(all, c.EndpointID); e != nil && !slices.Contains(tried, e) {
 		return e
 	}
 	if c.Hashed {
-		return hashed(all, tried, c.Key)
+		return hashed(all, tried, c.HashKey)
 	}
 	return pick(all, tried, time.Now)
 }

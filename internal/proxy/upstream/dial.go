@@ -23,20 +23,20 @@ const maxIdleTime = 55 * time.Second
 
 // Dialer connects to backends. The times count where a route has none of its own.
 type Dialer struct {
-	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
-	Life     context.Context // of all dials
-	Connect  time.Duration
-	Silence  time.Duration     // in which a backend sends or takes nothing
-	Ack      time.Duration     // see wire.Backend.AckTimeout; 0: its default
-	Names    *Names            // finds the backends behind names
-	Standard bool              // HTTP/1.1 is spoken by net/http
-	Budget   *connlimit.Budget // counts the connections; may be nil
-	// Lookup asks DNS for the names outside of the cluster; see LookupAt.
+	Dial           func(ctx context.Context, network, address string) (net.Conn, error)
+	BaseContext    context.Context // of all dials
+	ConnectTimeout time.Duration
+	IOTimeout      time.Duration     // in which a backend sends or takes nothing
+	AckTimeout     time.Duration     // see wire.BackendConn.AckTimeout; 0: its default
+	Resolver       *Resolver         // finds the backends behind names
+	UseNetHTTP     bool              // HTTP/1.1 is spoken by net/http
+	Budget         *connlimit.Budget // counts the connections; may be nil
+	// Lookup asks DNS for the names outside of the cluster; see NewLookupFunc.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
-	// Ejected is called after each failed probe, with the Route of the Call that has caused the first. It may be nil.
-	Ejected func(route *model.ObjectRef, p *Pool, backend netip.AddrPort, err error)
+	// OnEject is called after each failed probe, with the Route of the Call that has caused the first. It may be nil.
+	OnEject func(route *model.ObjectRef, p *Pool, backend netip.AddrPort, err error)
 
-	Sockets Sockets
+	Conns BackendConns
 
 	cache  lookupCache
 	logins logins
@@ -50,11 +50,11 @@ type destination struct {
 
 // transport returns the engine for one backend.
 func (d *Dialer) transport(to destination, u model.Upstream) message.Transport {
-	if !u.Protocol.HTTP2() {
+	if !u.Protocol.UsesHTTP2() {
 		return d.client(to, u, tlsConfig(u, "http/1.1"))
 	}
 	older := u
-	if older.Protocol = model.HTTP; u.Protocol.TLS() {
+	if older.Protocol = model.HTTP; u.Protocol.UsesTLS() {
 		older.Protocol = model.HTTPS
 	}
 	return upgrading{d.client(to, u, tlsConfig(u, "h2")), d.transport(to, older)}
@@ -76,11 +76,11 @@ func (t upgrading) CloseIdle() {
 }
 
 func (d *Dialer) client(to destination, u model.Upstream, secure *tls.Config) (t message.Transport) {
-	dial := func(ctx context.Context) (net.Conn, *wire.Backend, error) { return d.dial(ctx, t, to, u, secure) }
+	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) { return d.dial(ctx, t, to, u, secure) }
 	read, write := d.silence(u)
 	// A kept connection must not end by its silence, which could happen just when the next request is sent.
 	idle := min(maxIdleTime, min(read, write)*11/12)
-	if d.Standard || u.Protocol.HTTP2() {
+	if d.UseNetHTTP || u.Protocol.UsesHTTP2() {
 		return nethttp.NewClient(dial, u.Protocol, read, idle)
 	}
 	return http1.NewClient(dial, idle)
@@ -88,19 +88,19 @@ func (d *Dialer) client(to destination, u model.Upstream, secure *tls.Config) (t
 
 // silence returns how long a backend may send or take nothing.
 func (d *Dialer) silence(u model.Upstream) (read, write time.Duration) {
-	return cmp.Or(u.Read, d.Silence), cmp.Or(u.Send, d.Silence)
+	return cmp.Or(u.ReadTimeout, d.IOTimeout), cmp.Or(u.SendTimeout, d.IOTimeout)
 }
 
 // dial connects to a backend that may not be silent for long. secure is nil without TLS.
 func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destination, u model.Upstream,
-	secure *tls.Config) (net.Conn, *wire.Backend, error) {
+	secure *tls.Config) (net.Conn, *wire.BackendConn, error) {
 	c, err := d.connect(ctx, owner, to, u)
 	if err != nil {
 		return nil, nil, err
 	}
 	read, write := d.silence(u)
-	socket, err := wire.NewBackend(c, read, write)
-	socket.AckTimeout = cmp.Or(d.Ack, socket.AckTimeout)
+	socket, err := wire.NewBackendConn(c, read, write)
+	socket.AckTimeout = cmp.Or(d.AckTimeout, socket.AckTimeout)
 	top := net.Conn(socket)
 	if err == nil && secure != nil {
 		top, err = d.handshake(ctx, socket, u, secure)
@@ -114,22 +114,24 @@ func (d *Dialer) dial(ctx context.Context, owner message.Transport, to destinati
 }
 
 // dialStream connects to a backend that gets a whole connection of a client.
-func (d *Dialer) dialStream(ctx context.Context, to destination, u model.Upstream, how Stream) (net.Conn, error) {
+func (d *Dialer) dialStream(
+	ctx context.Context, to destination, u model.Upstream, how StreamOptions,
+) (net.Conn, error) {
 	c, err := d.connect(ctx, nil, to, u)
 	if err != nil {
 		return nil, err
 	}
 	top := c
-	if how.Silence > 0 {
-		top, err = wire.NewBackend(c, how.Silence, how.Silence)
+	if how.IdleTimeout > 0 {
+		top, err = wire.NewBackendConn(c, how.IdleTimeout, how.IdleTimeout)
 	}
-	if err == nil && how.Postgres && (!how.Plain || u.Protocol.TLS()) {
+	if err == nil && how.Postgres && (!how.TLSTerminated || u.Protocol.UsesTLS()) {
 		if err := d.askPostgres(ctx, top, u); err != nil { // no DialError: any client can cause it at a healthy backend
 			c.Close()
 			return nil, fmt.Errorf("%w: %w", errNoPostgres, err)
 		}
 	}
-	if err == nil && how.Plain && u.Protocol.TLS() {
+	if err == nil && how.TLSTerminated && u.Protocol.UsesTLS() {
 		top, err = d.handshake(ctx, top, u, tlsConfig(u))
 	}
 	if err != nil {
@@ -140,7 +142,7 @@ func (d *Dialer) dialStream(ctx context.Context, to destination, u model.Upstrea
 }
 
 func (d *Dialer) handshake(ctx context.Context, c net.Conn, u model.Upstream, secure *tls.Config) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
 	client := tls.Client(c, secure)
 	if err := client.HandshakeContext(ctx); err != nil {
@@ -151,17 +153,17 @@ func (d *Dialer) handshake(ctx context.Context, c net.Conn, u model.Upstream, se
 
 // askPostgres has the same time as a handshake.
 func (d *Dialer) askPostgres(ctx context.Context, c net.Conn, u model.Upstream) error {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	return postgres.Ask(c)
+	return postgres.SendSSLRequest(c)
 }
 
-func (d *Dialer) connect(ctx context.Context, owner connlimit.Idler, to destination,
+func (d *Dialer) connect(ctx context.Context, owner connlimit.IdleCloser, to destination,
 	u model.Upstream) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.Connect, d.Connect))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(u.ConnectTimeout, d.ConnectTimeout))
 	defer cancel()
-	defer context.AfterFunc(d.Life, cancel)()
+	defer context.AfterFunc(d.BaseContext, cancel)()
 	c, err := d.Budget.Dial(owner, func() (net.Conn, error) {
 		return d.DialBackend(ctx, to.service, model.BackendKey{Backend: to.addr, Protocol: model.TCP})
 	})

@@ -18,7 +18,7 @@ import (
 
 // external is the name behind a pool, with the circumstances in which it was last followed. It is immutable.
 type external struct {
-	route.External
+	route.ExternalAddr
 	plan  weak.Pointer[route.Plan] // an idle pool must not keep an old snapshot
 	until time.Time
 }
@@ -30,13 +30,13 @@ func (p *Pool) followName() error {
 		if last == nil {
 			return nil
 		}
-		names := p.dialer.Names
+		names := p.dialer.Resolver
 		plan := names.Plan()
 		if last.plan.Value() == plan && time.Now().Before(last.until) {
 			return nil
 		}
-		keys, err := names.resolve(p.dialer.Life, target{last.External, p.server}, model.TCP)
-		next := &external{External: last.External}
+		keys, err := names.resolve(p.dialer.BaseContext, target{last.ExternalAddr, p.server}, model.TCP)
+		next := &external{ExternalAddr: last.ExternalAddr}
 		if err == nil {
 			next.plan, next.until = weak.Make(plan), time.Now().Add(time.Second)
 		}
@@ -55,7 +55,7 @@ func (p *Pool) followName() error {
 func (p *Pool) setExternal(e *external, keys []backendKey) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if now := p.external.Load(); now == nil || now.External != e.External {
+	if now := p.external.Load(); now == nil || now.ExternalAddr != e.ExternalAddr {
 		return false
 	}
 	p.setEndpoints(keys)
@@ -135,9 +135,9 @@ func makeRoom[K comparable, V any](m *map[K]*V) (dropped *V) {
 	return nil
 }
 
-// LookupAt returns a Dialer.Lookup that asks some servers in turn, until one knows whether the name exists. Without
-// servers, it asks those of resolv.conf.
-func LookupAt(servers []netip.AddrPort) func(context.Context, string) ([]netip.Addr, error) {
+// NewLookupFunc returns a Dialer.Lookup that asks some servers in turn, until one knows whether the name exists.
+// Without servers, it asks those of resolv.conf.
+func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]netip.Addr, error) {
 	return func(ctx context.Context, host string) (addrs []netip.Addr, err error) {
 		if len(servers) == 0 {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
@@ -164,7 +164,7 @@ func answered(err error) bool {
 
 // renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.
 func (d *Dialer) renew(host string, l *lookup) {
-	ctx, cancel := context.WithTimeout(d.Life, lookupTimeout)
+	ctx, cancel := context.WithTimeout(d.BaseContext, lookupTimeout)
 	defer cancel()
 	addrs, err := d.Lookup(ctx, host)
 	d.cache.mu.Lock()

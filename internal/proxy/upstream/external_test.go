@@ -30,7 +30,7 @@ type outside struct {
 }
 
 func startOutside(t *testing.T) *outside {
-	ns, o := netnstest.Namespace(t, "proxy"), &outside{}
+	ns, o := netnstest.NewNamespace(t, "proxy"), &outside{}
 	for _, a := range []string{"192.0.2.1/32", "192.0.2.2/32", "169.254.0.9/32"} {
 		netnstest.Run(t, ns, "ip", "addr", "add", a, "dev", "lo")
 	}
@@ -44,8 +44,8 @@ func startOutside(t *testing.T) *outside {
 	})}
 	go server.Serve(l)
 	t.Cleanup(func() { server.Close() })
-	plan := route.New(model.Empty())
-	d := &Dialer{Dial: ns.DialContext, Life: t.Context(), Connect: time.Minute, Silence: time.Minute,
+	plan := route.New(model.EmptySnapshot())
+	d := &Dialer{Dial: ns.DialContext, BaseContext: t.Context(), ConnectTimeout: time.Minute, IOTimeout: time.Minute,
 		Lookup: func(context.Context, string) ([]netip.Addr, error) {
 			o.queries.Add(1)
 			if a, err := netip.ParseAddr(o.answer); err == nil {
@@ -53,9 +53,9 @@ func startOutside(t *testing.T) *outside {
 			}
 			return nil, &net.DNSError{IsNotFound: o.answer == "gone"}
 		}}
-	d.Names = &Names{Dialer: d, Plan: func() *route.Plan { return plan }}
+	d.Resolver = &Resolver{Dialer: d, Plan: func() *route.Plan { return plan }}
 	o.pool = newPool(d, model.Upstream{})
-	o.pool.update(&route.Pool{Name: table.PoolName{}, External: route.External{Host: "nas.example", Port: 8080}})
+	o.pool.update(&route.Pool{Name: table.PoolName{}, External: route.ExternalAddr{Host: "nas.example", Port: 8080}})
 	t.Cleanup(func() { o.pool.update(nil) })
 	return o
 }
@@ -66,7 +66,7 @@ func (o *outside) resolveTo(answer string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	o.answer, c.entry("nas.example.").at = answer, time.Time{}
-	o.pool.external.Store(&external{External: o.pool.external.Load().External})
+	o.pool.external.Store(&external{ExternalAddr: o.pool.external.Load().ExternalAddr})
 }
 
 func (o *outside) get(t *testing.T) (at string, err error) {
@@ -103,7 +103,7 @@ func TestAnswersOfDNSAreKept(t *testing.T) {
 	l := o.pool.dialer.cache.entry("nas.example.")
 	o.get(t)
 	l.at = time.Now().Add(time.Hour) // however slow the test is
-	o.pool.external.Store(&external{External: o.pool.external.Load().External})
+	o.pool.external.Store(&external{ExternalAddr: o.pool.external.Load().ExternalAddr})
 	if o.get(t); o.queries.Load() != 1 || o.served.Load() != 2 {
 		t.Errorf("%d queries for %d requests", o.queries.Load(), o.served.Load())
 	}
@@ -141,7 +141,7 @@ func TestTheGivenDNSServersAreAskedInTurn(t *testing.T) {
 		return netip.MustParseAddrPort(c.LocalAddr().String())
 	}
 	for first, want := range map[int]int{dns.RcodeServerFailure: 1, dns.RcodeNameError: 0} {
-		got, err := LookupAt([]netip.AddrPort{serve(first), serve(dns.RcodeSuccess)})(t.Context(), "nas.test.")
+		got, err := NewLookupFunc([]netip.AddrPort{serve(first), serve(dns.RcodeSuccess)})(t.Context(), "nas.test.")
 		if len(got) != want {
 			t.Errorf("after %s: got %v, %v", dns.RcodeToString[first], got, err)
 		}

@@ -14,8 +14,8 @@ import (
 // With NTLM and Negotiate, a backend logs in a connection and not a request (RFC 4559, section 6). So such credentials
 // never travel over a shared connection. Their client gets a private copy of the Endpoint, with its own connections.
 
-// Client says whom a request is for. With the zero value, a connection that has logged in is not used again.
-type Client struct {
+// Downstream says whom a request is for. With the zero value, a connection that has logged in is not used again.
+type Downstream struct {
 	Request *message.Request // as the client has sent it
 	Addr    netip.Addr       // behind a trusted proxy, the one that this names
 }
@@ -44,7 +44,7 @@ type loginKey struct {
 	forwardedFor [sha256.Size]byte
 }
 
-func (c Client) key(p *Pool) loginKey {
+func (c Downstream) key(p *Pool) loginKey {
 	return loginKey{p, c.Addr, sha256.Sum256([]byte(c.Request.Header.Join("X-Forwarded-For")))}
 }
 
@@ -63,8 +63,8 @@ type logins struct {
 }
 
 // endpointOf returns the shared endpoint at which a client has logged in; nil if there is none.
-func (all *logins) endpointOf(c Client, p *Pool) *Endpoint {
-	if c.Request == nil || !c.Request.Conn.Awaited() {
+func (all *logins) endpointOf(c Downstream, p *Pool) *Endpoint {
+	if c.Request == nil || !c.Request.Conn.HasOnClose() {
 		return nil
 	}
 	key := c.key(p)
@@ -79,10 +79,10 @@ func (all *logins) endpointOf(c Client, p *Pool) *Endpoint {
 }
 
 // begin returns the client's private copy of an endpoint, and counts a request there.
-func (all *logins) begin(c Client, p *Pool, shared *Endpoint) *Endpoint {
+func (all *logins) begin(c Downstream, p *Pool, shared *Endpoint) *Endpoint {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if c.Request == nil || !c.Request.Conn.AtEnd(all.forget) {
+	if c.Request == nil || !c.Request.Conn.OnClose(all.forget) {
 		once := p.newEndpoint(shared.backendKey)
 		once.begin()
 		once.retire()
@@ -119,11 +119,11 @@ func (all *logins) forget(conn *message.Conn) {
 func (c *Call) send(ctx context.Context, p *Pool, e *Endpoint, req *message.Request, res *message.Response) error {
 	transport := e.transport
 	if e == c.loggedIn || bindsConnection(req.Header) {
-		c.private = p.dialer.logins.begin(c.Client, p, e)
+		c.private = p.dialer.logins.begin(c.Downstream, p, e)
 		transport = c.private.transport
 	}
 	err := transport.RoundTrip(ctx, req, res)
-	if err != nil && (ctx.Err() != nil || TimedOut(err)) {
+	if err != nil && (ctx.Err() != nil || IsTimeout(err)) {
 		p.suspect(e, c.Route)
 	}
 	return err

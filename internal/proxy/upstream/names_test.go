@@ -17,7 +17,7 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 		"auth.default.svc.cluster.local": true, "auth.default.svc.example": false, "auth.default.k8s.example": false,
 		"auth.default.svc.cluster.local.k8s.example": false,
 	} {
-		if name, _, ok := route.ServiceName(host, domain); ok != want || ok && name.String() != "default/auth" {
+		if name, _, ok := route.ParseServiceHost(host, domain); ok != want || ok && name.String() != "default/auth" {
 			t.Fatalf("%s: Service %s, %t", host, name, ok)
 		}
 	}
@@ -25,10 +25,12 @@ func TestServicesHaveTheDomainOfTheCluster(t *testing.T) {
 
 // The proxy is in an empty network namespace, so nothing is reached even if the guard is broken.
 func TestNamesOfTheMachineItselfAreNotAsked(t *testing.T) {
-	names := Names{Dialer: &Dialer{Dial: netnstest.Namespace(t, "proxy").DialContext,
-		Life: t.Context(), Connect: time.Minute,
-		Silence: time.Minute, Lookup: LookupAt(nil)}, Plan: func() *route.Plan { return route.New(model.Empty()) }}
-	names.Dialer.Names = &names
+	names := Resolver{Dialer: &Dialer{Dial: netnstest.NewNamespace(t, "proxy").DialContext,
+		BaseContext: t.Context(), ConnectTimeout: time.Minute,
+		IOTimeout: time.Minute, Lookup: NewLookupFunc(nil)}, Plan: func() *route.Plan {
+		return route.New(model.EmptySnapshot())
+	}}
+	names.Dialer.Resolver = &names
 	for _, addr := range []string{"127.0.0.1:80", "localhost:80", "169.254.1.1:80", "[::1]:80", "0.0.0.0:80"} {
 		_, err := names.Post(t.Context(), "http://"+addr, "a/b", nil, 1)
 		if !errors.Is(err, errNoAddress) {

@@ -32,7 +32,7 @@ func (all Pools) Get(name table.PoolName) *Pool {
 // because requests are on their way through them. Call closeGone when requests see the result.
 func (all Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 	var gone []*Pool
-	next.Changes(old, func(name table.PoolName, planned *route.Pool) {
+	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
 		have := all.Get(name)
 		switch {
 		case planned == nil:
@@ -80,8 +80,8 @@ func newPool(d *Dialer, u model.Upstream) *Pool {
 	return p
 }
 
-// Title names the pool in a sentence.
-func (p *Pool) Title() string {
+// DisplayName names the pool in a sentence.
+func (p *Pool) DisplayName() string {
 	if p.service.Name == "" {
 		return "the server of a snippet"
 	}
@@ -100,8 +100,8 @@ func (p *Pool) Ready() bool {
 	return last != nil && last.Ready()
 }
 
-// Has reports whether one of the backends has this Endpoint.ID.
-func (p *Pool) Has(id string) bool { return p != nil && named(*p.endpoints.Load(), id) != nil }
+// HasEndpoint reports whether one of the backends has this Endpoint.ID.
+func (p *Pool) HasEndpoint(id string) bool { return p != nil && named(*p.endpoints.Load(), id) != nil }
 
 // update takes over what is planned; nil is the pool's end. A backend that is gone gets nothing new: its requests
 // under way go on, and its connections are closed with the last one. Those of logins end when they have been idle.
@@ -115,14 +115,14 @@ func (p *Pool) update(planned *route.Pool) {
 		p.last.Store(p.planned)
 	}
 	p.planned = planned
-	if planned != nil && planned.External != (route.External{}) {
-		p.external.Store(&external{External: planned.External}) // the next request replaces the endpoints
+	if planned != nil && planned.External != (route.ExternalAddr{}) {
+		p.external.Store(&external{ExternalAddr: planned.External}) // the next request replaces the endpoints
 		return
 	}
 	var keys []backendKey
 	if planned != nil {
 		for _, b := range planned.Backends {
-			keys = append(keys, backendKey{Addr: b.Addr, target: b.Target})
+			keys = append(keys, backendKey{Addr: b.Addr, target: b.Pod})
 		}
 	}
 	p.setEndpoints(keys)

@@ -31,7 +31,7 @@ func (p *Pool) suspect(e *Endpoint, route *model.ObjectRef) {
 	}
 	go func() { // ends with the Dialer's Life at the latest
 		defer e.probing.Store(false)
-		for pause := probeDelay; wake.Sleep(p.dialer.Life, pause) == nil && e.inDoubt(); pause = avoidFor {
+		for pause := probeDelay; wake.Sleep(p.dialer.BaseContext, pause) == nil && e.inDoubt(); pause = avoidFor {
 			p.probe(e, route)
 		}
 	}()
@@ -41,16 +41,16 @@ func (e *Endpoint) inDoubt() bool { return e.health.Load() != healthy && e.inFli
 
 func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
 	d := p.dialer
-	conn, err := d.connect(d.Life, nil, destination{addr: e.Addr}, p.Upstream)
+	conn, err := d.connect(d.BaseContext, nil, destination{addr: e.Addr}, p.Upstream)
 	switch {
 	case err == nil:
 		conn.Close()
 		e.health.Store(healthy)
-	case d.Life.Err() == nil && !errors.Is(err, connlimit.ErrNoRoom) && e.inDoubt():
+	case d.BaseContext.Err() == nil && !errors.Is(err, connlimit.ErrBudgetExhausted) && e.inDoubt():
 		e.health.Store(ejected)
 		e.transport.CloseIdle() // after its return, these would still wait for their next retransmission
-		if d.Ejected != nil {
-			d.Ejected(route, p, e.Addr, err)
+		if d.OnEject != nil {
+			d.OnEject(route, p, e.Addr, err)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func (p *Pool) probe(e *Endpoint, route *model.ObjectRef) {
 func (e *Endpoint) isEjected() bool { return e.health.Load() == ejected }
 
 // chooseReachable is choose, but takes an ejected endpoint only if there is no other.
-func (c *Choice) chooseReachable(all, tried []*Endpoint) *Endpoint {
+func (c *Preference) chooseReachable(all, tried []*Endpoint) *Endpoint {
 	e := c.choose(all, tried)
 	if e != nil && e.isEjected() {
 		if other := c.choose(slices.DeleteFunc(slices.Clone(all), (*Endpoint).isEjected), tried); other != nil {

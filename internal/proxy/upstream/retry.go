@@ -13,12 +13,12 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Limits are the timeouts and retries that a route asks for. The timeouts last until the response has ended, but do not
-// end a WebSocket.
-type Limits struct {
-	Deadline       time.Time     // of all attempts; zero: none
-	AttemptTimeout time.Duration // 0: none
-	Retry          *model.Retry  // takes the place of Choice.Tries; may be nil
+// RetryPolicy are the timeouts and retries that a route asks for. The timeouts last until the response has ended, but
+// do not end a WebSocket.
+type RetryPolicy struct {
+	Deadline       time.Time          // of all attempts; zero: none
+	AttemptTimeout time.Duration      // 0: none
+	Retry          *model.RetryPolicy // takes the place of Choice.MaxTries; may be nil
 }
 
 var errStatus = errors.New("the status of the response asks for another attempt")
@@ -26,7 +26,7 @@ var errStatus = errors.New("the status of the response asks for another attempt"
 // roundTripWithin is RoundTrip with Limits. A status that Retry names repeats a request of any method, if its body is
 // in memory. The response to the last attempt stays as it is.
 func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
-	if c.Retry != nil && c.Retry.Nginx {
+	if c.Retry != nil && c.Retry.NginxSemantics {
 		return c.roundTripAsNginx(ctx, p, req, res)
 	}
 	attempts := 0
@@ -40,9 +40,9 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 		err = c.send(c.limit(ctx), p, e, req, res)
 		switch {
 		case err != nil && c.timer.expired():
-			return c.Retry != nil && (unreached(err) || req.Repeatable()), context.DeadlineExceeded
+			return c.Retry != nil && (unreached(err) || req.IsReplayable()), context.DeadlineExceeded
 		case err != nil:
-			return ctx.Err() == nil && (unreached(err) || req.Repeatable()), err
+			return ctx.Err() == nil && (unreached(err) || req.IsReplayable()), err
 		case res.Tunnel != nil && c.timer != nil:
 			c.timer.Stop()
 		case attempts < c.tries() && c.Retry != nil && req.Body.Stream == nil && slices.Contains(c.Retry.Codes, res.Status):
@@ -58,16 +58,16 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 // attempts, a backend gets the request again.
 func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
 	r, began, attempts := c.Retry, time.Now(), 0
-	repeatable := req.Body.Whole() &&
+	repeatable := req.Body.IsBuffered() &&
 		(r.AnyMethod || req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK")
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
 		err = c.send(ctx, p, e, req, res)
 		switch {
-		case attempts == c.tries() || ctx.Err() != nil || r.Within > 0 && time.Since(began) >= r.Within:
+		case attempts == c.tries() || ctx.Err() != nil || r.Timeout > 0 && time.Since(began) >= r.Timeout:
 			return false, err
 		case err != nil:
-			timeout := TimedOut(err)
+			timeout := IsTimeout(err)
 			return (timeout && !r.NoTimeouts || !timeout && !r.NoErrors) && (repeatable || unreached(err)), err
 		case repeatable && slices.Contains(r.Codes, res.Status):
 			res.Body.Close()
@@ -78,10 +78,10 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 	})
 }
 
-func (l *Limits) overdue() bool { return !l.Deadline.IsZero() && !time.Now().Before(l.Deadline) }
+func (l *RetryPolicy) overdue() bool { return !l.Deadline.IsZero() && !time.Now().Before(l.Deadline) }
 
 // backOff waits between two attempts, but not beyond the deadline.
-func (l *Limits) backOff(ctx context.Context) {
+func (l *RetryPolicy) backOff(ctx context.Context) {
 	wait := l.Retry.Backoff
 	if !l.Deadline.IsZero() {
 		wait = min(wait, time.Until(l.Deadline))
@@ -126,8 +126,8 @@ func (t *attemptTimer) end() {
 	t.cancel()
 }
 
-// TimedOut reports whether an attempt has failed because a time limit has passed.
-func TimedOut(err error) bool {
+// IsTimeout reports whether an attempt has failed because a time limit has passed.
+func IsTimeout(err error) bool {
 	failure, ok := errors.AsType[net.Error](err)
 	return ok && failure.Timeout()
 }

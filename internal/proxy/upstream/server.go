@@ -11,10 +11,10 @@ type Server struct {
 	URL string // without a path, such as "https://example.com"
 	// Namespace and Class are those of the Ingress that names it. Without a namespace, no name leads to this proxy.
 	Namespace, Class string
-	Requested        bool // its host is the one that a client has asked this proxy for
-	// Verify demands a valid certificate of servers outside of the cluster. Those inside rarely have one that anybody
+	IsRequestHost    bool // its host is the one that a client has asked this proxy for
+	// VerifyTLS demands a valid certificate of servers outside of the cluster. Those inside rarely have one that anybody
 	// else trusts.
-	Verify bool
+	VerifyTLS bool
 }
 
 // serverPools has the pools of Servers. They are not planned, because a URL can have the host of a request.
@@ -23,15 +23,15 @@ type serverPools struct {
 	all map[Server]*Pool
 }
 
-// Pool returns the pool of a server.
-func (n *Names) Pool(s Server) (*Pool, error) {
+// ServerPool returns the pool of a server.
+func (n *Resolver) ServerPool(s Server) (*Pool, error) {
 	pools := &n.servers
 	pools.mu.Lock()
 	defer pools.mu.Unlock()
 	if p := pools.all[s]; p != nil {
 		return p, nil
 	}
-	name, upstream, err := route.ParseServer(s.URL)
+	name, upstream, err := route.ParseServerURL(s.URL)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (n *Names) Pool(s Server) (*Pool, error) {
 }
 
 // Close ends the connections to all servers.
-func (n *Names) Close() {
+func (n *Resolver) Close() {
 	n.servers.mu.Lock()
 	defer n.servers.mu.Unlock()
 	for _, p := range n.servers.all {

@@ -11,8 +11,8 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// Sockets has the proxy's TCP connections to backends, and is their drainer.Table. The zero value is ready.
-type Sockets struct {
+// BackendConns has the proxy's TCP connections to backends, and is their drainer.ConnTable. The zero value is ready.
+type BackendConns struct {
 	mu        sync.Mutex
 	lastID    uint32
 	byService map[model.ServiceName]map[uint32]socket
@@ -27,12 +27,12 @@ type socket struct {
 func (d *Dialer) DialBackend(ctx context.Context, service model.ServiceName, to model.BackendKey) (net.Conn, error) {
 	c, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
 	if s, ok := c.(connlimit.Socket); err == nil && ok {
-		return connlimit.OnClose(s, d.Sockets.add(service, socket{c, to.Backend})), nil
+		return connlimit.WithCloseHook(s, d.Conns.add(service, socket{c, to.Backend})), nil
 	}
 	return c, err
 }
 
-func (all *Sockets) add(service model.ServiceName, s socket) (remove func()) {
+func (all *BackendConns) add(service model.ServiceName, s socket) (remove func()) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.byService == nil {
@@ -47,7 +47,7 @@ func (all *Sockets) add(service model.ServiceName, s socket) (remove func()) {
 	return func() { all.remove(service, id) }
 }
 
-func (all *Sockets) remove(service model.ServiceName, id uint32) (socket, bool) {
+func (all *BackendConns) remove(service model.ServiceName, id uint32) (socket, bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	s, ok := all.byService[service][id]
@@ -59,7 +59,7 @@ func (all *Sockets) remove(service model.ServiceName, id uint32) (socket, bool) 
 }
 
 // List calls yield for each connection to a backend of the Services. Those to a ClusterIP are left to conntrack.
-func (all *Sockets) List(services map[model.ServiceName]*model.Service, _ *model.Node,
+func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *model.Node,
 	yield func(model.Connection)) error {
 	var found []model.Connection
 	all.mu.Lock()
@@ -78,8 +78,9 @@ func (all *Sockets) List(services map[model.ServiceName]*model.Service, _ *model
 	return nil
 }
 
-// End resets connections, and passes those that were still open to done. Their requests and tunnels then fail.
-func (all *Sockets) End(connections []model.Connection, done func([]model.Connection, error)) error {
+// CloseConnections resets connections, and passes those that were still open to done. Their requests and tunnels then
+// fail.
+func (all *BackendConns) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
 	var ended []model.Connection
 	for _, c := range connections {
 		s, open := all.remove(c.Service, c.ID)

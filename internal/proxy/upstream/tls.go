@@ -14,8 +14,8 @@ import (
 	"minato/internal/proxy/trust"
 )
 
-// CertPool returns the pool of CAs that are given as DER. One that cannot be parsed vouches for nobody.
-func CertPool(cas [][]byte) *x509.CertPool {
+// NewCertPool returns the pool of CAs that are given as DER. One that cannot be parsed vouches for nobody.
+func NewCertPool(cas [][]byte) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, der := range cas {
 		if ca, err := x509.ParseCertificate(der); err == nil {
@@ -28,15 +28,15 @@ func CertPool(cas [][]byte) *x509.CertPool {
 // tlsConfig returns the configuration for backends; nil if they do not speak TLS. Unless asked, it verifies nothing, as
 // in ingress-nginx: the certificate is rarely made for the address of a pod.
 func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
-	if !u.Protocol.TLS() {
+	if !u.Protocol.UsesTLS() {
 		return nil
 	}
 	config := &tls.Config{ServerName: u.ServerName, InsecureSkipVerify: true, NextProtos: protocols}
 	if b, ok := u.TLS.Get(); ok {
-		u.Client = b.Client
+		u.ClientCertificate = b.ClientCertificate
 		applyAnnotations(config, b)
 	}
-	if c := u.Client; c != nil {
+	if c := u.ClientCertificate; c != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal()}, nil
 		}
@@ -46,7 +46,7 @@ func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 			if len(u.Trust.CAs) == 0 {
 				return nil // those of the system
 			}
-			return CertPool(u.Trust.CAs)
+			return NewCertPool(u.Trust.CAs)
 		})
 		config.VerifyConnection = func(s tls.ConnectionState) error { return verify(s.PeerCertificates, roots(), u) }
 	}
@@ -57,12 +57,12 @@ func tlsConfig(u model.Upstream, protocols ...string) *tls.Config {
 func applyAnnotations(config *tls.Config, b model.BackendTLS) {
 	config.MinVersion, config.MaxVersion = b.Versions.Range()
 	config.CipherSuites = b.Suites.IDs()
-	if b.SendName {
-		config.ServerName = b.Name
+	if b.SendSNI {
+		config.ServerName = b.ServerName
 	}
 	if b.Verify {
 		config.VerifyConnection = func(s tls.ConnectionState) error {
-			return trust.Backend(s.PeerCertificates, b, time.Now())
+			return trust.VerifyBackend(s.PeerCertificates, b, time.Now())
 		}
 	}
 }
@@ -78,7 +78,7 @@ func verify(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) e
 		return fmt.Errorf("the certificate is not the one that BackendTLSPolicy %s pins", u.Trust.Policy)
 	case listed && len(leaf.DNSNames)+len(leaf.IPAddresses)+len(leaf.URIs) == 0:
 		return fmt.Errorf(`the certificate has only a common name; give BackendTLSPolicy %s the option %s: "true"`,
-			u.Trust.Policy, model.PinOption)
+			u.Trust.Policy, model.PinCertificateOption)
 	}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)

@@ -26,18 +26,18 @@ type Trace struct {
 
 // Attempt is a request to one backend. Its durations count from Start, and are Never for steps that it did not reach.
 type Attempt struct {
-	Addr   netip.AddrPort
-	Status int   // of the response, or 502 or 504 if there is none; 0: the client went away
-	Length int64 // of the body of the response; may be message.Unknown
-	Start  time.Time
+	Addr      netip.AddrPort
+	Status    int   // of the response, or 502 or 504 if there is none; 0: the client went away
+	Length    int64 // of the body of the response; may be message.UnknownLength
+	StartTime time.Time
 
-	Connect time.Duration // 0 on a connection that was kept
-	Header  time.Duration
-	Ended   time.Duration // by an error, or by the next attempt
+	ConnectDuration time.Duration // 0 on a connection that was kept
+	HeaderDuration  time.Duration
+	TotalDuration   time.Duration // by an error, or by the next attempt
 }
 
-// Never is the duration until a step that has not happened.
-const Never time.Duration = -1
+// NotReached is the duration until a step that has not happened.
+const NotReached time.Duration = -1
 
 type traceKey struct{}
 
@@ -62,22 +62,22 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 	if t == nil {
 		return attempt(e)
 	}
-	a := Attempt{Addr: e.Addr, Start: time.Now(), Header: Never, Ended: Never}
+	a := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
 		t.Attempts = t.first[:0]
-	} else if last := &t.Attempts[n-1]; last.Ended == Never { // an error page replaces its response
-		last.Ended, last.Length = a.Start.Sub(last.Start), 0
+	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached { // an error page replaces its response
+		last.TotalDuration, last.Length = a.StartTime.Sub(last.StartTime), 0
 	}
 	again, err = attempt(e)
 	if at := t.connected.Swap(nil); at != nil {
-		a.Connect = max(0, at.Sub(a.Start))
+		a.ConnectDuration = max(0, at.Sub(a.StartTime))
 	} else if unreached(err) {
-		a.Connect = Never
+		a.ConnectDuration = NotReached
 	}
 	if t.Header = nil; err != nil {
-		a.Status, a.Ended = t.statusOf(err), time.Since(a.Start)
+		a.Status, a.TotalDuration = t.statusOf(err), time.Since(a.StartTime)
 	} else {
-		a.Status, a.Length, a.Header = t.Response.Status, t.Response.Body.Length, time.Since(a.Start)
+		a.Status, a.Length, a.HeaderDuration = t.Response.Status, t.Response.Body.Length, time.Since(a.StartTime)
 		if t.KeepHeader {
 			t.Header = t.Response.Header.Clone()
 		}
@@ -90,7 +90,7 @@ func (t *Trace) statusOf(err error) int {
 	switch {
 	case t.Err() != nil:
 		return 0
-	case TimedOut(err):
+	case IsTimeout(err):
 		return http.StatusGatewayTimeout
 	}
 	return http.StatusBadGateway

@@ -22,7 +22,7 @@ func TestAskSendsTheWholeRequestBeforeTheRead(t *testing.T) {
 	}
 	defer ours.Close()
 	backend, acceptErr := l.Accept()
-	b, err := NewBackend(ours, time.Minute, time.Minute)
+	b, err := NewBackendConn(ours, time.Minute, time.Minute)
 	if err != nil || acceptErr != nil {
 		t.Fatal(err, acceptErr)
 	}
@@ -33,7 +33,7 @@ func TestAskSendsTheWholeRequestBeforeTheRead(t *testing.T) {
 			io.ReadFull(backend, got)
 			fmt.Fprint(backend, bytes.Equal(got, request))
 		}()
-		b.Ask(request)
+		b.WriteOnNextRead(request)
 		answer := make([]byte, 8)
 		if n, err := b.Read(answer); string(answer[:n]) != "true" {
 			t.Errorf("%d bytes: %q, %v", size, answer[:n], err)

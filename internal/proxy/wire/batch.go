@@ -11,26 +11,26 @@ const maxBatch = 64 << 10
 
 var batches = sync.Pool{New: func() any { return new(make([]byte, 0, maxBatch+17<<10)) }} // room for one more record
 
-// Batch is a connection below TLS that sends several records with one system call. crypto/tls writes each record of 16
-// KB by itself, and net/http writes the head and the body of an HTTP/2 response as two records. Each write costs a pass
-// through the kernel's network stack.
-type Batch struct {
+// BatchConn is a connection below TLS that sends several records with one system call. crypto/tls writes each record of
+// 16 KB by itself, and net/http writes the head and the body of an HTTP/2 response as two records. Each write costs a
+// pass through the kernel's network stack.
+type BatchConn struct {
 	net.Conn
 	sending sync.Mutex // keeps the batches in their order
 
 	mu      sync.Mutex
 	pending *[]byte // nil if there is nothing
 	held    bool    // see Collect
-	behind  bool    // see WriteBehind
+	behind  bool    // see EnableAsyncWrites
 	err     error   // of an earlier write
 }
 
-// Collect returns top, the TLS on this connection, such that all records of one Write go out together.
-func (b *Batch) Collect(top net.Conn) net.Conn { return &collected{top, b} }
+// WrapTLS returns top, the TLS on this connection, such that all records of one Write go out together.
+func (b *BatchConn) WrapTLS(top net.Conn) net.Conn { return &collected{top, b} }
 
 type collected struct {
 	net.Conn
-	batch *Batch
+	batch *BatchConn
 }
 
 func (c *collected) Write(p []byte) (int, error) {
@@ -49,21 +49,21 @@ func (c *collected) CloseWrite() error {
 	return c.batch.CloseWrite()
 }
 
-func (b *Batch) hold(held bool) {
+func (b *BatchConn) hold(held bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.held = held
 }
 
-// WriteBehind leaves all further writes to another goroutine. Whatever is written until that one runs goes out with
-// them. An error shows in a later Write.
-func (b *Batch) WriteBehind() {
+// EnableAsyncWrites leaves all further writes to another goroutine. Whatever is written until that one runs goes out
+// with them. An error shows in a later Write.
+func (b *BatchConn) EnableAsyncWrites() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.behind = true
 }
 
-func (b *Batch) Write(p []byte) (int, error) {
+func (b *BatchConn) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	first := b.pending == nil
 	if first {
@@ -84,7 +84,7 @@ func (b *Batch) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (b *Batch) flush() error {
+func (b *BatchConn) flush() error {
 	b.sending.Lock()
 	defer b.sending.Unlock()
 	b.mu.Lock()
@@ -104,20 +104,20 @@ func (b *Batch) flush() error {
 	return err
 }
 
-func (b *Batch) flushBehind() {
+func (b *BatchConn) flushBehind() {
 	if b.flush() != nil {
 		b.Conn.Close() // the writer may be waiting for an answer to these bytes
 	}
 }
 
-func (b *Batch) isBehind() bool {
+func (b *BatchConn) isBehind() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.behind
 }
 
-// SetWriteDeadline has no effect after WriteBehind, because it would hit earlier writes.
-func (b *Batch) SetWriteDeadline(t time.Time) error {
+// SetWriteDeadline has no effect after EnableAsyncWrites, because it would hit earlier writes.
+func (b *BatchConn) SetWriteDeadline(t time.Time) error {
 	if b.isBehind() {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (b *Batch) SetWriteDeadline(t time.Time) error {
 }
 
 // CloseWrite tells the client that no more comes.
-func (b *Batch) CloseWrite() error {
+func (b *BatchConn) CloseWrite() error {
 	if err := b.flush(); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (b *Batch) CloseWrite() error {
 }
 
 // Close lets writes that are behind go out first, and does not wait for that.
-func (b *Batch) Close() error {
+func (b *BatchConn) Close() error {
 	if !b.isBehind() {
 		return b.Conn.Close()
 	}
@@ -141,5 +141,5 @@ func (b *Batch) Close() error {
 		_ = b.flush() // nobody is left to tell
 		b.Conn.Close()
 	}()
-	return b.SetReadDeadline(Past())
+	return b.SetReadDeadline(ExpiredDeadline())
 }

@@ -42,8 +42,8 @@ func (r records) Write(p []byte) (int, error) {
 func TestTheRecordsOfOneWriteGoOutTogether(t *testing.T) {
 	socket := &recorder{gate: make(chan struct{})}
 	close(socket.gate)
-	b := &Batch{Conn: socket}
-	top := b.Collect(records{b})
+	b := &BatchConn{Conn: socket}
+	top := b.WrapTLS(records{b})
 	io.WriteString(top, "abc")
 	io.WriteString(b, "alert")
 	io.WriteString(top, strings.Repeat("x", maxBatch+2))
@@ -55,8 +55,8 @@ func TestTheRecordsOfOneWriteGoOutTogether(t *testing.T) {
 func TestWritesBehindKeepTheirOrderAndPrecedeTheClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		socket := &recorder{gate: make(chan struct{})}
-		b := &Batch{Conn: socket}
-		b.WriteBehind()
+		b := &BatchConn{Conn: socket}
+		b.EnableAsyncWrites()
 		io.WriteString(b, "a")
 		synctest.Wait() // for the client
 		io.WriteString(b, "b")
@@ -74,8 +74,8 @@ func TestAFailedWriteBehindEndsTheConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		socket := &recorder{gate: make(chan struct{}), err: io.ErrClosedPipe}
 		close(socket.gate)
-		b := &Batch{Conn: socket}
-		b.WriteBehind()
+		b := &BatchConn{Conn: socket}
+		b.EnableAsyncWrites()
 		io.WriteString(b, "a")
 		synctest.Wait()
 		if _, err := io.WriteString(b, "b"); err != socket.err || !slices.Equal(socket.events, []string{"a", "close"}) {

@@ -75,7 +75,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		err = c.raw.Read(t.attempt)
 	}
 	if rest := c.ahead; len(rest) > 0 { // Write can wait for room, and names an error
-		if c.ahead = nil; err == nil || Timeout(err) {
+		if c.ahead = nil; err == nil || IsTimeout(err) {
 			_, err = c.Write(rest)
 		}
 		if err == nil {
@@ -106,7 +106,7 @@ func (c *Conn) receive(fd uintptr) (done bool) {
 	return t.errno != unix.EAGAIN
 }
 
-// sendAhead begins a Read by sending, and reports whether something is left; see Backend.Ask.
+// sendAhead begins a Read by sending, and reports whether something is left; see Backend.WriteOnNextRead.
 func (c *Conn) sendAhead(fd uintptr) (left bool) {
 	if n, errno := call(unix.SYS_SENDTO, fd, c.ahead, unix.MSG_NOSIGNAL); errno == 0 {
 		c.ahead = c.ahead[n:]
@@ -179,14 +179,14 @@ func (c *Conn) SetWriteDeadline(t time.Time) error {
 // CloseWrite tells the other side that no more comes.
 func (c *Conn) CloseWrite() error { return CloseWrite(c.Conn) }
 
-// Timeout reports whether an error comes from a deadline.
-func Timeout(err error) bool { return err != nil && errors.Is(err, os.ErrDeadlineExceeded) }
+// IsTimeout reports whether an error comes from a deadline.
+func IsTimeout(err error) bool { return err != nil && errors.Is(err, os.ErrDeadlineExceeded) }
 
-// Past is a deadline that ends a wait at once.
-func Past() time.Time { return time.Unix(1, 0) }
+// ExpiredDeadline is a deadline that ends a wait at once.
+func ExpiredDeadline() time.Time { return time.Unix(1, 0) }
 
-// AddrOf returns the address of a TCP or UDP socket, with IPv4 unmapped; the zero value for any other.
-func AddrOf(a net.Addr) netip.AddrPort {
+// ToAddrPort returns the address of a TCP or UDP socket, with IPv4 unmapped; the zero value for any other.
+func ToAddrPort(a net.Addr) netip.AddrPort {
 	ip, ok := a.(interface{ AddrPort() netip.AddrPort })
 	if !ok {
 		return netip.AddrPort{}

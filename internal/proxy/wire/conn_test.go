@@ -39,9 +39,9 @@ func pair(t *testing.T) (ours, theirs *net.TCPConn) {
 	return ours, theirs
 }
 
-func backendPair(t *testing.T, read, write time.Duration) (*Backend, *net.TCPConn) {
+func backendPair(t *testing.T, read, write time.Duration) (*BackendConn, *net.TCPConn) {
 	ours, theirs := pair(t)
-	b, err := NewBackend(ours, read, write)
+	b, err := NewBackendConn(ours, read, write)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ var large = make([]byte, 4<<20)
 
 func TestAWriteFailsIfTheOtherSideTakesNothing(t *testing.T) {
 	c, _ := backendPair(t, long, short)
-	if n, err := c.Write(large); !Timeout(err) || n == 0 || n == len(large) {
+	if n, err := c.Write(large); !IsTimeout(err) || n == 0 || n == len(large) {
 		t.Errorf("%d bytes, %v", n, err)
 	}
 }
@@ -61,7 +61,7 @@ func TestADeadlineCountsInPlaceOfTheStall(t *testing.T) {
 	c, _ := backendPair(t, long, time.Nanosecond)
 	deadline := time.Now().Add(5 * short)
 	c.SetWriteDeadline(deadline)
-	if _, err := c.Write(large); !Timeout(err) || time.Now().Before(deadline) {
+	if _, err := c.Write(large); !IsTimeout(err) || time.Now().Before(deadline) {
 		t.Errorf("%v, %v before the deadline", err, time.Until(deadline))
 	}
 }
@@ -100,17 +100,17 @@ func TestProgressRenewsTheDeadlineOfAWrite(t *testing.T) {
 func TestAReadFailsAfterSilence(t *testing.T) {
 	b, _ := backendPair(t, short, long)
 	begin := time.Now()
-	if _, err := b.Read(make([]byte, 1)); !Timeout(err) || time.Since(begin) < short {
+	if _, err := b.Read(make([]byte, 1)); !IsTimeout(err) || time.Since(begin) < short {
 		t.Errorf("%v after %v", err, time.Since(begin))
 	}
 }
 
 func TestSilenceCountsFromTheEndOfAPause(t *testing.T) {
 	b, _ := backendPair(t, short, long)
-	b.Pause()
+	b.PauseReadTimeout()
 	begin := time.Now()
-	time.AfterFunc(5*short, b.Resume)
-	if _, err := b.Read(make([]byte, 1)); !Timeout(err) || time.Since(begin) < 6*short {
+	time.AfterFunc(5*short, b.ResumeReadTimeout)
+	if _, err := b.Read(make([]byte, 1)); !IsTimeout(err) || time.Since(begin) < 6*short {
 		t.Errorf("%v after %v", err, time.Since(begin))
 	}
 }
@@ -119,13 +119,13 @@ func TestTheEndOfARequestClosesItsConnectionUntilRelease(t *testing.T) {
 	for _, released := range []bool{false, true} {
 		b, theirs := backendPair(t, long, long)
 		ctx, cancel := context.WithCancel(t.Context())
-		if b.CloseWith(ctx); released {
-			b.Release()
-			time.AfterFunc(2*Patience, func() { theirs.Write([]byte("x")) })
+		if b.WatchContext(ctx); released {
+			b.UnwatchContext()
+			time.AfterFunc(2*SlowPathDelay, func() { theirs.Write([]byte("x")) })
 		}
 		cancel()
 		_, err := b.Read(make([]byte, 1))
-		if open := b.Release(); open != released || (err == nil) != released || Timeout(err) {
+		if open := b.UnwatchContext(); open != released || (err == nil) != released || IsTimeout(err) {
 			t.Errorf("released: %v, open: %v, %v", released, open, err)
 		}
 	}
@@ -139,13 +139,13 @@ func TestSilent(t *testing.T) {
 	} {
 		b, theirs := backendPair(t, long, long)
 		scratch := make([]byte, 1)
-		if !b.Silent(b, scratch) {
+		if !b.IsReusable(b, scratch) {
 			t.Errorf("%s: not silent before", name)
 		}
 		act(theirs)
-		b.Read(scratch)           // waits until it has arrived
-		b.SetReadDeadline(Past()) // as that of the last response is, after a while
-		if b.Silent(b, scratch) {
+		b.Read(scratch)                      // waits until it has arrived
+		b.SetReadDeadline(ExpiredDeadline()) // as that of the last response is, after a while
+		if b.IsReusable(b, scratch) {
 			t.Errorf("%s: silent", name)
 		}
 	}

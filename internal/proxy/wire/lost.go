@@ -15,7 +15,7 @@ type liveness struct {
 }
 
 // lost needs two checks to say yes, because an ACK may be on its way.
-func (l *liveness) lost(b *Backend, now time.Duration) bool {
+func (l *liveness) lost(b *BackendConn, now time.Duration) bool {
 	if now < l.due {
 		return false
 	}
@@ -29,9 +29,9 @@ func (l *liveness) lost(b *Backend, now time.Duration) bool {
 }
 
 // Stalled reports whether a segment and its first retransmission have got no ACK.
-func (b *Backend) Stalled() bool { return b.tcpState().Retransmits > 1 }
+func (b *BackendConn) Stalled() bool { return b.tcpState().Retransmits > 1 }
 
-func (b *Backend) tcpState() *unix.TCPInfo {
+func (b *BackendConn) tcpState() *unix.TCPInfo {
 	tcp := new(unix.TCPInfo)
 	_ = b.raw.Control(func(fd uintptr) { // an error shows in the next read
 		if state, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {

@@ -7,47 +7,47 @@ import (
 	"time"
 )
 
-// Roster has the connections of an engine, and ends them in steps that lose no request. The zero value is empty.
-type Roster struct {
+// ConnTracker has the connections of an engine, and ends them in steps that lose no request. The zero value is empty.
+type ConnTracker struct {
 	draining, closing atomic.Bool
 
 	mu    sync.Mutex
-	conns map[Member]bool
+	conns map[TrackedConn]bool
 }
 
-// Member is a connection in a Roster.
-type Member interface {
-	// Dismiss ends the connection once its requests are answered, and does not wait for that. It is called twice:
+// TrackedConn is a connection in a Roster.
+type TrackedConn interface {
+	// CloseWhenIdle ends the connection once its requests are answered, and does not wait for that. It is called twice:
 	// unused says that the time for a first request is over.
-	Dismiss(unused bool)
+	CloseWhenIdle(unused bool)
 }
 
 // Add enters a connection.
-func (r *Roster) Add(c Member) {
+func (r *ConnTracker) Add(c TrackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.conns == nil {
-		r.conns = map[Member]bool{}
+		r.conns = map[TrackedConn]bool{}
 	}
 	r.conns[c] = true
 }
 
 // Remove forgets a connection.
-func (r *Roster) Remove(c Member) {
+func (r *ConnTracker) Remove(c TrackedConn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.conns, c)
 }
 
 // Draining reports whether each response should tell its client to open a new connection.
-func (r *Roster) Draining() bool { return r.draining.Load() }
+func (r *ConnTracker) Draining() bool { return r.draining.Load() }
 
 // Closing reports whether idle connections should be closed.
-func (r *Roster) Closing() bool { return r.closing.Load() }
+func (r *ConnTracker) Closing() bool { return r.closing.Load() }
 
 // Shutdown begins to drain. After linger, or when ctx ends, it dismisses the connections and returns. Requests under
 // way go on, and a connection has at most the time first to begin its first one.
-func (r *Roster) Shutdown(ctx context.Context, linger, first time.Duration) {
+func (r *ConnTracker) Shutdown(ctx context.Context, linger, first time.Duration) {
 	r.draining.Store(true)
 	time.AfterFunc(first, func() { r.dismiss(true) })
 	select {
@@ -58,10 +58,10 @@ func (r *Roster) Shutdown(ctx context.Context, linger, first time.Duration) {
 	r.dismiss(false)
 }
 
-func (r *Roster) dismiss(unused bool) {
+func (r *ConnTracker) dismiss(unused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for c := range r.conns {
-		c.Dismiss(unused)
+		c.CloseWhenIdle(unused)
 	}
 }

@@ -61,9 +61,9 @@ func Linger(c net.Conn) {
 	}
 }
 
-// Join copies between a client and a backend until both directions have ended, or until ctx ends. After the backend's
-// end, the client has the time last for its own.
-func Join(ctx context.Context, client, backend net.Conn, last time.Duration) {
+// CopyBidirectional copies between a client and a backend until both directions have ended, or until ctx ends. After
+// the backend's end, the client has the time last for its own.
+func CopyBidirectional(ctx context.Context, client, backend net.Conn, last time.Duration) {
 	abort := func() {
 		client.Close()
 		backend.Close()

@@ -63,10 +63,10 @@ func TestLingerEnds(t *testing.T) {
 func joined(ctx context.Context, t *testing.T, last time.Duration) (client, backend *net.TCPConn, await func()) {
 	front, client := pair(t)
 	back, backend := pair(t)
-	front.SetReadDeadline(Past()) // that of the request
+	front.SetReadDeadline(ExpiredDeadline()) // that of the request
 	done := make(chan struct{})
 	go func() {
-		Join(ctx, WithPrefix(front, []byte("early ")), back, last)
+		CopyBidirectional(ctx, WithPrefix(front, []byte("early ")), back, last)
 		close(done)
 	}()
 	return client, backend, func() {

@@ -20,9 +20,9 @@ import (
 // Compiled has the ports of all Gateways. It is immutable. New and Next make one.
 type Compiled struct {
 	of        model.GatewayAPI
-	hosts     table.Map[model.ListenerRef, table.Hosts[*table.Host]]
+	hosts     table.Map[model.ListenerRef, table.HostMap[*table.Host]]
 	listeners table.Map[model.ListenerRef, placement] // those that are in a port
-	ports     model.Ordered[portName, *table.Port]
+	ports     model.OrderedMap[portName, *table.Port]
 }
 
 // portName is a port at the address of a Gateway.
@@ -39,9 +39,12 @@ type placement struct {
 
 // New returns the result for a snapshot without objects.
 func New() *Compiled {
-	return &Compiled{of: model.Empty().GatewayAPI, ports: model.NewOrdered[portName, *table.Port](func(a, b portName) int {
-		return cmp.Or(a.gateway.Compare(b.gateway), cmp.Compare(a.number, b.number))
-	})}
+	return &Compiled{
+		of: model.EmptySnapshot().GatewayAPI,
+		ports: model.NewOrderedMap[portName, *table.Port](func(a, b portName) int {
+			return cmp.Or(a.gateway.Compare(b.gateway), cmp.Compare(a.number, b.number))
+		}),
+	}
 }
 
 // Changes has the rules that have come and gone with a snapshot.
@@ -128,10 +131,10 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			continue
 		}
 		name := portName{now.Ref.ObjectName, p.Number}
-		port := &table.Port{Number: p.Target, Owner: name.gateway, Public: p.Number, Controller: now.Parameters,
+		port := &table.Port{Number: p.TargetPort, Owner: name.gateway, Public: p.Number, Controller: now.Parameters,
 			HTTP3: p.HTTP3, TLS: true} // see Uncertified
 		for _, l := range listeners {
-			if l.Port == p.Number && l.Protocol.Proxied() && l.Valid {
+			if l.Port == p.Number && l.Protocol.IsProxied() && l.Valid {
 				c.addListener(port, l)
 				c.listeners = c.listeners.Set(l.Ref, placement{name, l})
 			}
@@ -146,21 +149,23 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 // keepName gives an invalid listener a place without routes. Otherwise a wider listener, perhaps of another namespace,
 // would get its requests.
 func keepName(port *table.Port, l *model.Listener) {
-	fits := l.Port == port.Public && l.Protocol.Proxied() && (l.Protocol != model.ListenHTTP) == port.TLS
+	fits := l.Port == port.Public && l.Protocol.IsProxied() && (l.Protocol != model.ListenHTTP) == port.TLS
 	if fits && port.Listeners.Get(pattern(l.Hostname)) == nil {
-		port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Of: l})
+		port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Spec: l})
 	}
 }
 
 // addListener puts a listener with its present hosts into a port that nobody else has yet.
 func (c *Compiled) addListener(port *table.Port, l *model.Listener) {
 	hosts, _ := c.hosts.Get(l.Ref)
-	port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Hosts: hosts, Of: l})
+	port.Listeners = port.Listeners.With(pattern(l.Hostname), &table.Listener{Hosts: hosts, Spec: l})
 	port.TLS = l.Protocol != model.ListenHTTP
 	port.HasPassthrough = port.HasPassthrough || l.Protocol == model.ListenTLS
 }
 
-func pattern(hostname string) table.Pattern { return table.Pattern{Name: hostname, ManyLabels: true} }
+func pattern(hostname string) table.HostPattern {
+	return table.HostPattern{Name: hostname, MultiLabel: true}
+}
 
 // Port returns a port of a Gateway by the number that clients use; nil if no valid listener of the proxy has it. Its
 // Number is 0 while it has no target port.

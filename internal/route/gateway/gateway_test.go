@@ -34,12 +34,12 @@ func winner(t *testing.T, host string, routes ...string) string {
 		if err := o.Parse("test", []byte(edge+"\n---\n"+strings.Join(routes[:i+1], "\n---\n"))); err != nil {
 			t.Fatal(err)
 		}
-		o.Fill(b)
+		o.Populate(b)
 		c, _ = c.Next(&b.Current().GatewayAPI)
 	}
 	found := c.Port(model.ObjectName{Namespace: "default", Name: "edge"}, 80).Lookup(
-		table.Request{Host: host, Path: table.Path{Match: "/shop/cart"}}, func(name string) string {
-			if plain := table.PlainRequest(name); plain != "" {
+		table.Request{Host: host, Path: table.Path{Normalized: "/shop/cart"}}, func(name string) string {
+			if plain := table.DefaultVariables(name); plain != "" {
 				return plain
 			}
 			return "1"

@@ -88,13 +88,13 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 	if rules := c.merge(kept, e.added); len(rules) == 0 {
 		hosts = hosts.Without(pattern(key.name))
 	} else {
-		h := &table.Host{Pattern: pattern(key.name), FallThrough: true}
+		h := &table.Host{HostPattern: pattern(key.name), FallThrough: true}
 		if rules[0].Passthrough { // a listener takes either TLSRoutes or others
 			h.Passthrough, h.Streams = rules[0], rules
 		} else {
 			h.Rules = table.NewRules(rules...)
 		}
-		hosts = hosts.With(h.Pattern, h)
+		hosts = hosts.With(h.HostPattern, h)
 	}
 	if hosts.Empty() {
 		c.hosts = c.hosts.Delete(key.listener)
@@ -119,5 +119,5 @@ func (c *Compiled) compare(a, b *table.Rule) int {
 	if order := slices.Compare(b.Rank[:], a.Rank[:]); order != 0 || a.Source == b.Source {
 		return cmp.Or(order, cmp.Compare(a.Index, b.Index))
 	}
-	return c.of.Route(a.Source).CompareAge(&c.of.Route(b.Source).Object)
+	return c.of.Route(a.Source).CompareAge(&c.of.Route(b.Source).ObjectMeta)
 }

@@ -17,7 +17,11 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 		rule := &r.Rules[i]
 		base := table.Rule{Source: r.Ref, Index: i, Policy: rule.Policy, CookiePath: "/"}
 		if rule.Problem != "" {
-			base.Policy, base.Backends = model.DefaultPolicy, []table.Backend{{Weight: 1, Source: r.Ref, Status: invalid}}
+			base.Policy, base.Backends = model.DefaultRoutePolicy, []table.Backend{{
+				Weight:      1,
+				Source:      r.Ref,
+				ErrorStatus: invalid,
+			}}
 		} else {
 			to := upstreamOf(g, rule.Policy)
 			base.Backends, base.Mirrors = backends(r.Ref, rule.Backends, to), mirrors(rule.Mirrors, to)
@@ -25,8 +29,8 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 				base.AuthPool = new(pool(*rule.Auth, to))
 			}
 		}
-		base.AnswerProtects = base.Policy.Redirect == nil &&
-			!slices.ContainsFunc(base.Backends, func(b table.Backend) bool { return b.Status == 0 || b.Policy != nil })
+		base.ResponseBlocksAccess = base.Policy.Redirect == nil &&
+			!slices.ContainsFunc(base.Backends, func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil })
 		if r.Ref.Kind == model.KindTLSRoute {
 			base.Passthrough = true
 			all = append(all, &base)
@@ -34,7 +38,7 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 		for _, m := range rule.Matches {
 			if match, ok := compileMatch(m); ok {
 				out := base
-				out.Match, out.Written, out.Rank = match, m.Path, rank(r.Ref.Kind, m, match)
+				out.Match, out.OriginalPath, out.Rank = match, m.Path, rank(r.Ref.Kind, m, match)
 				all = append(all, &out)
 				if r.Ref.Kind == model.KindGRPCRoute && m.ServiceLength+m.MethodLength == 0 {
 					all = append(all, onlyGRPC(out))
@@ -47,10 +51,10 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 
 var grpcType = regexp.MustCompile(`^application/grpc`)
 
-// onlyGRPC narrows a rule for all methods to requests of gRPC. The result comes before the path "/" of an HTTPRoute with
-// the same hostname, and the rule itself after it, so each route gets its own clients.
+// onlyGRPC narrows a rule for all methods to requests of gRPC. The result comes before the path "/" of an HTTPRoute
+// with the same hostname, and the rule itself after it, so each route gets its own clients.
 func onlyGRPC(r table.Rule) *table.Rule {
-	r.When = append(slices.Clip(r.When), table.Header("content-type", "").Matching(grpcType))
+	r.Conditions = append(slices.Clip(r.Conditions), table.HeaderCondition("content-type", "").WithPattern(grpcType))
 	r.Rank[0], r.Rank[2] = prefixRank, 2
 	return &r
 }
@@ -58,8 +62,8 @@ func onlyGRPC(r table.Rule) *table.Rule {
 func backends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
 	all := make([]table.Backend, len(given))
 	for i, b := range given {
-		if all[i] = (table.Backend{Weight: b.Weight, Source: source, Status: invalid}); b.Problem == nil {
-			all[i].Pool, all[i].Policy, all[i].Status = pool(b, to), b.Policy, 0
+		if all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: invalid}); b.Problem == nil {
+			all[i].Pool, all[i].Policy, all[i].ErrorStatus = pool(b, to), b.Policy, 0
 		}
 	}
 	return all
@@ -82,15 +86,15 @@ func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
 		return u
 	}
 	if u = g.Parameters.BackendTimeouts(); rule.Timeout+rule.AttemptTimeout > 0 {
-		u.Read, u.Send = 0, 0
+		u.ReadTimeout, u.SendTimeout = 0, 0
 	}
-	u.Client = g.ClientCertificate
+	u.ClientCertificate = g.ClientCertificate
 	return u
 }
 
 func pool(b model.RouteBackend, to model.Upstream) table.PoolName {
-	if b.Upstream = b.Upstream.OrTimeouts(to); b.Upstream.Protocol.TLS() {
-		b.Upstream.Client = to.Client
+	if b.Upstream = b.Upstream.WithDefaultTimeouts(to); b.Upstream.Protocol.UsesTLS() {
+		b.Upstream.ClientCertificate = to.ClientCertificate
 	}
 	return table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}
 }
@@ -100,25 +104,25 @@ func compileMatch(m model.RouteMatch) (out table.Match, ok bool) {
 	out = table.Match{Type: m.Type, Path: m.Path, Regexp: m.Regexp}
 	if m.Type != model.PathRegex {
 		var err error
-		if out.Path, err = table.RulePath(m.Path, m.Type == model.PathExact); err != nil && out.Path == "" {
+		if out.Path, err = table.NormalizeRulePath(m.Path, m.Type == model.PathExact); err != nil && out.Path == "" {
 			return out, false
 		}
 	}
 	if m.Method != "" {
-		out.When = append(out.When, table.Method(m.Method))
+		out.Conditions = append(out.Conditions, table.MethodCondition(m.Method))
 	}
 	for _, h := range m.Headers {
-		out.When = append(out.When, condition(table.Header(h.Name, h.Value), h))
+		out.Conditions = append(out.Conditions, condition(table.HeaderCondition(h.Name, h.Value), h))
 	}
 	for _, q := range m.Query {
-		out.When = append(out.When, condition(table.Query(q.Name, q.Value), q))
+		out.Conditions = append(out.Conditions, condition(table.QueryCondition(q.Name, q.Value), q))
 	}
 	return out, true
 }
 
 func condition(exact table.Condition, v model.ValueMatch) table.Condition {
 	if v.Regexp != nil {
-		return exact.Matching(v.Regexp)
+		return exact.WithPattern(v.Regexp)
 	}
 	return exact
 }

@@ -14,10 +14,10 @@ func aliasOf(key string, claims []*model.Ingress) (winner *model.Ingress) {
 		for _, r := range i.Rules {
 			switch {
 			case hostKey(r.Host) != key:
-			case !r.Alias || r.To != "":
+			case !r.Alias || r.RedirectTo != "":
 				return nil
 			case winner == nil || i.AliasedHost() != winner.AliasedHost() &&
-				model.CompareServers(i.AliasedHost(), winner.AliasedHost()) < 0:
+				model.CompareServerNames(i.AliasedHost(), winner.AliasedHost()) < 0:
 				winner = i
 			}
 		}
@@ -28,7 +28,7 @@ func aliasOf(key string, claims []*model.Ingress) (winner *model.Ingress) {
 // aliasKeys returns the keys of the aliases that an Ingress gives to a host.
 func aliasKeys(i *model.Ingress, key string) (keys []string) {
 	for _, r := range i.Rules {
-		if r.Alias && r.To == "" {
+		if r.Alias && r.RedirectTo == "" {
 			keys = append(keys, hostKey(r.Host))
 		}
 	}

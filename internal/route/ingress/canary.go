@@ -14,10 +14,10 @@ import (
 type CanaryPath struct {
 	Host string
 	model.IngressPath
-	Main model.IngressName
-	// Copied says that the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger copy
-	// whole rules into a canary, and rename only the Service that they release.
-	Copied bool
+	MainIngress model.IngressName
+	// SameBackend says that the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger
+	// copy whole rules into a canary, and rename only the Service that they release.
+	SameBackend bool
 }
 
 // CanaryPaths returns the paths of a canary that split a rule or are copies, host by host in the order of its rules.
@@ -40,16 +40,16 @@ func (c *Compiled) CanaryPaths(i *model.Ingress) []CanaryPath {
 	return paths
 }
 
-// IsCopy reports whether a path of a canary only repeats that of a main Ingress.
-func IsCopy(canaryPaths []CanaryPath, host string, path model.IngressPath) bool {
+// IsCopiedPath reports whether a path of a canary only repeats that of a main Ingress.
+func IsCopiedPath(canaryPaths []CanaryPath, host string, path model.IngressPath) bool {
 	return slices.ContainsFunc(canaryPaths, func(p CanaryPath) bool {
-		return p.Copied && p.Host == host && p.IngressPath == path
+		return p.SameBackend && p.Host == host && p.IngressPath == path
 	})
 }
 
 // hasCanaryWithoutAffinity reports whether a canary of a main Ingress has affinity-canary-behavior: legacy.
 func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
-	splitsMain := func(p CanaryPath) bool { return p.Main == main.Name && !p.Copied }
+	splitsMain := func(p CanaryPath) bool { return p.MainIngress == main.Name && !p.SameBackend }
 	for key := range hostKeys(main) {
 		for _, i := range c.naming(key) {
 			if isCanary(i) && i.Canary.IgnoreAffinity && slices.ContainsFunc(c.CanaryPaths(i), splitsMain) {
@@ -64,7 +64,7 @@ func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
 func (c *Compiled) hasOnlyCopies(i *model.Ingress) bool {
 	copies := 0
 	for _, p := range c.CanaryPaths(i) {
-		if p.Copied {
+		if p.SameBackend {
 			copies++
 		}
 	}
@@ -119,7 +119,7 @@ func (h *host) pathsOf(i *model.Ingress) []model.IngressPath {
 
 // addCanary adds all paths that a canary has for the host.
 func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.IngressName) {
-	if i.Default != nil && len(i.Rules) == 0 && h.key == "" {
+	if i.DefaultBackend != nil && len(i.Rules) == 0 && h.key == "" {
 		h.note(i.Name, model.CanaryUnused.Findingf("this canary gets no requests, because it has only a default backend; "+
 			"give it and its main Ingress a rule for path /"))
 	}
@@ -130,7 +130,7 @@ func (h *host) addCanary(i *model.Ingress, originals map[writtenPath]model.Ingre
 
 	for _, p := range h.pathsOf(i) {
 		if main, copied := originals[writtenPath{i.Name.Namespace, p}]; copied {
-			h.recordCanary(i, CanaryPath{IngressPath: p, Main: main, Copied: true})
+			h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main, SameBackend: true})
 		} else {
 			h.addCanaryPath(i, p)
 		}
@@ -151,21 +151,21 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 	}
 
 	pool := PoolName(i, p.Backend, main.Policy.Upstream)
-	pool.Upstream.TLS = main.Pool().Upstream.TLS // the rule of a server-alias has its host's settings already
+	pool.Upstream.TLS = main.FirstPool().Upstream.TLS // the rule of a server-alias has its host's settings already
 	switch {
-	case pool == main.Pool(): // the main Ingress spells the path differently
-		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName, Copied: true})
+	case pool == main.FirstPool(): // the main Ingress spells the path differently
+		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName, SameBackend: true})
 	case len(main.Backends) > 1:
 		h.note(i.Name, model.CanaryUnused.Findingf("path %q of %s already has the canary %s; delete one of the two",
 			p.Path, h.title(), main.Backends[1].Source.ObjectName))
-	case main.Policy.Answer != nil:
-		answer := main.Policy.Answer
+	case main.Policy.StaticResponse != nil:
+		answer := main.Policy.StaticResponse
 		unused := model.CanaryUnused.Findingf("this canary gets no requests for path %q of %s, because Ingress %s "+
 			"answers them with status %d, without a backend", p.Path, h.title(), main.Source.ObjectName, answer.Status)
-		h.note(i.Name, unused.SharedIf(!answer.Late))
+		h.note(i.Name, unused.SharedIf(!answer.AfterAccessControl))
 	default:
 		h.split(main, i, pool)
-		h.recordCanary(i, CanaryPath{IngressPath: p, Main: main.Source.ObjectName})
+		h.recordCanary(i, CanaryPath{IngressPath: p, MainIngress: main.Source.ObjectName})
 		h.reportIgnored(i, main.of)
 	}
 }
@@ -173,13 +173,13 @@ func (h *host) addCanaryPath(i *model.Ingress, p model.IngressPath) {
 // reportIgnored names the annotations of a canary that have no effect. It leaves out those with the value of the main
 // Ingress, because Flagger copies them all.
 func (h *host) reportIgnored(canary, main *model.Ingress) {
-	if canary.Written == nil || main.Written == nil {
+	if canary.Raw == nil || main.Raw == nil {
 		return
 	}
 
 	var differing []string
-	for _, key := range canary.Canary.Ignored {
-		if canary.Written.Annotations[key] != main.Written.Annotations[key] {
+	for _, key := range canary.Canary.IgnoredAnnotations {
+		if canary.Raw.Annotations[key] != main.Raw.Annotations[key] {
 			differing = append(differing, key)
 		}
 	}
@@ -188,7 +188,7 @@ func (h *host) reportIgnored(canary, main *model.Ingress) {
 	}
 
 	ignored := model.SettingIgnored.Sharedf("annotations without effect, because a canary inherits the settings of "+
-		"its main Ingress %s: %s", main.Name, strings.Join(plural.Few(differing, model.MaxWarnings), ", "))
+		"its main Ingress %s: %s", main.Name, strings.Join(plural.Truncate(differing, model.MaxWarnings), ", "))
 	h.note(canary.Name, ignored.CausedBy("Ingress", main.Name))
 }
 
@@ -202,7 +202,7 @@ func (h *host) mainRule(i *model.Ingress, p model.IngressPath) (main *rule, vali
 	}
 
 	directory := h.same(table.Match{Type: model.PathRegex, Path: p.Path + "/"}) // see fitExpression
-	if directory != nil && directory.Written == p.Path && p.Type != model.PathExact {
+	if directory != nil && directory.OriginalPath == p.Path && p.Type != model.PathExact {
 		return directory, true
 	}
 	return h.same(wanted.Match), true
@@ -220,7 +220,7 @@ func (r *report) recordCanary(i *model.Ingress, p CanaryPath) {
 // split gives a canary its share of a rule, and adds rules for requests that say what they want. These have both
 // backends as well, because a client with a session stays at its endpoint.
 func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) {
-	c, mainPool := canary.Canary, main.Pool()
+	c, mainPool := canary.Canary, main.FirstPool()
 	if c.IgnoreAffinity && main.Policy.Affinity != nil {
 		affinity := *main.Policy.Affinity
 		affinity.IgnoreInCanary = true
@@ -232,8 +232,8 @@ func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) 
 	if hashBy := canary.Policy().HashBy; len(hashBy) > 0 {
 		policy = &model.RoutePolicy{HashBy: hashBy}
 	}
-	if canary.Policy().Upstream.ClusterIP {
-		pool.Upstream.ClusterIP = true
+	if canary.Policy().Upstream.UseClusterIP {
+		pool.Upstream.UseClusterIP = true
 	}
 
 	total := max(c.Total, 1)
@@ -244,22 +244,22 @@ func (s *ruleSet) split(main *rule, canary *model.Ingress, pool table.PoolName) 
 	main.Backends = backends(min(c.Weight, total))
 	wish := func(when table.Condition, weight int) {
 		r := *main
-		r.When, r.Backends = []table.Condition{when}, backends(weight)
+		r.Conditions, r.Backends = []table.Condition{when}, backends(weight)
 		s.add(&r)
 	}
 	switch {
 	case c.Header == "":
 	case c.HeaderValue != "":
-		wish(table.Header(c.Header, c.HeaderValue), total)
+		wish(table.HeaderCondition(c.Header, c.HeaderValue), total)
 	case c.HeaderPattern != "":
 		pattern := regexp.MustCompile(c.HeaderPattern) // package source has checked it
-		wish(table.Header(c.Header, "").Matching(pattern), total)
+		wish(table.HeaderCondition(c.Header, "").WithPattern(pattern), total)
 	default:
-		wish(table.Header(c.Header, "always"), total)
-		wish(table.Header(c.Header, "never"), 0)
+		wish(table.HeaderCondition(c.Header, "always"), total)
+		wish(table.HeaderCondition(c.Header, "never"), 0)
 	}
 	if c.Cookie != "" {
-		wish(table.Cookie(c.Cookie, "always"), total)
-		wish(table.Cookie(c.Cookie, "never"), 0)
+		wish(table.CookieCondition(c.Cookie, "always"), total)
+		wish(table.CookieCondition(c.Cookie, "never"), 0)
 	}
 }

@@ -25,9 +25,9 @@ func (h *host) addTLS(i *model.Ingress) {
 			"certificate is used; create the Secret again with a certificate for %s", t.Secret, strings.Join(c.Names, ", "),
 			h.title()))
 	}
-	switch have := h.tls.For(i.Name.Namespace); {
+	switch have := h.tls.ForNamespace(i.Name.Namespace); {
 	case have == nil:
-		h.tls = h.tls.With(tls)
+		h.tls = h.tls.Append(tls)
 	case shown && have.Secret != tls.Secret:
 		h.note(i.Name, model.CertificateUnused.Findingf("the certificate of %s is that of the older %s; name the same "+
 			"Secret in both", h.title(),

@@ -56,8 +56,8 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 // finish returns the host for the table, and completes its report.
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
-	out := &table.Host{Pattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
-		Server: h.server, Owner: h.namespace, OthersTLS: h.othersTLS}
+	out := &table.Host{HostPattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
+		ServerBlock: h.server, OwnerNamespace: h.namespace, OtherNamespacesTLS: h.othersTLS}
 	if h.unmatched != nil {
 		out.Unmatched = h.unmatched.finish(h.name)
 	}
@@ -120,7 +120,7 @@ type claimedRule struct {
 
 // regex reports whether ingress-nginx reads the paths of the host as regular expressions because of this rule.
 func (r claimedRule) regex() bool {
-	return r.ingress.Regex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
+	return r.ingress.UseRegex || slices.ContainsFunc(r.Paths, func(p model.IngressPath) bool {
 		return asksForRegex(r.ingress, p.Path)
 	})
 }
@@ -138,7 +138,7 @@ func (h *host) claimedRules(claims []*model.Ingress) (all []claimedRule) {
 		}
 	}
 	return slices.DeleteFunc(all, func(r claimedRule) bool {
-		if r.Alias && r.To == "" {
+		if r.Alias && r.RedirectTo == "" {
 			h.note(r.ingress.Name, model.HostTaken.Findingf("the alias %s has no effect, because another Ingress has rules "+
 				"for this host", h.name))
 			return true
@@ -149,10 +149,10 @@ func (h *host) claimedRules(claims []*model.Ingress) (all []claimedRule) {
 
 func (h *host) addPaths(claimed claimedRule, regex bool) {
 	i := claimed.ingress
-	if claimed.To != "" {
+	if claimed.RedirectTo != "" {
 		r := newRule(i, model.IngressBackend{}, h.name)
-		r.Written = "/"
-		r.redirectToHost(claimed.To)
+		r.OriginalPath = "/"
+		r.redirectToHost(claimed.RedirectTo)
 		h.add(r)
 		return
 	}
@@ -173,7 +173,7 @@ func (h *host) addPaths(claimed claimedRule, regex bool) {
 		}
 		if problem != "" {
 			h.note(i.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s", p.Path, h.title(), problem))
-			if !regex && r.Path != "" && (r.Restricts() || r.Policy.Snippet.Refuses()) {
+			if !regex && r.Path != "" && (r.RestrictsAccess() || r.Policy.Snippet.MayReject()) {
 				h.add(r) // or an open rule would get its requests
 			}
 			continue
@@ -191,10 +191,10 @@ func (h *host) claim(r *rule) {
 	case have.Source == r.Source:
 		h.note(r.of.Name, model.PathTaken.Findingf("%s path %q of %s appears twice, and the first one counts; delete the "+
 			"other", r.Type,
-			r.Written, h.title()))
+			r.OriginalPath, h.title()))
 	default:
 		h.note(r.of.Name, model.PathTaken.Sharedf("%s path %q of %s already belongs to the older %s; choose another "+
-			"host or path", r.Type, r.Written, h.title(), have.Source).
+			"host or path", r.Type, r.OriginalPath, h.title(), have.Source).
 			CausedBy(have.Source.Kind, have.Source.ObjectName))
 	}
 }
@@ -213,19 +213,19 @@ func (h *host) addRoot(rules []claimedRule) {
 		return
 	}
 	r := newRule(rules[0].ingress, model.IngressBackend{}, h.name)
-	if r.Policy.Answer == nil {
-		if !r.Policy.Snippet.Refuses() {
+	if r.Policy.StaticResponse == nil {
+		if !r.Policy.Snippet.MayReject() {
 			return
 		}
 		r.Backends, r.ErrorPool = nil, nil
 		r.changePolicy(func(p *model.RoutePolicy) {
-			p.Answer = &model.Answer{Status: 404, Late: r.of.Adopted}
-			if !p.Answer.Late && len(p.Snippet.Passes) == 0 { // their servers need its protection
+			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.of.TakenOver}
+			if !p.StaticResponse.AfterAccessControl && len(p.Snippet.ProxyPasses) == 0 { // their servers need its protection
 				p.Access = nil
 			}
 		})
 	}
-	r.Written = "/"
+	r.OriginalPath = "/"
 	h.add(r)
 }
 
@@ -234,16 +234,16 @@ func (h *host) addRoot(rules []claimedRule) {
 func (h *host) addSlashes(rules []claimedRule) {
 	for _, claimed := range rules {
 		for _, p := range claimed.Paths {
-			path, err := table.RulePath(p.Path, true)
+			path, err := table.NormalizeRulePath(p.Path, true)
 			without, slash := strings.CutSuffix(path, "/")
-			if err != nil || !slash || without == "" || p.Type != model.PathStart && !claimed.ingress.Adopted {
+			if err != nil || !slash || without == "" || p.Type != model.PathStringPrefix && !claimed.ingress.TakenOver {
 				continue
 			}
-			if other := h.same(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.Written, "/") {
+			if other := h.same(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
 				continue
 			}
 			r := bareRule(claimed.ingress)
-			r.Type, r.Path, r.Written, r.convenience = model.PathExact, without, p.Path, true
+			r.Type, r.Path, r.OriginalPath, r.convenience = model.PathExact, without, p.Path, true
 			r.redirectToPath(path)
 			h.add(r)
 		}

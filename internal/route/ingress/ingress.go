@@ -50,12 +50,12 @@ func Ref(n model.IngressName) table.ObjectRef { return table.ObjectRef{Kind: "In
 
 // Compiled has the hosts of all Ingresses. It is immutable. New and Next make one.
 type Compiled struct {
-	hosts        table.Hosts[*table.Host]
-	claims       model.Ordered[string, *claims] // by hostKey
-	reports      model.Ordered[string, *report] // the same
-	served       int                            // number of Ingresses
-	adopted      map[string]int                 // the same, by the class that was taken over
-	passthroughs int                            // number of hosts with a Passthrough
+	hosts        table.HostMap[*table.Host]
+	claims       model.OrderedMap[string, *claims] // by hostKey
+	reports      model.OrderedMap[string, *report] // the same
+	served       int                               // number of Ingresses
+	adopted      map[string]int                    // the same, by the class that was taken over
+	passthroughs int                               // number of hosts with a Passthrough
 }
 
 // claims are the Ingresses that name a host, the oldest first.
@@ -66,8 +66,8 @@ type HostChange struct{ Old, New *table.Host }
 
 // New returns the result for no Ingresses.
 func New() *Compiled {
-	return &Compiled{adopted: map[string]int{}, claims: model.NewOrdered[string, *claims](strings.Compare),
-		reports: model.NewOrdered[string, *report](strings.Compare)}
+	return &Compiled{adopted: map[string]int{}, claims: model.NewOrderedMap[string, *claims](strings.Compare),
+		reports: model.NewOrderedMap[string, *report](strings.Compare)}
 }
 
 // Next compiles the hosts of the changed Ingresses anew, and shares all others with c.
@@ -127,7 +127,7 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) (dirty map[string
 		}
 		for key := range hostKeys(change.New) {
 			all := c.naming(key)
-			at := slices.IndexFunc(all, change.New.Older)
+			at := slices.IndexFunc(all, change.New.TakesPrecedence)
 			if at < 0 {
 				at = len(all)
 			}
@@ -168,13 +168,13 @@ func (c *Compiled) count(i *model.Ingress, by int) {
 	if i == nil || !i.Served || i.Canary != nil {
 		return
 	}
-	if c.served += by; i.Controller != nil {
-		c.adopted[i.Controller.Class] += by
+	if c.served += by; i.TakenOverConfig != nil {
+		c.adopted[i.TakenOverConfig.Class] += by
 	}
 }
 
-// AllOf reports whether all Ingresses belong to one class that was taken over.
-func (c *Compiled) AllOf(class string) bool { return c.adopted[class] == c.served }
+// HasOnlyClass reports whether all Ingresses belong to one class that was taken over.
+func (c *Compiled) HasOnlyClass(class string) bool { return c.adopted[class] == c.served }
 
 func countPassthrough(h *table.Host) int {
 	if h != nil && h.Passthrough != nil {
@@ -187,23 +187,23 @@ func countPassthrough(h *table.Host) int {
 func (c *Compiled) Empty() bool { return c.served == 0 }
 
 // Hosts returns the hosts, which are the same at both ports.
-func (c *Compiled) Hosts() table.Hosts[*table.Host] { return c.hosts }
+func (c *Compiled) Hosts() table.HostMap[*table.Host] { return c.hosts }
 
 // AddPorts returns t with the two ports of the Ingresses. Both have one listener for every name, because only the Host
 // header decides about the route. The default certificate, the class of the ports and the class whose probes they
 // answer may be nil.
 func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate,
-	class, probed *model.Controller) table.Table {
+	class, probed *model.ProxyConfig) table.Table {
 	if class != nil {
 		defaultCertificate = cmp.Or(class.DefaultCertificate, defaultCertificate)
 	}
-	var listeners table.Hosts[*table.Listener]
-	listeners = listeners.With(table.Pattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
+	var listeners table.HostMap[*table.Listener]
+	listeners = listeners.With(table.HostPattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
 	plain := table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: classFallback(class),
-		Health: healthRule(probed)}
+		HealthRule: healthRule(probed)}
 	secure := plain
 	secure.Number, secure.TLS, secure.HasPassthrough = HTTPSPort, true, c.passthroughs > 0
-	secure.HTTP3 = class.WantsHTTP3()
+	secure.HTTP3 = class.HTTP3Enabled()
 	return t.With(&plain).With(&secure)
 }
 
@@ -212,11 +212,11 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 func hostKey(host string) string { return strings.TrimPrefix(host, "*") }
 
 // patternOf is the reverse of hostKey.
-func patternOf(key string) table.Pattern {
+func patternOf(key string) table.HostPattern {
 	if strings.HasPrefix(key, ".") {
-		return table.Pattern{Name: "*" + key}
+		return table.HostPattern{Name: "*" + key}
 	}
-	return table.Pattern{Name: key}
+	return table.HostPattern{Name: key}
 }
 
 // hostKeys returns the keys of all hosts that an Ingress names.
@@ -233,7 +233,7 @@ func hostKeys(i *model.Ingress) map[string]bool {
 			keys[hostKey(h)] = true
 		}
 	}
-	if len(i.Rules) == 0 && i.Default != nil {
+	if len(i.Rules) == 0 && i.DefaultBackend != nil {
 		keys[""] = true
 	}
 	return keys

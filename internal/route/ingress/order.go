@@ -31,8 +31,8 @@ type matchKey struct {
 
 func keyOf(m table.Match) matchKey {
 	key := matchKey{kind: m.Type, path: m.Path}
-	if len(m.When) > 0 {
-		key.when = fmt.Sprint(m.When)
+	if len(m.Conditions) > 0 {
+		key.when = fmt.Sprint(m.Conditions)
 	}
 	return key
 }
@@ -72,7 +72,7 @@ func (s *ruleSet) all() []*rule {
 // slow down planning.
 func (s *ruleSet) find(path string) *rule {
 	for _, r := range s.sortedPaths() {
-		if r.Backtracking == nil && r.Matches(path, table.PlainRequest) {
+		if r.Backtracking == nil && r.Matches(path, table.DefaultVariables) {
 			return r
 		}
 	}
@@ -83,9 +83,9 @@ func (s *ruleSet) find(path string) *rule {
 // beginning. Among rules for the same path, those with conditions come first.
 func precedence(a, b *rule) int {
 	first := func(kind model.PathType) int { return model.CompareBool(b.Type == kind, a.Type == kind) }
-	conditions := model.CompareBool(len(b.When) > 0, len(a.When) > 0)
+	conditions := model.CompareBool(len(b.Conditions) > 0, len(a.Conditions) > 0)
 	if a.Type == model.PathRegex && b.Type == model.PathRegex {
-		return cmp.Or(nginxOrder(a.Written, b.Written), conditions)
+		return cmp.Or(nginxOrder(a.OriginalPath, b.OriginalPath), conditions)
 	}
 	return cmp.Or(first(model.PathRegex), first(model.PathExact), cmp.Compare(len(b.Path), len(a.Path)),
 		cmp.Compare(a.Path, b.Path), cmp.Compare(a.Type, b.Type), conditions)

@@ -53,7 +53,7 @@ func ownerOf(key string, all []*model.Ingress) *model.Ingress {
 // can create many.
 func (r *report) refuse(other *model.Ingress) {
 	i, what := other.Name, "they have"
-	if other.Restricts() {
+	if other.RestrictsAccess() {
 		what = "they and their protection have"
 	}
 	if len(r.refused) == 0 {
@@ -69,7 +69,7 @@ func (r *report) refuse(other *model.Ingress) {
 
 // classCertificate returns the default certificate of the class whose Ingress owns a host; nil if there is none.
 func classCertificate(key string, all []*model.Ingress) *model.Certificate {
-	if c := cmp.Or(ownerOf(key, all), all[0]).Controller; c != nil {
+	if c := cmp.Or(ownerOf(key, all), all[0]).TakenOverConfig; c != nil {
 		return c.DefaultCertificate
 	}
 	return nil

@@ -39,7 +39,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 		alone := &host{report: whole.report, ownReading: ownReading}
 		rules, asks := alone.arrange(slices.DeleteFunc(slices.Clone(group), isCanary))
 		for _, r := range rules {
-			regex[r.ingress.Class] = regex[r.ingress.Class] || asks && r.ingress.Adopted && r.regex()
+			regex[r.ingress.Class] = regex[r.ingress.Class] || asks && r.ingress.TakenOver && r.regex()
 		}
 	}
 	var parts []*host
@@ -59,13 +59,14 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 	whole.rankParts(parts, all)
 	whole.warnOfUnshared(all)
 	whole.reportCatchAll(all)
-	out := &table.Host{Owner: parts[0].namespace, Security: parts[0].security}
+	out := &table.Host{OwnerNamespace: parts[0].namespace, Security: parts[0].security}
 	var rules []*table.Rule
 	for _, h := range parts {
 		part := h.finish()
-		out.Parts, out.TLS, rules = append(out.Parts, part), out.TLS.With(part.TLS), append(rules, part.Rules.All()...)
+		out.Partitions, out.TLS, rules = append(out.Partitions, part), out.TLS.Append(part.TLS),
+			append(rules, part.Rules.All()...)
 	}
-	slices.SortStableFunc(rules, func(a, b *table.Rule) int { return b.Rank.CompareParts(a.Rank) })
+	slices.SortStableFunc(rules, func(a, b *table.Rule) int { return b.Rank.ComparePartitions(a.Rank) })
 	out.Rules = table.NewRules(rules...)
 	return out, whole.report
 }
@@ -106,9 +107,9 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 	taken := &host{report: h.report}
 	for _, r := range rules {
 		switch {
-		case r.Default && r.of.Default != nil:
+		case r.Default && r.of.DefaultBackend != nil:
 			taken.setDefault(r)
-		case !r.Default && !r.convenience && len(r.When) == 0:
+		case !r.Default && !r.convenience && len(r.Conditions) == 0:
 			taken.claim(r)
 		}
 	}
@@ -120,7 +121,7 @@ func (r *rule) rank(age uint16) table.Rank {
 	const classDefault, ownDefault, beginning, exact = 0, 1, 2, 3
 	kind, path := uint16(beginning), r.Path
 	switch {
-	case r.Default && r.of.Default == nil:
+	case r.Default && r.of.DefaultBackend == nil:
 		kind = classDefault
 	case r.Default:
 		kind = ownDefault
@@ -129,7 +130,7 @@ func (r *rule) rank(age uint16) table.Rank {
 	case r.Type == model.PathExact:
 		kind = exact
 	case r.Type == model.PathRegex:
-		path = strings.TrimSuffix(plainBeginning(strings.TrimPrefix(r.Written, "^")), "/")
+		path = strings.TrimSuffix(plainBeginning(strings.TrimPrefix(r.OriginalPath, "^")), "/")
 	}
 	return table.Rank{0, kind, uint16(len(path)), age}
 }
@@ -137,7 +138,7 @@ func (r *rule) rank(age uint16) table.Rank {
 // warnOfUnshared reports the annotations that ingress-nginx would also apply to the rules of other namespaces.
 func (h *host) warnOfUnshared(all []*model.Ingress) {
 	for _, i := range all {
-		if i.Adopted && (i.Protection().Hosts || i.Server != model.ServerSettings{}) {
+		if i.TakenOver && (i.Protection().CoversHosts || i.Server != model.ServerSettings{}) {
 			h.note(i.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its settings for "+
 				"TLS do not count for the rules without a host of other namespaces; give the rules a host, or set --share-hosts"))
 		}

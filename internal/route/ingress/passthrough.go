@@ -14,8 +14,8 @@ func (h *host) addPassthrough(claims []*model.Ingress) {
 			continue
 		}
 		switch root := h.find("/"); {
-		case root != nil && root.Policy.Answer != nil: // no backend: the host only redirects
-		case root == nil || h.name == "" || root.Type == model.PathRegex && root.Written != "/":
+		case root != nil && root.Policy.StaticResponse != nil: // no backend: the host only redirects
+		case root == nil || h.name == "" || root.Type == model.PathRegex && root.OriginalPath != "/":
 			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
 				"a host and a backend for path /; TLS ends at the proxy", h.title()))
 		default:
@@ -28,14 +28,14 @@ func (h *host) addPassthrough(claims []*model.Ingress) {
 // passthroughRule returns the rule that leads all TLS connections of a host to the backend of root.
 func passthroughRule(root *rule, all []*rule) *rule {
 	out := bareRule(root.of)
-	out.Passthrough, out.Backends, out.Policy = true, root.Backends, &model.RoutePolicy{HTTPS: model.RedirectNever}
-	var protection model.Protection
+	out.Passthrough, out.Backends, out.Policy = true, root.Backends, &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
+	var protection model.UnsupportedProtection
 	for _, r := range all {
-		if r.Pool().Service != root.Pool().Service {
+		if r.FirstPool().Service != root.FirstPool().Service {
 			continue
 		}
 		switch a := r.Policy.Access; {
-		case r.Closed():
+		case r.FailsClosed():
 			protection = r.protection
 		case a == nil:
 		case a == root.Policy.Access && a.Basic == nil && a.External == nil:

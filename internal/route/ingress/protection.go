@@ -11,19 +11,19 @@ import (
 )
 
 // close refuses all requests of the rule if p asks for any protection.
-func (r *rule) close(p model.Protection) {
-	if r.protection = p; p.Wanted() {
-		r.ClosedBecause = ClosedBy(p, r.Passthrough).String()
+func (r *rule) close(p model.UnsupportedProtection) {
+	if r.protection = p; p.IsRequested() {
+		r.FailClosedReason = FailClosedFinding(p, r.Passthrough).String()
 	}
 }
 
-// ClosedBy says why the rules of an Ingress that asks for protection are closed.
-func ClosedBy(p model.Protection, passthrough bool) model.Finding {
+// FailClosedFinding says why the rules of an Ingress that asks for protection are closed.
+func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Finding {
 	refused := "requests get error 503"
 	if passthrough {
 		refused = "TLS connections are closed"
 	}
-	reasons, fix := slices.Clip(p.Controller), ""
+	reasons, fix := slices.Clip(p.ConfigMapReasons), ""
 	if len(p.Annotations) > 0 {
 		whose := ""
 		if p.From != nil {
@@ -84,10 +84,10 @@ func (h *host) warnOfHidden() {
 	}
 	paths := h.sortedPaths()
 	for n, r := range paths {
-		if !r.Restricts() || r.Backtracking != nil {
+		if !r.RestrictsAccess() || r.Backtracking != nil {
 			continue
 		}
-		weaker := func(o *rule) bool { return !o.Covers(&r.Rule) }
+		weaker := func(o *rule) bool { return !o.AtLeastAsStrict(&r.Rule) }
 		if !slices.ContainsFunc(paths[:n], weaker) {
 			continue
 		}
@@ -96,7 +96,7 @@ func (h *host) warnOfHidden() {
 			if o := h.find(path); o != nil && r.Regexp.MatchString(path) && weaker(o) {
 				text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
 					"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
-					"first; make the protected path the longer one", o.Written, o.Source, r.Written, r.Source,
+					"first; make the protected path the longer one", o.OriginalPath, o.Source, r.OriginalPath, r.Source,
 					h.title(), strings.TrimSuffix(path, "~"))
 				h.note(r.of.Name, model.PathTaken.Sharedf("%s", text))
 				h.note(o.of.Name, model.PathTaken.Sharedf("%s", text))

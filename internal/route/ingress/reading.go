@@ -14,7 +14,7 @@ import (
 // the type ImplementationSpecific for Prefix, so "/admin" does not protect "/admin.php". A host with such a path is
 // compiled in both ways, and its requests get the stricter result.
 
-func ofNginx(i *model.Ingress) bool { return i.Adopted && !i.OtherController }
+func ofNginx(i *model.Ingress) bool { return i.TakenOver && !i.FromOtherController }
 
 // asNginx reports whether a difference of ingress-nginx counts for an Ingress, and records that.
 func (h *host) asNginx(i *model.Ingress) bool {
@@ -25,7 +25,7 @@ func (h *host) asNginx(i *model.Ingress) bool {
 
 // typeOf returns the type by which a path of an Ingress is matched.
 func (h *host) typeOf(i *model.Ingress, p model.IngressPath, regex bool) model.PathType {
-	if p.Type == model.PathStart && p.Path != "/" && !regex && h.asNginx(i) {
+	if p.Type == model.PathStringPrefix && p.Path != "/" && !regex && h.asNginx(i) {
 		return model.PathPrefix
 	}
 	return p.Type
@@ -86,13 +86,13 @@ func byNginxAge(a, b *model.Ingress) int {
 }
 
 func asksForRegex(i *model.Ingress, path string) bool {
-	return i.Regex || rewrites(i.Policy().Rewrite, path)
+	return i.UseRegex || rewrites(i.Policy().Rewrite, path)
 }
 
 // catchAllOf returns the Ingress without rules whose default backend ingress-nginx uses; nil if there is none.
 func catchAllOf(all []*model.Ingress) (oldest *model.Ingress) {
 	for _, i := range all {
-		if ofNginx(i) && len(i.Rules) == 0 && i.Default != nil && i.Canary == nil &&
+		if ofNginx(i) && len(i.Rules) == 0 && i.DefaultBackend != nil && i.Canary == nil &&
 			(oldest == nil || byNginxAge(i, oldest) < 0) {
 			oldest = i
 		}
@@ -131,7 +131,7 @@ func (h *host) fitExpression(r *rule, p model.IngressPath) bool {
 // addOwnReading gives a host its second reading if that keeps any requests out, and reports the paths that then differ
 // from ingress-nginx.
 func (r *report) addOwnReading(h, own *table.Host) {
-	if a, b := own.Server, h.Server; a != nil && b != nil && a.Source != b.Source &&
+	if a, b := own.ServerBlock, h.ServerBlock; a != nil && b != nil && a.Source != b.Source &&
 		!reflect.DeepEqual(a.Policy.Snippet, b.Policy.Snippet) {
 		r.note(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
 			"requests for %s out beside that of %s, which has the same age; merge the two", r.title(), b.Source))
@@ -141,23 +141,23 @@ func (r *report) addOwnReading(h, own *table.Host) {
 		if !mayRefuse(rule) {
 			continue
 		}
-		h.OwnReading = own
+		h.NativeVariant = own
 		takes := func(path string) bool {
-			other := h.Rules.First(path, table.PlainRequest)
-			return own.Rules.First(path, table.PlainRequest) == rule && other != nil && !other.SamePlace(rule) &&
-				(!other.Covers(rule) || rule.Policy.Snippet.Refuses())
+			other := h.Rules.FirstMatch(path, table.DefaultVariables)
+			return own.Rules.FirstMatch(path, table.DefaultVariables) == rule && other != nil && !other.SameLocation(rule) &&
+				(!other.AtLeastAsStrict(rule) || rule.Policy.Snippet.MayReject())
 		}
 		start := cmp.Or(rule.Path, "/")
 		if examples := []string{start, start + "x"}; slices.ContainsFunc(examples, takes) {
 			r.note(rule.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of path %q of "+
-				"%s also counts for %s; to end that, write each path once, with the type Prefix", cmp.Or(rule.Written, "/"),
+				"%s also counts for %s; to end that, write each path once, with the type Prefix", cmp.Or(rule.OriginalPath, "/"),
 				r.title(), examples[slices.IndexFunc(examples, takes)]))
 		}
 	}
 }
 
 func mayRefuse(r *table.Rule) bool {
-	return r.Restricts() || r.Policy.Snippet.Runs() || r.Server != nil
+	return r.RestrictsAccess() || r.Policy.Snippet.DependsOnRequest() || r.ServerBlock != nil
 }
 
 // protectPassthrough decides about ssl-passthrough once, because its connections have no requests to compare.
@@ -167,16 +167,16 @@ func (r *report) protectPassthrough(h, own *table.Host) {
 		return
 	}
 	// Each rule has only the protection of its own Service. So with two Services, the readings cannot be compared.
-	alike := b == nil || a.Pool().Service == b.Pool().Service ||
+	alike := b == nil || a.FirstPool().Service == b.FirstPool().Service ||
 		!slices.ContainsFunc(slices.Concat(h.Rules.All(), own.Rules.All()), mayRefuse)
 	switch {
-	case alike && b != nil && a.Covers(b):
+	case alike && b != nil && a.AtLeastAsStrict(b):
 		return
-	case alike && (b == nil || b.Covers(a)):
+	case alike && (b == nil || b.AtLeastAsStrict(a)):
 		h.Passthrough = b
 	default:
 		closed := *a
-		closed.ClosedBecause = "TLS connections are closed, because " + b.Source.String() + " has another rule for /"
+		closed.FailClosedReason = "TLS connections are closed, because " + b.Source.String() + " has another rule for /"
 		h.Passthrough = &closed
 	}
 	r.note(a.Source.ObjectName, model.PathTaken.Findingf("unlike in ingress-nginx, the protection of other Ingresses "+

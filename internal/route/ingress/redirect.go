@@ -8,21 +8,21 @@ import (
 // redirectToHost lets the rule answer for from-to-www-redirect. ingress-nginx always names the port, and drops a slash
 // at the end.
 func (r *rule) redirectToHost(host string) {
-	class := r.of.Controller
+	class := r.of.TakenOverConfig
 	if class == nil {
 		r.redirect(class.RedirectCode(), literal(host), variable("request_uri"))
 		return
 	}
 	r.redirect(class.RedirectCode(), literal(host+":"), variable("pass_server_port"), variable("request_uri"))
-	r.Policy.Answer.Location[0], r.Policy.Answer.TrimSlash = variable("pass_access_scheme"), true
+	r.Policy.StaticResponse.Location[0], r.Policy.StaticResponse.TrimSlash = variable("pass_access_scheme"), true
 }
 
 // redirectToPath lets the rule redirect to another path of its host. For a class that was taken over, the proxy adds
 // the host as nginx does.
 func (r *rule) redirectToPath(path string) {
-	to := model.Text{literal(table.Escape(path)), variable("is_args"), variable("args")}
-	r.redirect(301, append(model.Text{variable("http_host")}, to...)...)
-	if relative := r.of.Policy().Proxying.RelativeRedirects; relative || r.of.Controller != nil {
-		r.Policy.Answer.Location, r.Policy.Proxying.RelativeRedirects = to, relative
+	to := model.Template{literal(table.Escape(path)), variable("is_args"), variable("args")}
+	r.redirect(301, append(model.Template{variable("http_host")}, to...)...)
+	if relative := r.of.Policy().ProxyOptions.RelativeRedirects; relative || r.of.TakenOverConfig != nil {
+		r.Policy.StaticResponse.Location, r.Policy.ProxyOptions.RelativeRedirects = to, relative
 	}
 }

@@ -27,9 +27,9 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	})
 
 	switch protection := i.Protection(); {
-	case !i.Served || !protection.Wanted():
+	case !i.Served || !protection.IsRequested():
 	case !isCanary(i) || closesWholeHost(i) || i.Server.VerifiesBackends:
-		out.Findings.Add(model.Closed.Findingf("%s", ClosedBy(protection, false).String()))
+		out.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, false).String()))
 	case i.Canary.Forbidden:
 		out.Findings.Add(model.CanaryUnused.Findingf("this canary gets no requests, because of %s",
 			strings.Join(protection.Annotations, ", ")))
@@ -51,8 +51,8 @@ func (c *Compiled) Report(i *model.Ingress) Report {
 	return out
 }
 
-// Refused lists the Ingresses that may not use a host, each with the reason.
-func (c *Compiled) Refused(h *table.Host) (reasons []string) {
+// HostRejections lists the Ingresses that may not use a host, each with the reason.
+func (c *Compiled) HostRejections(h *table.Host) (reasons []string) {
 	r, _ := c.reports.Get(hostKey(h.Name))
 	for _, i := range r.refused {
 		reasons = append(reasons,
@@ -61,8 +61,8 @@ func (c *Compiled) Refused(h *table.Host) (reasons []string) {
 	return reasons
 }
 
-// Unserved finds the Ingresses that name a host but have no rules: canaries, and Ingresses of other classes.
-func Unserved(s *model.Snapshot, host string) (all model.Findings) {
+// UnservedFindings finds the Ingresses that name a host but have no rules: canaries, and Ingresses of other classes.
+func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
 	named := func(r model.IngressRule) bool { return r.Host == host }
 	for i := range s.Ingresses() {
 		if i.Served && i.Canary == nil || !slices.ContainsFunc(i.Rules, named) {
@@ -118,8 +118,8 @@ func (u ruleUse) compare(o ruleUse) int { return u.by.Compare(o.by) }
 
 // addRule records who names the pools of a finished rule, and whether it is closed.
 func (r *report) addRule(rule *table.Rule) {
-	if rule.Closed() { // by its own or another Ingress's annotations
-		r.note(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.ClosedBecause))
+	if rule.FailsClosed() { // by its own or another Ingress's annotations
+		r.note(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
 	}
 	first := len(r.uses)
 	for _, pool := range rule.Pools() {

@@ -15,8 +15,8 @@ import (
 type rule struct {
 	table.Rule
 	of          *model.Ingress
-	protection  model.Protection // that minato cannot give; only close sets it
-	convenience bool             // nobody has written it: it only adds a slash
+	protection  model.UnsupportedProtection // that minato cannot give; only close sets it
+	convenience bool                        // nobody has written it: it only adds a slash
 }
 
 // hsts is the value that ingress-nginx sends. Browsers ignore it if they do not trust the certificate.
@@ -28,23 +28,23 @@ func bareRule(i *model.Ingress) *rule { return &rule{Rule: table.Rule{Source: Re
 // newRule returns a rule with the settings of an Ingress, for every path of a host.
 func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 	r := bareRule(i)
-	r.Policy, r.AnswerProtects = i.Policy(), i.Policy().Answer != nil
-	if c := i.Controller; c != nil {
+	r.Policy, r.ResponseBlocksAccess = i.Policy(), i.Policy().StaticResponse != nil
+	if c := i.TakenOverConfig; c != nil {
 		r.HSTS = c.Headers.HSTS
-	} else if i.Adopted {
+	} else if i.TakenOver {
 		r.HSTS = hsts
 	}
-	if i.Policy().Answer == nil {
+	if i.Policy().StaticResponse == nil {
 		r.Backends = []table.Backend{{Pool: PoolName(i, b, i.Policy().Upstream), Weight: 1, Source: r.Source}}
 		if d := i.Policy().DefaultBackend; d.Service != "" {
 			r.ErrorPool = new(PoolName(i, d, model.Upstream{}))
-		} else if len(i.Policy().Errors) > 0 && i.Controller != nil {
-			r.ErrorPool = table.PoolName{Service: i.Controller.Flags.DefaultBackend}.OrNil()
+		} else if len(i.Policy().CustomErrors) > 0 && i.TakenOverConfig != nil {
+			r.ErrorPool = table.PoolName{Service: i.TakenOverConfig.Flags.DefaultBackend}.OrNil()
 		}
 	}
 	protection := i.Protection()
 	a := i.Policy().Access
-	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.Wanted() {
+	if a != nil && a.External != nil && a.External.Host == "" && host == "" && !protection.IsRequested() {
 		// The client would choose the server that lets it in.
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
 	}
@@ -55,21 +55,21 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 // PoolName returns the name of the pool for a backend of an Ingress.
 func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
 	return table.PoolName{Service: model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}, Port: b.Port,
-		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames, TargetPorts: i.TargetPorts}
+		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames, AllowTargetPort: i.AllowTargetPorts}
 }
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.
 func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
-	r.Written, r.Type = p.Path, p.Type
+	r.OriginalPath, r.Type = p.Path, p.Type
 	if regex {
-		r.setExpression(r.Written)
+		r.setExpression(r.OriginalPath)
 		return ""
 	}
-	path, err := table.RulePath(r.Written, r.Type != model.PathPrefix)
+	path, err := table.NormalizeRulePath(r.OriginalPath, r.Type != model.PathPrefix)
 	if r.Path = path; err != nil {
 		return "write it as /NAME/NAME"
 	}
-	if r.Type == model.PathStart && path == "/" {
+	if r.Type == model.PathStringPrefix && path == "/" {
 		r.Type, r.Path = model.PathPrefix, ""
 	}
 	return ""
@@ -84,33 +84,36 @@ func (r *rule) setExpression(path string) {
 
 // setBacktracking compiles an expression that RE2 lacks, if the host has room for it.
 func (r *rule) setBacktracking(room bool) (problem string) {
-	r.Regexp = widened(r.Written)
+	r.Regexp = widened(r.OriginalPath)
 	if room {
 		if e, err := pcre.Compile("(?i)^" + r.Path); err == nil {
 			r.Backtracking = e
 			return ""
 		}
 	}
-	if !r.Restricts() && !r.Policy.Snippet.Refuses() {
+	if !r.RestrictsAccess() && !r.Policy.Snippet.MayReject() {
 		return fmt.Sprintf("it is not a regular expression that minato supports, or the host has more than %d with "+
 			"look-ahead or back references", pcre.MaxBacktracking)
 	}
 	protection := r.protection // whatever it means, its requests must not reach a backend unprotected
 	protection.Annotations = append(slices.Clip(protection.Annotations),
-		fmt.Sprintf("path %s (an expression that minato does not support)", r.Written))
+		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
 	r.close(protection)
 	return ""
 }
 
 // redirect lets the rule answer every request with a redirect. address begins with the host; the scheme stays.
-func (r *rule) redirect(status int, address ...model.TextPart) {
-	location := append(model.Text{variable("scheme"), literal("://")}, address...)
-	r.Policy = &model.RoutePolicy{HTTPS: model.RedirectNever, Answer: &model.Answer{Status: status, Location: location}}
-	r.AnswerProtects, r.Backends, r.ErrorPool = false, nil, nil
+func (r *rule) redirect(status int, address ...model.TemplatePart) {
+	location := append(model.Template{variable("scheme"), literal("://")}, address...)
+	r.Policy = &model.RoutePolicy{
+		HTTPSRedirect:  model.RedirectNever,
+		StaticResponse: &model.StaticResponse{Status: status, Location: location},
+	}
+	r.ResponseBlocksAccess, r.Backends, r.ErrorPool = false, nil, nil
 }
 
-func literal(s string) model.TextPart     { return model.TextPart{Literal: s} }
-func variable(name string) model.TextPart { return model.TextPart{Variable: name} }
+func literal(s string) model.TemplatePart     { return model.TemplatePart{Literal: s} }
+func variable(name string) model.TemplatePart { return model.TemplatePart{Variable: name} }
 
 // changePolicy gives the rule a changed copy of its policy, which it shares with its Ingress.
 func (r *rule) changePolicy(change func(*model.RoutePolicy)) {
@@ -124,7 +127,7 @@ func (r *rule) finish(host string) *table.Rule {
 	out := r.Rule
 	out.Host = host
 	asRoot := r.Default && ofNginx(r.of) && host != "" // ingress-nginx makes the path "/" of it
-	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.Written, "/")) {
+	if (r.Type == model.PathRegex || asRoot) && rewrites(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		out.Rewrite = r.Policy.Rewrite
 	}
 	switch a := r.Policy.Affinity; {
@@ -134,15 +137,15 @@ func (r *rule) finish(host string) *table.Rule {
 	case r.Type == model.PathRegex || r.Default:
 		out.CookiePath = "/"
 	default:
-		out.CookiePath = r.Written
+		out.CookiePath = r.OriginalPath
 	}
-	if c := r.of.Settings(); c != nil {
-		out.Blocks, out.Controller = c.Blocks, c
+	if c := r.of.ProxyConfig(); c != nil {
+		out.HeaderBlocks, out.Controller = c.BlockedHeaders, c
 	}
 	return &out
 }
 
 // rewrites reports whether a path is rewritten. As in ingress-nginx, it is not if the target is the path itself.
-func rewrites(target model.Text, path string) bool {
+func rewrites(target model.Template, path string) bool {
 	return len(target) > 0 && (len(target) > 1 || target[0].Variable != "" || target[0].Literal != path)
 }

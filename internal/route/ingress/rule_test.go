@@ -13,7 +13,7 @@ import (
 // compile returns the table for an Ingress with the path /app and a default backend, after edit has changed it.
 func compile(edit func(*model.Ingress)) table.Table {
 	backend := model.IngressBackend{Service: "web"}
-	i := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "a"}, Served: true, Default: &backend,
+	i := &model.Ingress{Name: model.IngressName{Namespace: "default", Name: "a"}, Served: true, DefaultBackend: &backend,
 		Rules: []model.IngressRule{{Host: "x", Paths: []model.IngressPath{{Path: "/app", Backend: backend}}}}}
 	edit(i)
 	c, _ := New().Next([]model.IngressChange{{Name: i.Name, New: i}})
@@ -21,7 +21,7 @@ func compile(edit func(*model.Ingress)) table.Table {
 }
 
 func ruleFor(routes table.Table, path string, value table.Variables) *table.Rule {
-	return routes.Lookup(table.Request{Port: HTTPPort, Host: "x", Path: table.Path{Match: path}}, value).Rule
+	return routes.Lookup(table.Request{Port: HTTPPort, Host: "x", Path: table.Path{Normalized: path}}, value).Rule
 }
 
 func TestThePathOfTheAffinityCookie(t *testing.T) {
@@ -34,9 +34,9 @@ func TestThePathOfTheAffinityCookie(t *testing.T) {
 		{"/own", true, "/app", "/own"},
 	} {
 		routes := compile(func(i *model.Ingress) {
-			i.Regex, i.EditPolicy().Affinity = c.regex, &model.Affinity{Path: c.annotation}
+			i.UseRegex, i.EditPolicy().Affinity = c.regex, &model.CookieAffinity{Path: c.annotation}
 		})
-		if got := ruleFor(routes, c.request, table.PlainRequest).CookiePath; got != c.want {
+		if got := ruleFor(routes, c.request, table.DefaultVariables).CookiePath; got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}
@@ -44,8 +44,8 @@ func TestThePathOfTheAffinityCookie(t *testing.T) {
 
 func TestOnlyAdoptedIngressesSendHSTS(t *testing.T) {
 	for adopted, want := range map[bool]string{true: "max-age=31536000; includeSubDomains", false: ""} {
-		routes := compile(func(i *model.Ingress) { i.Adopted = adopted })
-		if got := ruleFor(routes, "/app", table.PlainRequest).HSTS; got != want {
+		routes := compile(func(i *model.Ingress) { i.TakenOver = adopted })
+		if got := ruleFor(routes, "/app", table.DefaultVariables).HSTS; got != want {
 			t.Errorf("adopted %t: %q", adopted, got)
 		}
 	}
@@ -53,13 +53,13 @@ func TestOnlyAdoptedIngressesSendHSTS(t *testing.T) {
 
 func TestBlockedUserAgentsAreRefusedOnEveryPath(t *testing.T) {
 	routes := compile(func(i *model.Ingress) {
-		i.Controller = &model.Controller{
-			Blocks: []model.HeaderBlock{{Variable: "http_user_agent", Pattern: regexp.MustCompile("bot")}}}
+		i.TakenOverConfig = &model.ProxyConfig{
+			BlockedHeaders: []model.HeaderDenyRule{{Variable: "http_user_agent", Pattern: regexp.MustCompile("bot")}}}
 	})
 	for agent, want := range map[string]bool{"a robot": true, "curl": false} {
 		for _, path := range []string{"/app", "/other"} {
 			r := ruleFor(routes, path, func(name string) string { return map[string]string{"http_user_agent": agent}[name] })
-			if refused := r.Policy.Answer != nil && r.Policy.Answer.Status == 403; refused != want {
+			if refused := r.Policy.StaticResponse != nil && r.Policy.StaticResponse.Status == 403; refused != want {
 				t.Errorf("%s asks for %s: %s", agent, path, r)
 			}
 		}

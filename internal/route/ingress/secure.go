@@ -16,7 +16,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	if oldest < 0 || !h.ruled {
 		return
 	}
-	t := model.HostTLS{Class: all[oldest].Settings()}
+	t := model.HostTLS{ProxyConfig: all[oldest].ProxyConfig()}
 	if h.security != nil { // an alias has that of its host
 		t = *h.security
 	}
@@ -34,8 +34,8 @@ func (h *host) addSecurity(all []*model.Ingress) {
 			t.Suites = cmp.Or(t.Suites, suites)
 		}
 	}
-	t.Clients = cmp.Or(t.Clients, h.clientAuth(all))
-	if t.Clients != nil || t.Suites != 0 || t.Class != nil && !t.Class.TLS.IsZero() {
+	t.ClientAuth = cmp.Or(t.ClientAuth, h.clientAuth(all))
+	if t.ClientAuth != nil || t.Suites != 0 || t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero() {
 		h.security = new(t)
 	}
 	if len(all) > 0 {
@@ -47,21 +47,21 @@ func (h *host) addSecurity(all []*model.Ingress) {
 func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	var by *model.Ingress
 	for _, i := range all {
-		switch a := i.Policy().TLS.Clients; {
+		switch a := i.Policy().TLS.ClientAuth; {
 		case a == nil:
-		case h.handshake != nil && !h.handshake.Clients.Asks():
+		case h.handshake != nil && !h.handshake.ClientAuth.RequestsCertificate():
 			h.closeAll(i, "other namespaces have rules without a host too")
 		case chosen == nil:
 			chosen, by = a, i
 		case a.Equal(*chosen):
-		case i.Adopted && by.Adopted && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
+		case i.TakenOver && by.TakenOver && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
 			// ingress-nginx chooses i, so the stricter of the two counts.
-			if a.Includes(*chosen) {
+			if a.IsAsStrictAs(*chosen) {
 				chosen, by = a, i
-			} else if h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name); !chosen.Includes(*a) {
+			} else if h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name); !chosen.IsAsStrictAs(*a) {
 				h.closeAll(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
 			}
-		case i.Adopted:
+		case i.TakenOver:
 			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
 				"the older Ingress %s count for all its paths; write the same in both", h.title(), by.Name))
 		default:
@@ -73,15 +73,15 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 				})
 		}
 	}
-	if !chosen.Asks() {
+	if !chosen.RequestsCertificate() {
 		return chosen
 	}
 	h.closeWhere(by, "impossible with ssl-passthrough", func(r *rule) bool { return r.Passthrough })
 	plain := func(r *rule) bool {
-		when := r.of.Policy().HTTPS
+		when := r.of.Policy().HTTPSRedirect
 		return when == model.RedirectNever || when == model.RedirectTLSHosts && h.tls == nil
 	}
-	if chosen.Mode == model.ClientRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
+	if chosen.Mode == model.ClientAuthRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
 		h.note(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
 			"host to spec.tls, and do not turn ssl-redirect off", h.title()))
 	}
@@ -102,10 +102,10 @@ func (h *host) closeAll(by *model.Ingress, reason string) {
 // closeWhere closes some rules, because the client certificates that an Ingress asks for cannot be checked.
 func (h *host) closeWhere(by *model.Ingress, reason string, concerned func(*rule) bool) {
 	for _, r := range h.all() {
-		if r.Closed() || !concerned(r) {
+		if r.FailsClosed() || !concerned(r) {
 			continue
 		}
-		p := model.Protection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
+		p := model.UnsupportedProtection{Annotations: []string{"auth-tls-secret (" + reason + ")"}}
 		if r.of != by {
 			p.From = &by.Name
 		}
@@ -116,16 +116,16 @@ func (h *host) closeWhere(by *model.Ingress, reason string, concerned func(*rule
 // secureBackends says how each rule uses TLS with its backends.
 func (h *host) secureBackends(all []*model.Ingress) {
 	for _, r := range h.all() {
-		protocol := r.Pool().Upstream.Protocol
+		protocol := r.FirstPool().Upstream.Protocol
 		// ingress-nginx has no such settings for gRPC.
-		if r.Passthrough || !protocol.TLS() || protocol == model.GRPCS && r.of.Controller != nil {
+		if r.Passthrough || !protocol.UsesTLS() || protocol == model.GRPCS && r.of.TakenOverConfig != nil {
 			continue
 		}
 		b, ok := h.backendTLS(r, all)
 		if !ok {
 			continue
 		}
-		if b.Verify && b.Name == unnamedBackend {
+		if b.Verify && b.ServerName == unnamedBackend {
 			h.note(r.of.Name, model.ValueInvalid.Sharedf("requests get error 502 unless the certificates of the backends are "+
 				"for the name "+
 				unnamedBackend+"; write their name into the annotation proxy-ssl-name"))
@@ -150,21 +150,22 @@ const unnamedBackend = "upstream_balancer"
 // its Ingress lacks comes from the oldest Ingress of the host that has CAs.
 func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok bool) {
 	shared := slices.IndexFunc(all, func(i *model.Ingress) bool {
-		return i.Policy().TLS.Backends != nil && i.Policy().TLS.Backends.Authorities != nil &&
-			(i.Controller == nil || !i.Controller.TLS.OwnPathsOnly)
+		return i.Policy().TLS.BackendTLS != nil && i.Policy().TLS.BackendTLS.CAs != nil &&
+			(i.TakenOverConfig == nil || !i.TakenOverConfig.TLS.BackendTLSPerIngress)
 	})
 	if ok = shared >= 0; ok {
-		b = *all[shared].Policy().TLS.Backends
-		b.SendName = b.SendName && b.Name != ""
+		b = *all[shared].Policy().TLS.BackendTLS
+		b.SendSNI = b.SendSNI && b.ServerName != ""
 	}
-	if p := r.of.Policy().TLS; p != nil && p.Backends != nil {
-		own, inherited := *p.Backends, b
-		if own.Authorities != nil || !ok {
+	if p := r.of.Policy().TLS; p != nil && p.BackendTLS != nil {
+		own, inherited := *p.BackendTLS, b
+		if own.CAs != nil || !ok {
 			b = own
 		}
-		b.Name, b.SendName, b.Client = cmp.Or(own.Name, inherited.Name), own.SendName, cmp.Or(own.Client, inherited.Client)
+		b.ServerName, b.SendSNI, b.ClientCertificate = cmp.Or(own.ServerName, inherited.ServerName),
+			own.SendSNI, cmp.Or(own.ClientCertificate, inherited.ClientCertificate)
 		ok = true
 	}
-	b.Name = cmp.Or(b.Name, unnamedBackend)
+	b.ServerName = cmp.Or(b.ServerName, unnamedBackend)
 	return b, ok
 }

@@ -13,7 +13,7 @@ import (
 // closesWholeHost reports whether an Ingress closes all paths of its hosts. Of a canary, ingress-nginx ignores
 // snippets, but not certificates.
 func closesWholeHost(i *model.Ingress) bool {
-	return i.Protection().Hosts && (i.Canary == nil || i.Server.ClientCertificates)
+	return i.Protection().CoversHosts && (i.Canary == nil || i.Server.ClientCertificates)
 }
 
 // closeHost extends protection of a whole host, such as client certificates, to its other rules.
@@ -26,9 +26,9 @@ func (h *host) closeHost(i *model.Ingress) {
 		h.closeUnruled()
 	}
 	for _, r := range h.all() {
-		secure := r.Pool().Upstream.Protocol.TLS() && !r.Passthrough
-		if !r.Closed() && (whole || secure) {
-			r.close(model.Protection{Annotations: i.Protection().Annotations, Hosts: whole, From: &i.Name})
+		secure := r.FirstPool().Upstream.Protocol.UsesTLS() && !r.Passthrough
+		if !r.FailsClosed() && (whole || secure) {
+			r.close(model.UnsupportedProtection{Annotations: i.Protection().Annotations, CoversHosts: whole, From: &i.Name})
 		}
 	}
 }
@@ -47,7 +47,7 @@ func (h *host) addAppRoot(rules []claimedRule) {
 	var by *model.Ingress
 	var longest string
 	for n, claimed := range rules {
-		if claimed.ingress.Policy().AppRoot == "" || claimed.To != "" {
+		if claimed.ingress.Policy().AppRoot == "" || claimed.RedirectTo != "" {
 			continue
 		}
 		if n == 0 && h.keeps(claimed.ingress, location{path: "/"}) { // the oldest Ingress needs no path
@@ -72,7 +72,7 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
 	case h.name != "":
 		r := newRule(by, model.IngressBackend{}, h.name)
-		r.Path, r.Written, r.Type = "/", "/", model.PathExact
+		r.Path, r.OriginalPath, r.Type = "/", "/", model.PathExact
 		r.redirect(302, variable("http_host"), literal(by.Policy().AppRoot))
 		h.add(r)
 	}
@@ -81,20 +81,20 @@ func (h *host) addAppRoot(rules []claimedRule) {
 // exempt lets a certificate authority reach the rules for its challenges: over plain HTTP, and without authentication.
 // As in ingress-nginx, the path of the rule decides and not that of a request, and lists of addresses still count.
 func (r *rule) exempt() {
-	noAuth, noRedirect := []string{model.ACMEChallenge}, []string{model.ACMEChallenge}
-	if c := r.of.Controller; c != nil {
-		noAuth, noRedirect = c.NoAuth, c.NoRedirect
+	noAuth, noRedirect := []string{model.ACMEChallengePath}, []string{model.ACMEChallengePath}
+	if c := r.of.TakenOverConfig; c != nil {
+		noAuth, noRedirect = c.NoAuthPrefixes, c.NoRedirectPrefixes
 	}
 	begins := func(start string) bool { // Path has no ".." any more
-		return strings.HasPrefix(r.Written, start) && strings.HasPrefix(r.Path+"/", start)
+		return strings.HasPrefix(r.OriginalPath, start) && strings.HasPrefix(r.Path+"/", start)
 	}
 	if slices.ContainsFunc(noRedirect, begins) {
-		r.changePolicy(func(p *model.RoutePolicy) { p.HTTPS = model.RedirectNever })
+		r.changePolicy(func(p *model.RoutePolicy) { p.HTTPSRedirect = model.RedirectNever })
 	}
 	if a := r.Policy.Access; a != nil && (a.Basic != nil || a.External != nil) && slices.ContainsFunc(noAuth, begins) {
 		r.changePolicy(func(p *model.RoutePolicy) {
 			if p.Access = nil; len(a.Allow)+len(a.Deny) > 0 {
-				p.Access = &model.Access{Allow: a.Allow, Deny: a.Deny}
+				p.Access = &model.AccessControl{Allow: a.Allow, Deny: a.Deny}
 			}
 		})
 	}

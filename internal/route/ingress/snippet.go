@@ -12,7 +12,7 @@ import (
 // serverKey has what the server block of a rule is made of. Each part may be nil.
 type serverKey struct {
 	oldest, own *model.Ingress
-	class       *model.Controller
+	class       *model.ProxyConfig
 }
 
 // heirKey is equal for the rules that inherit the same, so that the work does not grow with paths times directives.
@@ -26,7 +26,7 @@ type heirKey struct {
 // addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class.
 // Outside of classes that were taken over, the rules of a younger Ingress also get its own.
 func (h *host) addSnippets(rules []claimedRule) {
-	if len(rules) > 0 && rules[0].To != "" { // a host that only redirects is another server
+	if len(rules) > 0 && rules[0].RedirectTo != "" { // a host that only redirects is another server
 		return
 	}
 	var with []*model.Ingress
@@ -37,14 +37,14 @@ func (h *host) addSnippets(rules []claimedRule) {
 	}
 	servers := map[serverKey]*table.Rule{}
 	serverOf := func(r *rule) *table.Rule {
-		key := serverKey{class: r.of.Controller}
+		key := serverKey{class: r.of.TakenOverConfig}
 		if len(with) > 0 {
 			key.oldest = with[0]
 		}
-		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Written != key.oldest.Server.Snippet.Written) {
+		if own := r.of.Server.Snippet; own != nil && (key.oldest == nil || own.Raw != key.oldest.Server.Snippet.Raw) {
 			key.own = r.of
 		}
-		if key.own != nil && key.oldest != nil && r.of.Adopted {
+		if key.own != nil && key.oldest != nil && r.of.TakenOver {
 			key.own = nil
 			h.note(r.of.Name, model.SettingIgnored.Sharedf("its server-snippet has no effect for %s, as in ingress-nginx, "+
 				"because the older Ingress %s has one; move the directives there", h.title(), key.oldest.Name))
@@ -70,7 +70,7 @@ func (h *host) addSnippets(rules []claimedRule) {
 		}
 	}
 	closed := func(r claimedRule) bool {
-		return r.ingress.Protection().Hosts || len(r.ingress.Protection().Controller) > 0
+		return r.ingress.Protection().CoversHosts || len(r.ingress.Protection().ConfigMapReasons) > 0
 	}
 	if len(rules) > 0 && !slices.ContainsFunc(rules, closed) {
 		h.server = serverOf(bareRule(append(with, rules[0].ingress)[0]))
@@ -84,15 +84,15 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 	for _, i := range []*model.Ingress{key.oldest, key.own} {
 		if i != nil {
 			h.reportClosed(i, i.Server.Snippet)
-			s = s.Then(i.Server.Snippet)
+			s = s.Merge(i.Server.Snippet)
 		}
 	}
 	if key.class != nil {
 		h.reportClosed(of, key.class.Snippets.Server)
-		s = s.Then(key.class.Snippets.Server)
+		s = s.Merge(key.class.Snippets.Server)
 		if top := key.class.Snippets.HTTP; top != nil {
 			inside := *cmp.Or(s, new(model.Snippet))
-			inside.SnippetSettings = inside.Inside(top.SnippetSettings)
+			inside.SnippetSettings = inside.Inherit(top.SnippetSettings)
 			s = &inside
 		}
 	}
@@ -100,20 +100,20 @@ func (h *host) newServer(key serverKey, of *model.Ingress) *table.Rule {
 		return nil
 	}
 	r := bareRule(cmp.Or(key.oldest, of))
-	r.Policy = &model.RoutePolicy{HTTPS: model.RedirectNever, Snippet: s}
+	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: s}
 	return r.finish(h.name)
 }
 
 // withClassSnippets gives a rule that belongs to no host the snippets of its class.
 func withClassSnippets(bare table.Rule) *table.Rule {
-	r := &rule{Rule: bare, of: &model.Ingress{Adopted: true, Controller: bare.Controller}}
+	r := &rule{Rule: bare, of: &model.Ingress{TakenOver: true, TakenOverConfig: bare.Controller}}
 	r.inherit(newHost("").newServer(serverKey{class: bare.Controller}, r.of))
 	return &r.Rule
 }
 
 func (h *host) reportClosed(i *model.Ingress, s *model.Snippet) {
 	const most = 10
-	reasons := s.ClosedParts()
+	reasons := s.FailClosedReasons()
 	for _, reason := range reasons[:min(len(reasons), most)] {
 		h.note(i.Name, model.Closed.Findingf("%s", reason))
 	}
@@ -125,22 +125,22 @@ func (r *rule) inherit(server *table.Rule) {
 		return
 	}
 	outer := server.Policy.Snippet
-	if outer.Runs() {
-		r.Server = server
+	if outer.DependsOnRequest() {
+		r.ServerBlock = server
 	}
 	r.changePolicy(func(p *model.RoutePolicy) {
 		s := *cmp.Or(p.Snippet, new(model.Snippet))
-		if len(s.Addresses) == 0 && len(outer.Addresses) > 0 {
-			if a := p.Access; a != nil && a.Any && len(a.Deny) > 0 && len(a.Allow) == 0 {
+		if len(s.AddressRules) == 0 && len(outer.AddressRules) > 0 {
+			if a := p.Access; a != nil && a.SatisfyAny && len(a.Deny) > 0 && len(a.Allow) == 0 {
 				all := *a // nginx may forget the server's rules here, so they must not replace a password
-				all.Any, p.Access = false, &all
+				all.SatisfyAny, p.Access = false, &all
 			}
-			p.Access = p.Access.WithAddresses(outer.Addresses)
+			p.Access = p.Access.WithAddressRules(outer.AddressRules)
 		}
-		s.SnippetSettings = s.Inside(outer.SnippetSettings)
-		s.Headers, p.Snippet, p.Unlogged = nil, &s, p.Unlogged || s.Unlogged
+		s.SnippetSettings = s.Inherit(outer.SnippetSettings)
+		s.Headers, p.Snippet, p.SkipAccessLog = nil, &s, p.SkipAccessLog || s.SkipAccessLog
 		switch {
-		case !r.of.Adopted:
+		case !r.of.TakenOver:
 			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
 		case p.Access != nil && p.Access.External != nil: // ingress-nginx writes an add_header for its cookies
 			added := func(h model.Header) bool { return h.Add }
@@ -152,26 +152,26 @@ func (r *rule) inherit(server *table.Rule) {
 }
 
 func (r *rule) inheritLike(other *rule) {
-	r.Server = other.Server
+	r.ServerBlock = other.ServerBlock
 	r.changePolicy(func(p *model.RoutePolicy) {
 		o := other.Policy
 		p.Snippet, p.ResponseHeaders, p.Access = o.Snippet, o.ResponseHeaders, o.Access
-		p.Unlogged = p.Unlogged || o.Snippet.Unlogged
+		p.SkipAccessLog = p.SkipAccessLog || o.Snippet.SkipAccessLog
 	})
 }
 
 // closePassthrough closes TLS connections to a Service whose requests a snippet protects.
 func (h *host) closePassthrough() {
 	p := h.passthrough
-	if p == nil || p.Closed() {
+	if p == nil || p.FailsClosed() {
 		return
 	}
 	for _, r := range h.all() {
 		s := r.Policy.Snippet
-		if r.Pool().Service == p.Pool().Service && s != nil && (s.Refuses() ||
-			r.Server != nil && r.Server.Policy.Snippet.Refuses() ||
-			len(s.Addresses) > 0 && r.Policy.Access != p.Policy.Access) {
-			p.close(model.Protection{Annotations: []string{
+		if r.FirstPool().Service == p.FirstPool().Service && s != nil && (s.MayReject() ||
+			r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject() ||
+			len(s.AddressRules) > 0 && r.Policy.Access != p.Policy.Access) {
+			p.close(model.UnsupportedProtection{Annotations: []string{
 				fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)}})
 			return
 		}

@@ -22,15 +22,15 @@ var suspectPath = regexp.MustCompile(
 
 // reportPath compares one rule.
 func (h *host) reportPath(r *rule) {
-	exact, prefix := h.locations[location{r.Written, true}], h.locations[location{r.Written, false}]
+	exact, prefix := h.locations[location{r.OriginalPath, true}], h.locations[location{r.OriginalPath, false}]
 	switch {
-	case !r.of.Adopted:
-	case suspectPath.MatchString(r.Written):
-		h.unlike(r.of, "does not serve an Ingress with the path %q", r.Written)
-	case r.Type != model.PathRegex && strings.TrimSuffix(r.Path, "/") != strings.TrimSuffix(r.Written, "/"):
-		h.unlike(r.of, "does not read the path %q as %q", r.Written, r.Path)
+	case !r.of.TakenOver:
+	case suspectPath.MatchString(r.OriginalPath):
+		h.unlike(r.of, "does not serve an Ingress with the path %q", r.OriginalPath)
+	case r.Type != model.PathRegex && strings.TrimSuffix(r.Path, "/") != strings.TrimSuffix(r.OriginalPath, "/"):
+		h.unlike(r.of, "does not read the path %q as %q", r.OriginalPath, r.Path)
 	case exact != nil && prefix != nil && r.of != exact && r.of != prefix:
-		h.unlike(r.of, "may keep a third rule for path %q of %s; delete one", r.Written, h.title())
+		h.unlike(r.of, "may keep a third rule for path %q of %s; delete one", r.OriginalPath, h.title())
 	}
 }
 

@@ -16,8 +16,8 @@ type Backend struct {
 	Pool   PoolName
 	Weight int       // its share is Weight of the rule's TotalWeight
 	Source ObjectRef // names the pool; it need not be the source of the rule
-	// Status is the error that answers its share, because the reference to it is invalid; 0: Pool answers.
-	Status int
+	// ErrorStatus is the error that answers its share, because the reference to it is invalid; 0: Pool answers.
+	ErrorStatus int
 	// Fallback gets its share while Pool has no ready endpoint. With nil, these requests fail.
 	Fallback *PoolName
 	Policy   *model.RoutePolicy // the filters for its share, after those of the rule; nil: none
@@ -38,8 +38,8 @@ func (b *Backend) ReadyPool(ready func(PoolName) bool) PoolName {
 }
 
 func (b Backend) String() string {
-	if b.Status != 0 {
-		return fmt.Sprintf("error %d", b.Status)
+	if b.ErrorStatus != 0 {
+		return fmt.Sprintf("error %d", b.ErrorStatus)
 	}
 	return b.Pool.String()
 }
@@ -52,9 +52,9 @@ func (r *Rule) TotalWeight() (total int) {
 	return total
 }
 
-// Choose returns the backend for a random number, which must not be negative. It returns nil if no backend has any
-// weight.
-func (r *Rule) Choose(random int) *Backend {
+// ChooseBackend returns the backend for a random number, which must not be negative. It returns nil if no backend has
+// any weight.
+func (r *Rule) ChooseBackend(random int) *Backend {
 	total := r.TotalWeight()
 	if total == 0 {
 		return nil
@@ -68,18 +68,18 @@ func (r *Rule) Choose(random int) *Backend {
 	return &r.Backends[0]
 }
 
-// Pool returns the pool of the first backend, which stands for the rule where only one can be named. It returns the
-// zero value if the rule has no backends.
-func (r *Rule) Pool() PoolName {
+// FirstPool returns the pool of the first backend, which stands for the rule where only one can be named. It returns
+// the zero value if the rule has no backends.
+func (r *Rule) FirstPool() PoolName {
 	if len(r.Backends) == 0 {
 		return PoolName{}
 	}
 	return r.Backends[0].Pool
 }
 
-// Main returns the backend that gets all requests, or else the first one. If the rule has none, the result has only a
-// Source.
-func (r *Rule) Main() Backend {
+// MainBackend returns the backend that gets all requests, or else the first one. If the rule has none, the result has
+// only a Source.
+func (r *Rule) MainBackend() Backend {
 	if len(r.Backends) == 0 {
 		return Backend{Source: r.Source}
 	}
@@ -111,7 +111,7 @@ type PoolUse struct {
 // Pools returns all pools that the rule needs. A pool may appear more than once.
 func (r *Rule) Pools() (all []PoolUse) {
 	for _, b := range r.Backends {
-		if b.Status == 0 {
+		if b.ErrorStatus == 0 {
 			all = append(all, PoolUse{b.Pool, b.Source})
 		}
 		if b.Fallback != nil {
@@ -127,7 +127,7 @@ func (r *Rule) Pools() (all []PoolUse) {
 	if r.ErrorPool != nil {
 		all = append(all, PoolUse{*r.ErrorPool, r.Source})
 	}
-	return append(append(all, r.passPools()...), r.Server.passPools()...)
+	return append(append(all, r.passPools()...), r.ServerBlock.passPools()...)
 }
 
 // PoolName names one port of a Service: by number, by name, or by neither for the first one. Rules that talk to the
@@ -140,7 +140,7 @@ type PoolName struct {
 	Port     uint16
 	// NoExternalNames says that the Service may not have the type ExternalName.
 	NoExternalNames bool
-	TargetPorts     bool // the port may also be a targetPort; the first one of the Service that fits counts
+	AllowTargetPort bool // the port may also be a targetPort; the first one of the Service that fits counts
 }
 
 // UpstreamName returns the name that ingress-nginx gives to the pool; empty if it has no Service.
@@ -196,10 +196,12 @@ func (n PoolName) Compare(o PoolName) int {
 	}
 	a, b := n.Upstream, o.Upstream
 	return cmp.Or(cmp.Compare(n.Port, o.Port), cmp.Compare(n.PortName, o.PortName), cmp.Compare(a.Protocol, b.Protocol),
-		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.Connect, b.Connect), cmp.Compare(a.Read, b.Read),
-		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.ClusterIP, b.ClusterIP),
-		cmp.Compare(a.Send, b.Send), comparePointers(a.Trust, b.Trust), comparePointers(a.Client, b.Client),
-		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host), model.CompareBool(n.TargetPorts, o.TargetPorts))
+		cmp.Compare(a.ServerName, b.ServerName), cmp.Compare(a.ConnectTimeout, b.ConnectTimeout),
+		cmp.Compare(a.ReadTimeout, b.ReadTimeout),
+		model.CompareBool(n.NoExternalNames, o.NoExternalNames), model.CompareBool(a.UseClusterIP, b.UseClusterIP),
+		cmp.Compare(a.SendTimeout, b.SendTimeout), comparePointers(a.Trust, b.Trust),
+		comparePointers(a.ClientCertificate, b.ClientCertificate),
+		a.TLS.Compare(b.TLS), cmp.Compare(n.Host, o.Host), model.CompareBool(n.AllowTargetPort, o.AllowTargetPort))
 }
 
 // comparePointers gives an order that agrees with ==, which one by content would not.

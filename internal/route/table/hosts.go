@@ -7,54 +7,54 @@ import (
 	"minato/internal/model"
 )
 
-// Pattern stands for one or more host names.
-type Pattern struct {
+// HostPattern stands for one or more host names.
+type HostPattern struct {
 	Name string // in lower case: a name, a wildcard such as "*.example.com", or empty for every name
-	// ManyLabels lets a wildcard stand for one or more labels. Otherwise it stands for exactly one.
-	ManyLabels bool
+	// MultiLabel lets a wildcard stand for one or more labels. Otherwise it stands for exactly one.
+	MultiLabel bool
 }
 
 // key is ".example.com" for "*.example.com", so a look-up can use the end of a name without copying it.
-func (p Pattern) key() string { return strings.TrimPrefix(p.Name, "*") }
+func (p HostPattern) key() string { return strings.TrimPrefix(p.Name, "*") }
 
-// Hosts maps patterns to values. It is immutable, and the zero value is empty.
-type Hosts[V any] struct {
+// HostMap maps patterns to values. It is immutable, and the zero value is empty.
+type HostMap[V any] struct {
 	usual Map[string, V] // by Pattern.key
-	many  Map[string, V] // the same, for wildcards with ManyLabels
+	many  Map[string, V] // the same, for wildcards with MultiLabel
 }
 
-func (h *Hosts[V]) mapOf(p Pattern) *Map[string, V] {
-	if p.ManyLabels && strings.HasPrefix(p.Name, "*") {
+func (h *HostMap[V]) mapOf(p HostPattern) *Map[string, V] {
+	if p.MultiLabel && strings.HasPrefix(p.Name, "*") {
 		return &h.many
 	}
 	return &h.usual
 }
 
 // With returns a copy in which a pattern has the value v.
-func (h Hosts[V]) With(p Pattern, v V) Hosts[V] {
+func (h HostMap[V]) With(p HostPattern, v V) HostMap[V] {
 	m := h.mapOf(p)
 	*m = m.Set(p.key(), v)
 	return h
 }
 
 // Without returns a copy without a pattern.
-func (h Hosts[V]) Without(p Pattern) Hosts[V] {
+func (h HostMap[V]) Without(p HostPattern) HostMap[V] {
 	m := h.mapOf(p)
 	*m = m.Delete(p.key())
 	return h
 }
 
 // Get returns the value of exactly this pattern; the zero value if there is none.
-func (h Hosts[V]) Get(p Pattern) V {
+func (h HostMap[V]) Get(p HostPattern) V {
 	v, _ := h.mapOf(p).Get(p.key())
 	return v
 }
 
 // Empty reports whether there is no pattern.
-func (h Hosts[V]) Empty() bool { return h.usual.Empty() && h.many.Empty() }
+func (h HostMap[V]) Empty() bool { return h.usual.Empty() && h.many.Empty() }
 
 // All iterates over all values in no order.
-func (h Hosts[V]) All() iter.Seq[V] {
+func (h HostMap[V]) All() iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for _, m := range []Map[string, V]{h.usual, h.many} {
 			for v := range m.Values() {
@@ -68,7 +68,7 @@ func (h Hosts[V]) All() iter.Seq[V] {
 
 // find returns the first value for a name that accept takes; the zero value if there is none. It tries the name itself,
 // then its wildcards from the longest to the shortest, then the pattern for every name.
-func (h *Hosts[V]) find(name string, accept func(V) bool) (none V) {
+func (h *HostMap[V]) find(name string, accept func(V) bool) (none V) {
 	if name != "" && name[0] != '.' { // a name that begins with a dot is invalid, and must not match a wildcard's key
 		if v, ok := h.usual.Get(name); ok && accept(v) {
 			return v
@@ -99,8 +99,8 @@ func afterLabel(name string) string {
 	return ""
 }
 
-// Hostname returns the host of a Host header as rules write it: in lower case, without port and final dot.
-func Hostname(header string) string {
+// NormalizeHost returns the host of a Host header as rules write it: in lower case, without port and final dot.
+func NormalizeHost(header string) string {
 	if !plainHost(header) {
 		header, _ = model.SplitHost(strings.ToLower(header))
 		header = strings.TrimSuffix(header, ".")

@@ -45,8 +45,8 @@ func NewRules(ordered ...*Rule) Rules {
 // All returns the rules in their order. The caller must not change the slice.
 func (r Rules) All() []*Rule { return slices.Clip(r.all) }
 
-// First returns the first rule that matches a request; nil if there is none.
-func (r Rules) First(path string, value Variables) *Rule {
+// FirstMatch returns the first rule that matches a request; nil if there is none.
+func (r Rules) FirstMatch(path string, value Variables) *Rule {
 	if r.index == nil {
 		for _, rule := range r.all {
 			if rule.Matches(path, value) {

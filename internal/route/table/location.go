@@ -20,7 +20,7 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 		switch l := &all[i]; {
 		case l.Type == model.PathExact && l.Path == path:
 			return place{location: l}, nil
-		case l.Type == model.PathStart && strings.HasPrefix(path, l.Path) &&
+		case l.Type == model.PathStringPrefix && strings.HasPrefix(path, l.Path) &&
 			(longest == nil || len(l.Path) > len(longest.Path)):
 			longest = l
 		case lacksSlash(l, path):
@@ -29,13 +29,13 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 	}
 	best := place{rule: rule}
 	if rule != nil && rule.Path == path && (rule.Type == model.PathExact || rule.Type == model.PathPrefix) {
-		if rule.Type == model.PathExact || !strings.HasSuffix(rule.Written, "/") {
+		if rule.Type == model.PathExact || !strings.HasSuffix(rule.OriginalPath, "/") {
 			return best, nil // ingress-nginx also makes an exact location of a Prefix
 		}
 		rule = nil // for nginx, "/a/" is not for "/a"
 	}
 	if withSlash != nil && (longest == nil || longest.Path != path) &&
-		(rule == nil || rule.Type != model.PathStart || rule.Path != path) {
+		(rule == nil || rule.Type != model.PathStringPrefix || rule.Path != path) {
 		return place{location: withSlash}, nil
 	}
 	if longest != nil && beats(longest, rule) {
@@ -45,7 +45,7 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 	}
 	regexRule := rule != nil && rule.Type == model.PathRegex
 	for i := range all {
-		if l := &all[i]; l.Type == model.PathRegex && !(l.Late && regexRule) {
+		if l := &all[i]; l.Type == model.PathRegex && !(l.AfterIngressPaths && regexRule) {
 			if groups, err := l.Pattern.Groups(path); groups != nil || err != nil {
 				return place{location: l}, err
 			}
@@ -68,5 +68,5 @@ func beats(l *model.SnippetLocation, rule *Rule) bool {
 		length++ // for its slash
 	}
 	return len(l.Path) > length || len(l.Path) == length &&
-		(l.Runs() || l.Pass != nil || l.Closed != "" || len(l.Addresses) > 0)
+		(l.DependsOnRequest() || l.ProxyPass != nil || l.FailClosedReason != "" || len(l.AddressRules) > 0)
 }

@@ -16,12 +16,12 @@ type Request struct {
 	Path Path
 }
 
-// Variables returns the other parts of a request, by the names that they have in a model.Text. It is not a field of
+// Variables returns the other parts of a request, by the names that they have in a model.Template. It is not a field of
 // Request, because a closure in that struct would escape to the heap.
 type Variables = func(name string) string
 
-// PlainRequest is the Variables of a GET request without headers, cookies and arguments.
-func PlainRequest(name string) string {
+// DefaultVariables is the Variables of a GET request without headers, cookies and arguments.
+func DefaultVariables(name string) string {
 	if name == methodVariable {
 		return "GET"
 	}
@@ -33,14 +33,14 @@ type Result struct {
 	Rule *Rule // nil: error 404, or 421 if Misdirected
 	// Misdirected says that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
-	// Snippets is the rule at which snippets have begun to run; nil if none have. They may have read variables that are
+	// SnippetRule is the rule at which snippets have begun to run; nil if none have. They may have read variables that are
 	// only known with its Controller, or with the client's certificate.
-	Snippets  *Rule
-	Unmatched *Rule          // of the host; counts only without a Rule
-	Security  *model.HostTLS // of the host, also without a Rule; may be nil
+	SnippetRule *Rule
+	Unmatched   *Rule          // of the host; counts only without a Rule
+	Security    *model.HostTLS // of the host, also without a Rule; may be nil
 
 	part          string // the Owner of the part that has decided; empty if the host has no Parts
-	hasOwnReading bool   // the host has OwnReading
+	hasOwnReading bool   // the host has NativeVariant
 	hasTLS        bool   // the namespace of Rule has TLS for its host, or for a more specific one with the same name
 }
 
@@ -50,7 +50,7 @@ func (r Result) RedirectsToHTTPS() bool {
 	if rule == nil {
 		return false
 	}
-	when := rule.Policy.HTTPS
+	when := rule.Policy.HTTPSRedirect
 	return when == model.RedirectAlways || when == model.RedirectTLSHosts && r.hasTLS
 }
 
@@ -63,12 +63,12 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if l == nil {
 		return Result{}
 	}
-	if p.TLS && (l.TakesStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
+	if p.TLS && (l.ForwardsStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
 		return Result{Misdirected: true}
 	}
-	found := l.match(&q, q.Path.Match, ruleSet{}, value)
+	found := l.match(&q, q.Path.Normalized, ruleSet{}, value)
 	if p.answersProbe(q, found.Rule) {
-		return Result{Rule: p.Health}
+		return Result{Rule: p.HealthRule}
 	}
 	hasOwnReading := found.hasOwnReading
 	ok := l.tryOtherReadings(&found, &q, ruleSet{}, value)
@@ -79,11 +79,11 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		return found
 	}
 	if found.Rule == nil {
-		if found.Rule = p.Fallback; p.Fallback.runs() && found.Snippets == nil {
-			alone := Listener{Hosts: Hosts[*Host]{}.With(Pattern{}, &Host{Rules: NewRules(p.Fallback)})}
-			ran := alone.match(&q, q.Path.Match, ruleSet{}, value)
+		if found.Rule = p.Fallback; p.Fallback.runs() && found.SnippetRule == nil {
+			alone := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, &Host{Rules: NewRules(p.Fallback)})}
+			ran := alone.match(&q, q.Path.Normalized, ruleSet{}, value)
 			alone.tryOtherReadings(&ran, &q, ruleSet{}, value)
-			found.Snippets, found.Rule = p.Fallback, ran.Rule
+			found.SnippetRule, found.Rule = p.Fallback, ran.Rule
 		}
 	}
 	if r := cmp.Or(found.Rule, found.Unmatched); r != nil && r.blocks(value) {
@@ -98,11 +98,11 @@ type ruleSet struct {
 	part       string // the Owner of one of its Parts; empty: the path chooses
 }
 
-// tryOwnReading adds the protection of the host's OwnReading to a result. It returns false if the request is refused as
-// ambiguous.
+// tryOwnReading adds the protection of the host's NativeVariant to a result. It returns false if the request is refused
+// as ambiguous.
 func (l *Listener) tryOwnReading(found *Result, q *Request, value Variables) bool {
 	lookUp := func(in ruleSet) Result {
-		other := l.match(q, q.Path.Match, in, value)
+		other := l.match(q, q.Path.Normalized, in, value)
 		l.tryOtherReadings(&other, q, in, value) // a refusal is the strictest result
 		return other
 	}
@@ -127,15 +127,15 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 		})
 	}
 	// Conditions see the address in its normal form, but nginx shows it to them as the client wrote it.
-	if found.readsTarget() && value(RawTarget) != value("request_uri") {
-		found.tighten(withTarget(q.Path.Match, value(RawTarget)))
+	if found.readsTarget() && value(RawRequestURIVariable) != value("request_uri") {
+		found.tighten(withTarget(q.Path.Normalized, value(RawRequestURIVariable)))
 	}
-	for _, reading := range q.Path.Others {
+	for _, reading := range q.Path.Alternatives {
 		other := l.match(q, reading, in, value)
-		if !q.Path.Odd && !found.tighten(other) || q.Path.Odd && !found.confirm(other) {
+		if !q.Path.HasUnsafeEscapes && !found.tighten(other) || q.Path.HasUnsafeEscapes && !found.confirm(other) {
 			return false
 		}
-		if q.Path.Odd && other.readsTarget() {
+		if q.Path.HasUnsafeEscapes && other.readsTarget() {
 			query := strings.TrimPrefix(value("request_uri"), q.Path.Escaped)
 			if !found.confirm(withTarget(reading, Escape(reading)+query)) {
 				return false
@@ -146,18 +146,18 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 }
 
 func (r *Result) readsTarget() bool {
-	return r.Rule != nil && r.Rule.Run != nil && r.Rule.Run.readsTarget
+	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsTarget
 }
 
 // answersProbe reports whether Health comes before the rule for a request, which may be nil. As in nginx, it gives way
 // to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
 func (p *Port) answersProbe(q Request, r *Rule) bool {
-	return p.Health != nil && p.Health.MatchesPath(q.Path.Match) && !p.Serves(q.Host) &&
-		(r == nil || r.Controller.TakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.Health.Path))
+	return p.HealthRule != nil && p.HealthRule.MatchesPath(q.Path.Normalized) && !p.ServesHost(q.Host) &&
+		(r == nil || r.Controller.IsTakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.HealthRule.Path))
 }
 
-// TakesStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.
-func (l *Listener) TakesStreams() bool { return l.Of != nil && l.Of.Protocol == model.ListenTLS }
+// ForwardsStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.
+func (l *Listener) ForwardsStreams() bool { return l.Spec != nil && l.Spec.Protocol == model.ListenTLS }
 
 // match finds the rule for one reading of a path.
 func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (found Result) {
@@ -167,25 +167,25 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
-		if found.hasOwnReading = h.OwnReading != nil; found.hasOwnReading && in.ownReading {
-			h = h.OwnReading
+		if found.hasOwnReading = h.NativeVariant != nil; found.hasOwnReading && in.ownReading {
+			h = h.NativeVariant
 		}
-		if h.Parts != nil {
-			switch n := slices.IndexFunc(h.Parts, func(part *Host) bool { return part.Owner == in.part }); {
+		if h.Partitions != nil {
+			switch n := slices.IndexFunc(h.Partitions, func(part *Host) bool { return part.OwnerNamespace == in.part }); {
 			case n >= 0:
-				h = h.Parts[n]
-			case q.Path.Odd:
+				h = h.Partitions[n]
+			case q.Path.HasUnsafeEscapes:
 				h = h.partFor(path, value)
 			default:
-				h = h.partFor(q.Path.Match, value)
+				h = h.partFor(q.Path.Normalized, value)
 			}
-			found.part = h.Owner
+			found.part = h.OwnerNamespace
 		}
-		found.Rule = h.Rules.First(path, value)
-		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.For(h.Owner) != nil })
+		found.Rule = h.Rules.FirstMatch(path, value)
+		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
 		found.Security, found.Unmatched = h.Security, h.Unmatched
-		if found.Rule.runs() || found.Rule == nil && h.Server != nil {
-			found.Snippets = cmp.Or(found.Rule, h.Server)
+		if found.Rule.runs() || found.Rule == nil && h.ServerBlock != nil {
+			found.SnippetRule = cmp.Or(found.Rule, h.ServerBlock)
 			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
 		}
 		return found.Rule != nil || !h.FallThrough
@@ -215,8 +215,8 @@ func (p *Port) Host(name string) *Host {
 	return p.host(name, func(h *Host) bool { return !h.FallThrough || h.Passthrough != nil || len(h.Rules.All()) > 0 })
 }
 
-// Serves reports whether there are rules for a name or for its wildcard. Rules for every name do not count.
-func (p *Port) Serves(name string) bool {
+// ServesHost reports whether there are rules for a name or for its wildcard. Rules for every name do not count.
+func (p *Port) ServesHost(name string) bool {
 	h := p.Host(name)
 	return h != nil && h.Name != ""
 }
@@ -232,7 +232,7 @@ func (p *Port) HostTLS(sni string) (found *TLS) {
 		case ruling == nil:
 			found = h.TLS
 		default:
-			found = cmp.Or(h.TLS.For(ruling.Owner), h.OthersTLS.For(ruling.Owner))
+			found = cmp.Or(h.TLS.ForNamespace(ruling.OwnerNamespace), h.OtherNamespacesTLS.ForNamespace(ruling.OwnerNamespace))
 			for t := h.TLS; t != nil && standIn == nil && noDefault; t = t.Next {
 				if h.Name == "" || ruling.Name == "" && t.AnyHost {
 					standIn = t
@@ -264,9 +264,9 @@ func (p *Port) DefaultCertificate(sni string) *model.Certificate {
 	return nil
 }
 
-// Passthrough returns the rule for TLS connections that go to a backend as they are, by their server name. It returns
-// nil if the proxy terminates TLS.
-func (p *Port) Passthrough(sni string) *Rule {
+// PassthroughRule returns the rule for TLS connections that go to a backend as they are, by their server name. It
+// returns nil if the proxy terminates TLS.
+func (p *Port) PassthroughRule(sni string) *Rule {
 	if p == nil || !p.HasPassthrough {
 		return nil
 	}

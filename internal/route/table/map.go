@@ -7,7 +7,7 @@ import (
 )
 
 // Map is an immutable hash map, for the look-ups that every request needs. With thousands of keys, it finds one several
-// times faster than model.Ordered. Set and Delete copy only the way to their key. The zero value is empty.
+// times faster than model.OrderedMap. Set and Delete copy only the way to their key. The zero value is empty.
 type Map[K comparable, V any] struct {
 	root *trieNode[K, V]
 	seed maphash.Seed // random, so that nobody can choose names whose hashes collide

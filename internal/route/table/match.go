@@ -12,21 +12,21 @@ import (
 // Match says which requests of a host a rule is for. The zero value is for all.
 type Match struct {
 	Type model.PathType
-	// Path has the form of Path.Match. A prefix has no "/" at its end, so "" is every path. With PathRegex, it is the
+	// Path has the form of Path.Normalized. A prefix has no "/" at its end, so "" is every path. With PathRegex, it is the
 	// expression as people see it.
 	Path   string
 	Regexp *regexp.Regexp // only with PathRegex
 	// Backtracking is an expression that RE2 lacks; nil: none. Regexp then matches at least its paths.
-	Backtracking model.Expression
-	When         []Condition // all must hold
+	Backtracking model.Regexp
+	Conditions   []Condition // all must hold
 }
 
-// Matches reports whether a request is for the rule. path has the form of Path.Match.
+// Matches reports whether a request is for the rule. path has the form of Path.Normalized.
 func (m *Match) Matches(path string, value Variables) bool {
 	if !m.MatchesPath(path) {
 		return false
 	}
-	for _, c := range m.When {
+	for _, c := range m.Conditions {
 		if !c.holds(value) {
 			return false
 		}
@@ -39,7 +39,7 @@ func (m *Match) MatchesPath(path string) bool {
 	switch m.Type {
 	case model.PathExact:
 		return path == m.Path
-	case model.PathStart:
+	case model.PathStringPrefix:
 		return strings.HasPrefix(path, m.Path)
 	case model.PathRegex:
 		if matches := m.Regexp.MatchString(path); !matches || m.Backtracking == nil {
@@ -62,22 +62,31 @@ type Condition struct {
 
 const methodVariable = "request_method"
 
-// Method returns the condition that a request has this method.
-func Method(method string) Condition { return Condition{Variable: methodVariable, Value: method} }
+// MethodCondition returns the condition that a request has this method.
+func MethodCondition(method string) Condition {
+	return Condition{Variable: methodVariable, Value: method}
+}
 
-// Header returns the condition that a header has this value. At the port of a Gateway, the values of a repeated header
-// are joined by commas. For an Ingress the first one counts, and "_" in the name stands for "-", as in nginx.
-func Header(name, value string) Condition { return Condition{Variable: "http_" + name, Value: value} }
+// HeaderCondition returns the condition that a header has this value. At the port of a Gateway, the values of a
+// repeated header are joined by commas. For an Ingress the first one counts, and "_" in the name stands for "-", as in
+// nginx.
+func HeaderCondition(name, value string) Condition {
+	return Condition{Variable: "http_" + name, Value: value}
+}
 
-// Query returns the condition that the first argument of the query with a name has this value. At the port of a
-// Gateway, both are compared without their escapes, and case matters.
-func Query(name, value string) Condition { return Condition{Variable: "arg_" + name, Value: value} }
+// QueryCondition returns the condition that the first argument of the query with a name has this value. At the port of
+// a Gateway, both are compared without their escapes, and case matters.
+func QueryCondition(name, value string) Condition {
+	return Condition{Variable: "arg_" + name, Value: value}
+}
 
-// Cookie returns the condition that a cookie has this value.
-func Cookie(name, value string) Condition { return Condition{Variable: "cookie_" + name, Value: value} }
+// CookieCondition returns the condition that a cookie has this value.
+func CookieCondition(name, value string) Condition {
+	return Condition{Variable: "cookie_" + name, Value: value}
+}
 
-// Matching returns the condition with a pattern in place of its value.
-func (c Condition) Matching(pattern *regexp.Regexp) Condition {
+// WithPattern returns the condition with a pattern in place of its value.
+func (c Condition) WithPattern(pattern *regexp.Regexp) Condition {
 	return Condition{Variable: c.Variable, Pattern: pattern}
 }
 

@@ -5,19 +5,19 @@ import "slices"
 // partFor returns the part whose rule for a path has the highest rank. Without any rule, it is the first part that may
 // answer by a snippet.
 func (h *Host) partFor(path string, value Variables) *Host {
-	chosen, best := h.Parts[0], (*Rule)(nil)
-	for _, part := range h.Parts {
-		r := part.Rules.First(path, value)
-		if r != nil && (best == nil || r.Rank.CompareParts(best.Rank) > 0) ||
-			best == nil && chosen.Server == nil && part.Server != nil {
+	chosen, best := h.Partitions[0], (*Rule)(nil)
+	for _, part := range h.Partitions {
+		r := part.Rules.FirstMatch(path, value)
+		if r != nil && (best == nil || r.Rank.ComparePartitions(best.Rank) > 0) ||
+			best == nil && chosen.ServerBlock == nil && part.ServerBlock != nil {
 			chosen, best = part, r
 		}
 	}
 	return chosen
 }
 
-// CompareParts compares the ranks of rules in different Parts. The first numbers count only if both have one.
-func (r Rank) CompareParts(o Rank) int {
+// ComparePartitions compares the ranks of rules in different Parts. The first numbers count only if both have one.
+func (r Rank) ComparePartitions(o Rank) int {
 	if r[0] == 0 || o[0] == 0 {
 		return slices.Compare(r[1:], o[1:])
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // passPool returns the pool for the server of a proxy_pass.
-func passPool(p *model.SnippetPass) PoolName {
+func passPool(p *model.ProxyPass) PoolName {
 	n := PoolName{Service: p.Service, Port: p.Port, Upstream: p.Upstream}
 	if p.Service.Name == "" {
 		n.Host = p.Host
@@ -20,7 +20,7 @@ func passPool(p *model.SnippetPass) PoolName {
 // passPools returns the pools that the snippet of a rule names. r may be nil.
 func (r *Rule) passPools() (all []PoolUse) {
 	if r != nil && r.Policy != nil && r.Policy.Snippet != nil {
-		for _, p := range r.Policy.Snippet.Passes {
+		for _, p := range r.Policy.Snippet.ProxyPasses {
 			all = append(all, PoolUse{passPool(p), r.Source})
 		}
 	}
@@ -28,14 +28,14 @@ func (r *Rule) passPools() (all []PoolUse) {
 }
 
 // passOf returns the proxy_pass of the last "if" that held, or else that of the block around it; nil if there is none.
-func (r *runner) passOf(block *model.Snippet) *model.SnippetPass {
-	return cmp.Or(cmp.Or(r.branch, noSnippet).Pass, block.Pass)
+func (r *runner) passOf(block *model.Snippet) *model.ProxyPass {
+	return cmp.Or(cmp.Or(r.branch, noSnippet).ProxyPass, block.ProxyPass)
 }
 
 // divert gives a request to the server of a proxy_pass, in place of the backends of out.
-func (r *runner) divert(out *Rule, to *model.SnippetPass) {
+func (r *runner) divert(out *Rule, to *model.ProxyPass) {
 	p := out.Policy
-	r.Pass, out.Backends = to, []Backend{{Pool: passPool(to), Weight: 1, Source: out.Source}}
+	r.ProxyPass, out.Backends = to, []Backend{{Pool: passPool(to), Weight: 1, Source: out.Source}}
 	p.Upstream, p.Affinity, p.HashBy = to.Upstream, nil, nil
 	p.MaxBody = *cmp.Or(to.MaxBody, &p.MaxBody)
 }
@@ -43,11 +43,11 @@ func (r *runner) divert(out *Rule, to *model.SnippetPass) {
 // passOn returns the rule for a request that a location gives to another server. Within the location of a rule, it
 // keeps the protection of that rule. start is the part of the path that the location stands for; it is empty after a
 // rewrite within the location, whose result nginx sends as it is.
-func (r *runner) passOn(to *model.SnippetPass, start string, of *Rule, settings model.SnippetSettings) (*Rule, error) {
+func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings model.SnippetSettings) (*Rule, error) {
 	if to.Path != "" && start != "" {
-		path := to.Path + strings.TrimPrefix(r.Path.Match, start)
+		path := to.Path + strings.TrimPrefix(r.Path.Normalized, start)
 		if hasSteps(path) { // "/css../admin" must not leave the folder
-			return nil, ErrPath
+			return nil, ErrAmbiguousPath
 		}
 		var err error
 		if r.target, err = parseMade(path); err != nil {
@@ -57,30 +57,30 @@ func (r *runner) passOn(to *model.SnippetPass, start string, of *Rule, settings 
 	out := r.ownAnswer(of, settings)
 	r.divert(out, to)
 	p := out.Policy
-	p.Answer, p.RewriteQuery, out.Rewrite, out.AnswerProtects = nil, nil, nil, false
+	p.StaticResponse, p.RewriteQuery, out.Rewrite, out.ResponseBlocksAccess = nil, nil, nil, false
 	if of == r.server {
-		p.Proxying.Buffer = true
-		if len(to.Blocked) > 0 {
-			p.Access = &model.Access{Deny: to.Blocked}
+		p.ProxyOptions.BufferRequest = true
+		if len(to.BlockedCIDRs) > 0 {
+			p.Access = &model.AccessControl{Deny: to.BlockedCIDRs}
 		}
 		if !to.NoRedirect {
 			if to.Path == "" || start == "" {
 				start = "/"
 			}
-			p.Proxying.Location = &model.Replacement{From: model.Text{{Literal: to.Origin() + cmp.Or(to.Path, "/")}},
-				To: model.Text{{Literal: start}}}
+			p.ProxyOptions.Location = &model.Replacement{From: model.Template{{Literal: to.Origin() + cmp.Or(to.Path, "/")}},
+				To: model.Template{{Literal: start}}}
 		}
 	}
-	if r.Plain = of == r.server || len(settings.PassHeaders) > 0; r.Plain {
-		setPassHeaders(p, to, settings.PassHeaders)
+	if r.OmitProxyHeaders = of == r.server || len(settings.ProxyPassHeaders) > 0; r.OmitProxyHeaders {
+		setPassHeaders(p, to, settings.ProxyPassHeaders)
 	}
 	return out, nil
 }
 
 // setPassHeaders replaces the headers of a policy, as one proxy_set_header does in nginx. The server may trust the old
 // ones, so they must not come from the client.
-func setPassHeaders(p *model.RoutePolicy, to *model.SnippetPass, all []model.Header) {
-	p.Host, p.RequestHeaders = model.Text{{Literal: to.Authority}}, slices.Clone(p.RequestHeaders)
+func setPassHeaders(p *model.RoutePolicy, to *model.ProxyPass, all []model.Header) {
+	p.Host, p.RequestHeaders = model.Template{{Literal: to.Authority}}, slices.Clone(p.RequestHeaders)
 	for i := range p.RequestHeaders {
 		p.RequestHeaders[i].Value = nil
 	}
@@ -95,6 +95,6 @@ func setPassHeaders(p *model.RoutePolicy, to *model.SnippetPass, all []model.Hea
 
 // lacksSlash reports whether nginx redirects a path to that of a location, which has one more slash.
 func lacksSlash(l *model.SnippetLocation, path string) bool {
-	return l.Pass != nil && l.Type != model.PathRegex && len(l.Path) == len(path)+1 &&
+	return l.ProxyPass != nil && l.Type != model.PathRegex && len(l.Path) == len(path)+1 &&
 		strings.TrimSuffix(l.Path, "/") == path
 }

@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// ErrPath means that the proxy and a backend could read the path of a request differently.
-var ErrPath = errors.New("ambiguous path")
+// ErrAmbiguousPath means that the proxy and a backend could read the path of a request differently.
+var ErrAmbiguousPath = errors.New("ambiguous path")
 
 // Path is the path of a request: as rules match it, and as backends get it.
 type Path struct {
-	Match   string   // without escapes, "." and ".." elements and empty elements; but see keepEscaped
-	Escaped string   // the same elements as the client escaped them, and the empty ones between them
-	Others  []string // in the form of Match, as backends may read Escaped otherwise
-	// Odd says that it has an escaped backslash or control character. Others may then have them unescaped. So these only
-	// serve to check that all readings have the same rule, and nothing is made of them.
-	Odd bool
+	Normalized   string   // without escapes, "." and ".." elements and empty elements; but see keepEscaped
+	Escaped      string   // the same elements as the client escaped them, and the empty ones between them
+	Alternatives []string // in the form of Match, as backends may read Escaped otherwise
+	// HasUnsafeEscapes says that it has an escaped backslash or control character. Others may then have them unescaped. So
+	// these only serve to check that all readings have the same rule, and nothing is made of them.
+	HasUnsafeEscapes bool
 }
 
 // ParsePath resolves "." and ".." in the escaped path of a request. As in nginx, empty elements do not count for rules,
@@ -27,22 +27,22 @@ type Path struct {
 // the start are removed: some backends take "//a/b" for the path "/b" of host a. An escaped slash is a character like
 // any other, because names such as RabbitMQ's virtual host "/" contain it.
 //
-// It returns ErrPath for everything that a backend could take for a way to other elements (as in CVE-2025-66490 and its
-// relatives): NUL, a backslash or a control character without its escape, ".." above the root, "..;", and "." or ".."
-// beside an escaped slash, backslash or control character.
+// It returns ErrAmbiguousPath for everything that a backend could take for a way to other elements (as in
+// CVE-2025-66490 and its relatives): NUL, a backslash or a control character without its escape, ".." above the root,
+// "..;", and "." or ".." beside an escaped slash, backslash or control character.
 func ParsePath(escaped string) (Path, error) {
 	if !strings.HasPrefix(escaped, "/") {
-		return Path{}, ErrPath
+		return Path{}, ErrAmbiguousPath
 	}
 	if plain(escaped) {
-		return Path{Match: escaped, Escaped: escaped}, nil
+		return Path{Normalized: escaped, Escaped: escaped}, nil
 	}
 	var matched, kept []string
 	elements := strings.Split(escaped[1:], "/")
 	for i, e := range elements {
 		d, err := url.PathUnescape(e)
 		if err != nil || strings.ContainsFunc(e, isOdd) || strings.Contains(d, "\x00") {
-			return Path{}, ErrPath
+			return Path{}, ErrAmbiguousPath
 		}
 		last := i == len(elements)-1
 		switch {
@@ -52,11 +52,11 @@ func ParsePath(escaped string) (Path, error) {
 				n--
 			}
 			if n == 0 {
-				return Path{}, ErrPath
+				return Path{}, ErrAmbiguousPath
 			}
 			matched, kept = matched[:n-1], kept[:n-1]
 		case hasSteps(d):
-			return Path{}, ErrPath
+			return Path{}, ErrAmbiguousPath
 		case d != "." && (d != "" || len(matched) > 0):
 			matched, kept = append(matched, keepEscaped(d, "%/")), append(kept, e)
 			continue
@@ -66,7 +66,7 @@ func ParsePath(escaped string) (Path, error) {
 		}
 	}
 	whole := "/" + strings.Join(matched, "/")
-	p := Path{Match: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
+	p := Path{Normalized: mergeSlashes(whole), Escaped: "/" + strings.Join(kept, "/")}
 	once, _ := url.PathUnescape(p.Escaped) // as nginx reads it
 	fully := unescapeAll(p.Escaped)
 	others := lenient(fully)
@@ -74,7 +74,7 @@ func ParsePath(escaped string) (Path, error) {
 		others[i] = keepEscaped(others[i], "")
 	}
 	others = append(others, whole, mergeSlashes(once))
-	if p.Odd = strings.ContainsFunc(once, isOdd); p.Odd {
+	if p.HasUnsafeEscapes = strings.ContainsFunc(once, isOdd); p.HasUnsafeEscapes {
 		for _, unescaped := range slices.Compact([]string{once, fully}) {
 			more, err := oddReadings(unescaped)
 			if err != nil {
@@ -84,14 +84,14 @@ func ParsePath(escaped string) (Path, error) {
 		}
 	}
 	for _, other := range others {
-		if other != p.Match && !slices.Contains(p.Others, other) {
-			p.Others = append(p.Others, other)
+		if other != p.Normalized && !slices.Contains(p.Alternatives, other) {
+			p.Alternatives = append(p.Alternatives, other)
 		}
 	}
 	return p, nil
 }
 
-// parseMade is ParsePath for a path that a rule has made, in the form of Path.Match.
+// parseMade is ParsePath for a path that a rule has made, in the form of Path.Normalized.
 func parseMade(path string) (Path, error) {
 	return ParsePath(keepEscaped(Escape("/"+strings.TrimPrefix(path, "/")), ""))
 }
@@ -113,7 +113,8 @@ func EscapedPath(u *url.URL) string {
 	return cmp.Or(escaped, "/")
 }
 
-// keepEscaped escapes some characters, besides backslashes and control characters. In Path.Match, they are "%" and "/".
+// keepEscaped escapes some characters, besides backslashes and control characters. In Path.Normalized, they are "%" and
+// "/".
 func keepEscaped(text, special string) string {
 	return escapeIf(text, func(c byte) bool { return isOdd(rune(c)) || strings.IndexByte(special, c) >= 0 })
 }
@@ -149,24 +150,25 @@ func plain(s string) bool {
 	return true
 }
 
-// RulePath returns the path of a rule in the form of Path.Match. A prefix has no slash at its end. An odd path
-// is returned with ErrPath: the readings of its requests have other rules, so its rule can only make them fail.
-func RulePath(written string, exact bool) (string, error) {
+// NormalizeRulePath returns the path of a rule in the form of Path.Normalized. A prefix has no slash at its end. An odd
+// path is returned with ErrAmbiguousPath: the readings of its requests have other rules, so its rule can only make them
+// fail.
+func NormalizeRulePath(written string, exact bool) (string, error) {
 	// Users write paths without escapes. A valid escape means what it means in a request.
 	if _, err := url.PathUnescape(written); err != nil {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}
 	p, err := ParsePath(keepEscaped(written, ""))
-	if p.Odd {
-		err = ErrPath
+	if p.HasUnsafeEscapes {
+		err = ErrAmbiguousPath
 	}
 	if !exact {
-		return strings.TrimSuffix(p.Match, "/"), err
+		return strings.TrimSuffix(p.Normalized, "/"), err
 	}
-	return p.Match, err
+	return p.Normalized, err
 }
 
-// Escape encodes a path in the form of Path.Match for a request or an address.
+// Escape encodes a path in the form of Path.Normalized for a request or an address.
 func Escape(match string) string {
 	if _, err := url.PathUnescape(match); err != nil {
 		match = strings.ReplaceAll(match, "%", "%25")
@@ -174,8 +176,8 @@ func Escape(match string) string {
 	return escapeIf(match, needsEscape)
 }
 
-// LacksEscapes reports whether a path has a byte that a request must not contain unescaped.
-func LacksEscapes(path string) bool {
+// NeedsEscaping reports whether a path has a byte that a request must not contain unescaped.
+func NeedsEscaping(path string) bool {
 	for i := range len(path) {
 		if needsEscape(path[i]) {
 			return true

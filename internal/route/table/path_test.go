@@ -48,7 +48,7 @@ func TestMatchedAndForwardedPaths(t *testing.T) {
 		{"/api/queues/%2F/q%2F", "/api/queues/%2F/q%2F", "/api/queues/%2F/q%2F"},
 	} {
 		p, err := ParsePath(c.in)
-		if err != nil || p.Match != c.decoded || p.Escaped != c.escaped {
+		if err != nil || p.Normalized != c.decoded || p.Escaped != c.escaped {
 			t.Errorf("%s: %+v %v, want %s and %s", c.in, p, err, c.decoded, c.escaped)
 		}
 	}
@@ -68,16 +68,17 @@ func FuzzParsePath(f *testing.F) {
 		if err != nil || !reflect.DeepEqual(again, p) {
 			t.Errorf("%q is %+v, which is %+v %v", s, p, again, err)
 		}
-		if !strings.HasPrefix(p.Match, "/") || strings.Contains(p.Match, "//") || strings.Contains(p.Match+"/", "/../") ||
-			strings.Contains(p.Match+"/", "/./") {
-			t.Errorf("%q is %q", s, p.Match)
+		if !strings.HasPrefix(p.Normalized, "/") || strings.Contains(p.Normalized, "//") ||
+			strings.Contains(p.Normalized+"/", "/../") ||
+			strings.Contains(p.Normalized+"/", "/./") {
+			t.Errorf("%q is %q", s, p.Normalized)
 		}
 		if u, err := url.PathUnescape(p.Escaped); err != nil || strings.Contains("/"+u+"/", "/../") {
 			t.Errorf("%q is %q for a backend that decodes it, %v", s, u, err)
 		}
-		used := p.Match + p.Escaped
-		if !p.Odd {
-			used += strings.Join(p.Others, "")
+		used := p.Normalized + p.Escaped
+		if !p.HasUnsafeEscapes {
+			used += strings.Join(p.Alternatives, "")
 		}
 		if controls.MatchString(used) || strings.Contains(used, `\`) {
 			t.Errorf("%q has lost an escape in %q", s, used)
@@ -89,8 +90,9 @@ func FuzzParsePath(f *testing.F) {
 				t.Errorf("%q is %q for some backends", s, read)
 			}
 		}
-		if strings.HasPrefix(p.Escaped, "//") || strings.Count(p.Match, "/") != strings.Count(mergeSlashes(p.Escaped), "/") {
-			t.Errorf("%q has other elements in %q than in %q", s, p.Match, p.Escaped)
+		if strings.HasPrefix(p.Escaped, "//") ||
+			strings.Count(p.Normalized, "/") != strings.Count(mergeSlashes(p.Escaped), "/") {
+			t.Errorf("%q has other elements in %q than in %q", s, p.Normalized, p.Escaped)
 		}
 	})
 }

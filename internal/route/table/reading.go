@@ -44,7 +44,7 @@ const maxControlRuns = 4
 func oddReadings(unescaped string) (all []string, err error) {
 	pieces := strings.FieldsFunc(unescaped, isControl)
 	if len(pieces) > maxControlRuns+1 || hasSteps(unescaped) {
-		return nil, ErrPath
+		return nil, ErrAmbiguousPath
 	}
 	forms := []string{unescaped}
 	for n := range pieces {

@@ -13,36 +13,38 @@ import (
 // Rule matches requests of a host, and says what happens to them.
 type Rule struct {
 	Match
-	Source   ObjectRef
-	Index    int    // in spec.rules of a route
-	Host     string // the Name of its host
-	MainHost string // the host of which Host is an alias; empty if it is none
-	Written  string // the path as Source has it
-	Rank     Rank   // only for routes, and for the Parts of a host
-	Default  bool   // it is for the requests that match no other rule of its host, and is shown so
+	Source       ObjectRef
+	Index        int    // in spec.rules of a route
+	Host         string // the Name of its host
+	MainHost     string // the host of which Host is an alias; empty if it is none
+	OriginalPath string // the path as Source has it
+	Rank         Rank   // only for routes, and for the Parts of a host
+	Default      bool   // it is for the requests that match no other rule of its host, and is shown so
 	// Passthrough says that the rule is for whole TLS connections, and not for requests.
 	Passthrough bool
 
-	// AnswerProtects says that the proxy's own answer is meant to keep requests from the backends, as "return 403" for
-	// /metrics is, or a rule without a valid backend. A redirect that a compiler adds for convenience protects nothing.
-	AnswerProtects bool
-	// ClosedBecause says why all requests get error 503: Source asks for protection that minato cannot give. It is empty
-	// for a rule that is open.
-	ClosedBecause string
-	Blocks        []model.HeaderBlock // requests that match any of them get error 403
+	// ResponseBlocksAccess says that the proxy's own answer is meant to keep requests from the backends, as "return 403"
+	// for /metrics is, or a rule without a valid backend. A redirect that a compiler adds for convenience protects
+	// nothing.
+	ResponseBlocksAccess bool
+	// FailClosedReason says why all requests get error 503: Source asks for protection that minato cannot give. It is
+	// empty for a rule that is open.
+	FailClosedReason string
+	HeaderBlocks     []model.HeaderDenyRule // requests that match any of them get error 403
 
 	Policy *model.RoutePolicy // never nil; rules share it
 	// Controller has the settings of the class of Source, if that was taken over or has parameters; nil otherwise.
-	Controller *model.Controller
+	Controller *model.ProxyConfig
 	// Rewrite is the path for the backend, with the groups of Regexp; empty: as requested. Policy.Rewrite only says what
 	// Source has asked for.
-	Rewrite    model.Text
+	Rewrite    model.Template
 	CookiePath string // of the cookie for Policy.Affinity
 	HSTS       string // the header Strict-Transport-Security of responses over HTTPS; empty: none
 
-	// Server stands for the server block around the rule, if its Policy.Snippet has steps or locations; nil otherwise.
-	Server *Rule
-	Run    *Run // only in the copy of a rule that Lookup returns after snippets have run
+	// ServerBlock stands for the server block around the rule, if its Policy.Snippet has steps or locations; nil
+	// otherwise.
+	ServerBlock   *Rule
+	SnippetResult *SnippetResult // only in the copy of a rule that Lookup returns after snippets have run
 
 	Backends []Backend // empty if Policy has an Answer
 	Mirrors  []Mirror  // beside those of Policy
@@ -59,19 +61,19 @@ type Rank [5]uint16
 func (r *Rule) String() string {
 	what := r.Type.String() + " " + cmp.Or(r.Path, "/")
 	switch {
-	case r.Run != nil && r.Run.From == nil:
-		what = r.Run.Where
+	case r.SnippetResult != nil && r.SnippetResult.BaseRule == nil:
+		what = r.SnippetResult.AnsweredBy
 	case r.Default:
 		what = "default"
 	case r.Passthrough:
 		what = "passthrough"
 	}
-	for _, c := range r.When {
+	for _, c := range r.Conditions {
 		what += " with " + c.Redacted()
 	}
-	main := r.Main()
+	main := r.MainBackend()
 	to := main.String()
-	if a := r.Policy.Answer; a != nil {
+	if a := r.Policy.StaticResponse; a != nil {
 		to = fmt.Sprintf("answer %d", a.Status)
 		if len(a.Location) > 0 {
 			to += " to " + redact.URL(a.Location.String())
@@ -80,8 +82,8 @@ func (r *Rule) String() string {
 	return fmt.Sprintf("%s -> %s (%s)", what, to, main.Source)
 }
 
-// Value returns the value of a variable that follows from the rule. For nil, these are empty.
-func (r *Rule) Value(name string) (value string, ok bool) {
+// Variable returns the value of a variable that follows from the rule. For nil, these are empty.
+func (r *Rule) Variable(name string) (value string, ok bool) {
 	if r == nil {
 		r = &noRule
 	}
@@ -93,16 +95,16 @@ func (r *Rule) Value(name string) (value string, ok bool) {
 	case "server_name":
 		return r.serverName(), r != &noRule
 	case "location_path":
-		return r.Written, true
+		return r.OriginalPath, true
 	case "service_name":
-		return r.Pool().Service.Name, true
+		return r.FirstPool().Service.Name, true
 	case "service_port":
-		if pool := r.Pool(); !pool.IsZero() {
+		if pool := r.FirstPool(); !pool.IsZero() {
 			value = pool.ServicePort()
 		}
 		return value, true
 	case "proxy_host", "proxy_upstream_name":
-		return r.Pool().UpstreamName(), true
+		return r.FirstPool().UpstreamName(), true
 	}
 	return "", false
 }
@@ -111,38 +113,38 @@ var noRule Rule
 
 func (r *Rule) serverName() string { return cmp.Or(r.MainHost, r.Host, "_") }
 
-// Groups returns what the groups of a regular expression match in a path, the whole match first. It returns nil for
-// rules of other types.
-func (r *Rule) Groups(path Path) []string {
-	if r.Run != nil {
-		return r.Run.groups
+// CaptureGroups returns what the groups of a regular expression match in a path, the whole match first. It returns nil
+// for rules of other types.
+func (r *Rule) CaptureGroups(path Path) []string {
+	if r.SnippetResult != nil {
+		return r.SnippetResult.groups
 	}
 	if r.Regexp == nil {
 		return nil
 	}
-	return r.Regexp.FindStringSubmatch(path.Match)
+	return r.Regexp.FindStringSubmatch(path.Normalized)
 }
 
 // RewritePath returns the path for the backend. Like every path, it is brought into its normal form, so that parts of a
-// request cannot become steps to other folders. It returns ErrPath if that is impossible.
+// request cannot become steps to other folders. It returns ErrAmbiguousPath if that is impossible.
 func (r *Rule) RewritePath(path Path) (Path, error) {
-	if r.Run != nil && r.Run.target.Escaped != "" {
-		return r.Run.target, nil
+	if r.SnippetResult != nil && r.SnippetResult.target.Escaped != "" {
+		return r.SnippetResult.target, nil
 	}
-	if r.Run != nil && r.Run.Rewritten {
-		path = r.Run.Path
+	if r.SnippetResult != nil && r.SnippetResult.Rewritten {
+		path = r.SnippetResult.Path
 	}
 	if len(r.Rewrite) == 0 {
 		return path, nil
 	}
-	groups := r.Groups(path)
+	groups := r.CaptureGroups(path)
 	if groups == nil && r.Regexp != nil { // only some backends read the path as that of this rule
-		return Path{}, ErrPath
+		return Path{}, ErrAmbiguousPath
 	}
-	var texts model.Expansion
-	to := texts.Of(r.Rewrite, func(group string) string { return groupOf(groups, group) })
-	if texts.Exceeded() {
-		return Path{}, ErrPath
+	var texts model.Expander
+	to := texts.Expand(r.Rewrite, func(group string) string { return groupOf(groups, group) })
+	if texts.LimitExceeded() {
+		return Path{}, ErrAmbiguousPath
 	}
 	return parseMade(to)
 }
@@ -161,27 +163,27 @@ func (r *Rule) RedirectURL(to *model.Redirect, scheme, host, port string, path P
 	if to.Port != 0 {
 		port = strconv.Itoa(int(to.Port))
 	} else if to.Scheme != "" {
-		port = UsualPort(scheme)
+		port = DefaultPort(scheme)
 	}
-	if port != UsualPort(scheme) {
+	if port != DefaultPort(scheme) {
 		host += ":" + port
 	}
 	if to.Path != nil {
-		path.Escaped = r.ChangePath(path, to.Path)
+		path.Escaped = r.ApplyPathChange(path, to.Path)
 	}
 	return scheme + "://" + host + path.Escaped
 }
 
-// UsualPort returns the port that a URL with this scheme leaves out.
-func UsualPort(scheme string) string {
+// DefaultPort returns the port that a URL with this scheme leaves out.
+func DefaultPort(scheme string) string {
 	if scheme == "https" {
 		return "443"
 	}
 	return "80"
 }
 
-// ChangePath returns the escaped path that a change makes of the path of a request for the rule.
-func (r *Rule) ChangePath(path Path, change *model.PathChange) string {
+// ApplyPathChange returns the escaped path that a change makes of the path of a request for the rule.
+func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 	to := Escape(change.Value)
 	if change.Prefix {
 		// The prefix is cut off by its number of elements, because the client may have escaped them in any way.

@@ -25,24 +25,30 @@ var errTooLong = errors.New("snippets do not come to an end")
 
 // runs reports whether the outcome for a request depends on more than the rule. r may be nil.
 func (r *Rule) runs() bool {
-	return r != nil && (r.Server != nil || r.Backtracking != nil || r.Policy.Snippet.Runs())
+	return r != nil && (r.ServerBlock != nil || r.Backtracking != nil || r.Policy.Snippet.DependsOnRequest())
 }
 
 // runSnippets returns the rule for a request, or nil. matched is the rule for its path, and may be nil too.
 func (h *Host) runSnippets(matched *Rule, path string, q Path, request Variables) *Rule {
-	if matched != nil && matched.Closed() {
+	if matched != nil && matched.FailsClosed() {
 		return matched
 	}
-	r := runner{Run: &Run{Path: Path{Match: path}}, host: h, rule: matched, server: h.Server, sent: q}
+	r := runner{
+		SnippetResult: &SnippetResult{Path: Path{Normalized: path}},
+		host:          h,
+		rule:          matched,
+		server:        h.ServerBlock,
+		sent:          q,
+	}
 	if matched != nil {
-		r.server = matched.Server
+		r.server = matched.ServerBlock
 	}
 	first := cmp.Or(matched, r.server)
 	out, err := r.serve(func(name string) string { return r.value(request, name) })
 	switch {
-	case errors.Is(err, ErrPath):
+	case errors.Is(err, ErrAmbiguousPath):
 		return first.refusal(ambiguous)
-	case err != nil || r.texts.Exceeded():
+	case err != nil || r.texts.LimitExceeded():
 		return first.refusal(errorAnswer(500, "Internal Server Error", "The rules for this address take too long."))
 	}
 	return out
@@ -53,16 +59,16 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 	if r.server != nil {
 		s := r.server.Policy.Snippet
 		if _, err := r.steps(value, s.Steps); err != nil || r.answer != nil {
-			r.Where = "server-snippet"
+			r.AnsweredBy = "server-snippet"
 			return r.ownAnswer(r.server, s.SnippetSettings), err
 		}
 		locations = s.Locations
 	}
-	if r.rule != nil && r.rule.Policy.AppRoot != "" && r.Path.Match == "/" && !r.Rewritten {
+	if r.rule != nil && r.rule.Policy.AppRoot != "" && r.Path.Normalized == "/" && !r.Rewritten {
 		return r.rule, nil // its redirect comes before all locations
 	}
 	for range maxSearches + 1 {
-		r.moved, r.branch, r.Where = false, nil, ""
+		r.moved, r.branch, r.AnsweredBy = false, nil, ""
 		to, err := r.search(value, locations)
 		if err != nil {
 			return nil, err
@@ -73,8 +79,8 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 			out, err = r.enterRule(value)
 		case to.location != nil:
 			out, err = r.enterLocation(value, to.location, r.server, r.server.Policy.Snippet.SnippetSettings)
-		case r.server != nil && r.denied(value, r.server.Policy.Snippet.Addresses):
-			r.Where, r.answer = "server-snippet", forbidden
+		case r.server != nil && r.denied(value, r.server.Policy.Snippet.AddressRules):
+			r.AnsweredBy, r.answer = "server-snippet", forbidden
 			return r.ownAnswer(r.server, r.server.Policy.Snippet.SnippetSettings), nil
 		}
 		if err != nil || out != nil || !r.moved {
@@ -87,17 +93,17 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 // search finds the place for the path. Lookup checks the other readings of the client's path, but not of a new one.
 func (r *runner) search(value Variables, locations []model.SnippetLocation) (place, error) {
 	find := func(path string) (place, error) {
-		return findPlace(locations, r.host.Rules.First(path, value), path)
+		return findPlace(locations, r.host.Rules.FirstMatch(path, value), path)
 	}
-	to, err := find(r.Path.Match)
-	for _, reading := range r.Path.Others {
+	to, err := find(r.Path.Normalized)
+	for _, reading := range r.Path.Alternatives {
 		other, err := find(reading)
 		if err != nil {
 			return to, err
 		}
-		if o := other.rule; other.location != to.location || o != nil && (o.Policy.Snippet.Refuses() ||
-			o != to.rule && o.Restricts() && (to.rule == nil || !to.rule.Covers(o))) {
-			return to, ErrPath
+		if o := other.rule; other.location != to.location || o != nil && (o.Policy.Snippet.MayReject() ||
+			o != to.rule && o.RestrictsAccess() && (to.rule == nil || !to.rule.AtLeastAsStrict(o))) {
+			return to, ErrAmbiguousPath
 		}
 	}
 	return to, err
@@ -106,7 +112,7 @@ func (r *runner) search(value Variables, locations []model.SnippetLocation) (pla
 // enterRule runs the snippet of a rule. It returns nil if the location must be searched again.
 func (r *runner) enterRule(value Variables) (*Rule, error) {
 	rule := r.rule
-	if rule.Closed() {
+	if rule.FailsClosed() {
 		return rule, nil
 	}
 	if err := r.matchRule(); err != nil {
@@ -114,14 +120,14 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	}
 	s := cmp.Or(rule.Policy.Snippet, noSnippet)
 	settings := s.SnippetSettings
-	settings.Headers, settings.PassHeaders = rule.Policy.ResponseHeaders, nil
-	nested, err := findPlace(s.Locations, nil, r.Path.Match)
+	settings.Headers, settings.ProxyPassHeaders = rule.Policy.ResponseHeaders, nil
+	nested, err := findPlace(s.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
 	}
 	if nested.location != nil {
 		out, err := r.enterLocation(value, nested.location, rule, settings)
-		if err == nil && r.Pass != nil {
+		if err == nil && r.ProxyPass != nil {
 			err = r.askAuthSteps(value, out, s.AuthSteps)
 		}
 		return out, err
@@ -131,12 +137,12 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 		return nil, err
 	}
 	// rewrite-target and the redirects of annotations are the last steps of a location.
-	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.Answer != nil) && rule.MatchesPath(r.Path.Match) {
+	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil) && rule.MatchesPath(r.Path.Normalized) {
 		if r.moved, err = false, r.matchRule(); err != nil {
 			return nil, err
 		}
 	}
-	if r.moved && r.answer == nil && (stopped || rule.Policy.Answer == nil) {
+	if r.moved && r.answer == nil && (stopped || rule.Policy.StaticResponse == nil) {
 		return nil, nil
 	}
 	out := r.derive(rule, settings)
@@ -146,7 +152,7 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	if stopped {
 		out.Rewrite, out.Policy.RewriteQuery = nil, nil
 	}
-	if to := r.passOf(s); to != nil && out.Policy.Answer == nil {
+	if to := r.passOf(s); to != nil && out.Policy.StaticResponse == nil {
 		r.divert(out, to)
 	}
 	return out, r.askAuthSteps(value, out, s.AuthSteps)
@@ -156,13 +162,13 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 func (r *runner) matchRule() error {
 	switch {
 	case r.rule.Backtracking != nil:
-		groups, err := r.rule.Backtracking.Groups(r.Path.Match)
+		groups, err := r.rule.Backtracking.Groups(r.Path.Normalized)
 		if err != nil || groups == nil { // it was chosen because an earlier search took too long
 			return errTooLong
 		}
 		r.keepGroups(groups, r.rule.Backtracking.Names(), true)
 	case r.rule.Regexp != nil:
-		r.keepGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Match), r.rule.Regexp.SubexpNames(), true)
+		r.keepGroups(r.rule.Regexp.FindStringSubmatch(r.Path.Normalized), r.rule.Regexp.SubexpNames(), true)
 	}
 	return nil
 }
@@ -173,7 +179,7 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 		return nil
 	}
 	groups, ofPath := r.groups, r.groupsOfPath
-	input := out.Policy.Snippet.Input
+	input := out.Policy.Snippet.InputHeaders
 	_, err := r.steps(func(name string) string { return r.afterInput(input, value, name) }, steps)
 	r.groups, r.groupsOfPath = groups, ofPath
 	if err != nil || r.answer == nil {
@@ -185,11 +191,12 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	}
 	access := *out.Policy.Access
 	headers := slices.Clip(out.Policy.RequestHeaders)
-	for _, name := range access.External.Headers { // the backend trusts them, so they must not come from the client
+	// the backend trusts them, so they must not come from the client
+	for _, name := range access.External.ResponseHeaders {
 		headers = append(headers, model.Header{Name: name})
 	}
 	access.External, out.Policy.Access, out.Policy.RequestHeaders = nil, nil, headers
-	if !access.Any && (len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil) {
+	if !access.SatisfyAny && (len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil) {
 		out.Policy.Access = &access
 	}
 	return nil
@@ -202,7 +209,7 @@ func (r *runner) afterInput(changes []model.Header, value Variables, name string
 		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
 		switch names := func(h string) bool { return h == start || wildcard && strings.HasPrefix(h, start) }; {
 		case kind == "http" && names(header):
-			return r.texts.Of(change.Value, value)
+			return r.texts.Expand(change.Value, value)
 		case kind == "cookie" && names(kind):
 			return ""
 		}
@@ -213,22 +220,22 @@ func (r *runner) afterInput(changes []model.Header, value Variables, name string
 // enterLocation runs a location of a snippet. It returns nil if the request goes elsewhere.
 func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Rule,
 	outer model.SnippetSettings) (*Rule, error) {
-	r.Where = l.Written
-	settings, rewrites := l.Inside(outer), r.rewrites
+	r.AnsweredBy = l.Raw
+	settings, rewrites := l.Inherit(outer), r.rewrites
 	if l.Pattern != nil {
-		if _, err := r.match(l.Pattern, r.Path.Match, true); err != nil {
+		if _, err := r.match(l.Pattern, r.Path.Normalized, true); err != nil {
 			return nil, err
 		}
 	}
-	switch nested, err := findPlace(l.Locations, nil, r.Path.Match); {
+	switch nested, err := findPlace(l.Locations, nil, r.Path.Normalized); {
 	case err != nil:
 		return nil, err
 	case l.Internal && !r.Rewritten:
 		r.answer = notFound
-	case l.Closed != "":
-		r.closed, r.answer = l.Closed, unavailable
-	case lacksSlash(l, r.Path.Match):
-		to := model.Text{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
+	case l.FailClosedReason != "":
+		r.closed, r.answer = l.FailClosedReason, unavailable
+	case lacksSlash(l, r.Path.Normalized):
+		to := model.Template{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
 		r.give(value, 301, to, nil)
 	case nested.location != nil:
 		return r.enterLocation(value, nested.location, of, settings)
@@ -237,7 +244,7 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 			return nil, err
 		}
 	}
-	if r.answer == nil && r.denied(value, settings.Addresses) {
+	if r.answer == nil && r.denied(value, settings.AddressRules) {
 		r.answer = forbidden
 	}
 	if to := r.passOf(l.Snippet); to != nil && r.answer == nil {
@@ -255,32 +262,32 @@ func (r *runner) denied(value Variables, rules []model.AddressRule) bool {
 		return false
 	}
 	client, _ := netip.ParseAddr(value("remote_addr")) // Denies is strict with one that is not valid
-	return model.Denies(rules, client.WithZone("").Unmap())
+	return model.DeniesAddress(rules, client.WithZone("").Unmap())
 }
 
 var (
 	noSnippet   = new(model.Snippet)
 	forbidden   = errorAnswer(403, "Forbidden", "Requests from this address are not allowed.")
 	notFound    = errorAnswer(404, "Not Found", "This address has no backend.")
-	unavailable = &model.Answer{Status: 503}
+	unavailable = &model.StaticResponse{Status: 503}
 )
 
 // ownAnswer returns the rule for an answer that is given outside of the location of a rule.
 func (r *runner) ownAnswer(of *Rule, settings model.SnippetSettings) *Rule {
 	out := r.derive(of, settings)
-	out.Policy.CORS, r.From = nil, nil
+	out.Policy.CORS, r.BaseRule = nil, nil
 	return out
 }
 
 // derive returns a copy of a rule with the outcome of the steps. As in nginx, the last true "if" has its settings.
 func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 	if r.branch != nil {
-		settings = r.branch.Inside(settings)
+		settings = r.branch.Inherit(settings)
 	}
 	out, policy := *from, *from.Policy
-	out.Policy, out.Run, r.From = &policy, r.Run, from
+	out.Policy, out.SnippetResult, r.BaseRule = &policy, r.SnippetResult, from
 	policy.Snippet, policy.ResponseHeaders = &model.Snippet{SnippetSettings: settings}, settings.Headers
-	policy.AppRoot, policy.Unlogged = "", policy.Unlogged || settings.Unlogged
+	policy.AppRoot, policy.SkipAccessLog = "", policy.SkipAccessLog || settings.SkipAccessLog
 	if r.answer != nil {
 		r.stop(&out)
 	}
@@ -288,6 +295,6 @@ func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 }
 
 func (r *runner) stop(out *Rule) {
-	out.Policy.Answer, out.AnswerProtects, out.ClosedBecause = r.answer, true, r.closed
+	out.Policy.StaticResponse, out.ResponseBlocksAccess, out.FailClosedReason = r.answer, true, r.closed
 	out.Backends, out.Rewrite = nil, nil
 }

@@ -9,17 +9,17 @@ import (
 	"minato/internal/model"
 )
 
-// Run is what snippets have made of one request.
-type Run struct {
-	From      *Rule  // the rule of the table that serves it; nil if a snippet answers before that
-	Where     string // the part of a snippet that answers then
-	Rewritten bool
-	Path      Path // only Match is set unless it is Rewritten
-	NewQuery  bool
-	Query     string // with NewQuery: that for the backend, with "?" before it
+// SnippetResult is what snippets have made of one request.
+type SnippetResult struct {
+	BaseRule       *Rule  // the rule of the table that serves it; nil if a snippet answers before that
+	AnsweredBy     string // the part of a snippet that answers then
+	Rewritten      bool
+	Path           Path // only Match is set unless it is Rewritten
+	QueryRewritten bool
+	Query          string // with QueryRewritten: that for the backend, with "?" before it
 
-	Pass  *model.SnippetPass // that gets the request; nil: none
-	Plain bool               // its server gets none of the usual headers of the proxy
+	ProxyPass        *model.ProxyPass // that gets the request; nil: none
+	OmitProxyHeaders bool             // its server gets none of the usual headers of the proxy
 
 	target       Path // for the server of Pass; zero: the same as for a backend
 	variables    map[string]string
@@ -28,32 +28,33 @@ type Run struct {
 	readsTarget  bool // a step has read $request_uri
 }
 
-// RawTarget is the variable for the path and the query as the client wrote them.
-const RawTarget = "raw_request_uri"
+// RawRequestURIVariable is the variable for the path and the query as the client wrote them.
+const RawRequestURIVariable = "raw_request_uri"
 
-// AllFields comes before the variable for a header to get all its values. nginx joins them, so a condition sees each.
-const AllFields = "all_"
+// AllValuesPrefix comes before the variable for a header to get all its values. nginx joins them, so a condition sees
+// each.
+const AllValuesPrefix = "all_"
 
-// Value returns the value of a variable that snippets decide about. r may be nil.
-func (r *Run) Value(name string) (value string, ok bool) {
+// Variable returns the value of a variable that snippets decide about. r may be nil.
+func (r *SnippetResult) Variable(name string) (value string, ok bool) {
 	switch {
 	case r == nil:
 	case len(name) == 1:
 		return groupOf(r.groups, name), true
-	case strings.HasPrefix(name, model.SetVariable):
+	case strings.HasPrefix(name, model.SetVariablePrefix):
 		return r.variables[name], true
 	case name == "uri" || name == "document_uri":
-		return r.Path.Match, true
-	case name == "proxy_host" && r.Pass != nil:
-		return r.Pass.Authority, true
-	case r.NewQuery:
-		return QueryValue(r.Query, name)
+		return r.Path.Normalized, true
+	case name == "proxy_host" && r.ProxyPass != nil:
+		return r.ProxyPass.Authority, true
+	case r.QueryRewritten:
+		return QueryVariable(r.Query, name)
 	}
 	return "", false
 }
 
-// QueryValue returns the value of a variable that follows from a query, as it is written there.
-func QueryValue(query, name string) (value string, ok bool) {
+// QueryVariable returns the value of a variable that follows from a query, as it is written there.
+func QueryVariable(query, name string) (value string, ok bool) {
 	args := strings.TrimPrefix(query, "?")
 	switch name {
 	case "args", "query_string":
@@ -77,33 +78,33 @@ func QueryValue(query, name string) (value string, ok bool) {
 // runner has the state of a Run while snippets run. The Variables are not a field, because they would then escape to
 // the heap for every request.
 type runner struct {
-	*Run
+	*SnippetResult
 	host         *Host
 	rule, server *Rule // each may be nil
 	sent         Path  // by the client
 
-	texts    model.Expansion
+	texts    model.Expander
 	rewrites int
 	moved    bool           // the location must be searched again
 	branch   *model.Snippet // of the last "if" that held
-	answer   *model.Answer
+	answer   *model.StaticResponse
 	closed   string
 }
 
 func (r *runner) value(request Variables, name string) string {
-	if value, ok := r.Value(name); ok {
+	if value, ok := r.Variable(name); ok {
 		return value
 	}
 	if name == "server_name" {
 		return cmp.Or(r.rule, r.server, &noRule).serverName()
 	}
-	if value, ok := r.rule.Value(name); ok {
+	if value, ok := r.rule.Variable(name); ok {
 		return value
 	}
 	if strings.HasPrefix(name, "http_") && name != "http_host" {
-		return request(AllFields + name)
+		return request(AllValuesPrefix + name)
 	}
-	if strings.HasPrefix(name, model.MapVariable) {
+	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.server} {
 			if rule != nil && rule.Controller != nil {
 				return rule.Controller.Snippets.Maps[name].Value(&r.texts,
@@ -139,7 +140,7 @@ func (r *runner) steps(value Variables, all []model.SnippetStep) (stopped bool, 
 }
 
 func (r *runner) set(value Variables, s *model.SnippetSet) {
-	text := r.texts.Of(s.Value, value)
+	text := r.texts.Expand(s.Value, value)
 	if s.Variable == "args" {
 		r.setQuery("?" + text)
 	} else {
@@ -155,7 +156,7 @@ func (r *runner) assign(name, value string) {
 }
 
 func (r *runner) setQuery(query string) {
-	if r.NewQuery, r.Query = true, EscapeArgument(query, "#"); query == "?" {
+	if r.QueryRewritten, r.Query = true, EscapeArgument(query, "#"); query == "?" {
 		r.Query = ""
 	}
 }
@@ -165,21 +166,21 @@ func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err 
 	holds := subject != "" && subject != "0"
 	if c.Pattern != nil {
 		holds, err = r.match(c.Pattern, subject, c.Variable == "uri" || c.Variable == "document_uri")
-	} else if c.Compares {
-		holds = subject == r.texts.Of(c.Value, value)
+	} else if c.HasValue {
+		holds = subject == r.texts.Expand(c.Value, value)
 	}
 	if err != nil || holds == c.Negated {
 		return false, err
 	}
-	if c.Then.Closed != "" {
-		r.closed, r.answer = c.Then.Closed, unavailable
+	if c.Then.FailClosedReason != "" {
+		r.closed, r.answer = c.Then.FailClosedReason, unavailable
 		return true, nil
 	}
 	r.branch = c.Then
 	return r.steps(value, c.Then.Steps)
 }
 
-func (r *runner) match(e model.Expression, text string, ofPath bool) (bool, error) {
+func (r *runner) match(e model.Regexp, text string, ofPath bool) (bool, error) {
 	groups, err := e.Groups(text)
 	r.keepGroups(groups, e.Names(), ofPath)
 	return groups != nil, err
@@ -189,24 +190,24 @@ func (r *runner) keepGroups(groups, names []string, ofPath bool) {
 	r.groups, r.groupsOfPath = groups, ofPath
 	for i, name := range names[:min(len(names), len(groups))] {
 		if name != "" {
-			r.assign(model.SetVariable+strings.ToLower(name), groups[i])
+			r.assign(model.SetVariablePrefix+strings.ToLower(name), groups[i])
 		}
 	}
 }
 
 func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool, err error) {
-	if matches, err := r.match(w.Pattern, r.Path.Match, true); !matches {
+	if matches, err := r.match(w.Pattern, r.Path.Normalized, true); !matches {
 		return false, err
 	}
 	if w.Status != 0 {
 		r.give(value, w.Status, slices.Concat(w.Path, w.Query), nil)
 		return true, nil
 	}
-	to := r.texts.Of(w.Path, value)
-	query := r.texts.Of(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
+	to := r.texts.Expand(w.Path, value)
+	query := r.texts.Expand(w.Query, func(name string) string { return r.inQuery(name, value(name)) })
 	// nginx would keep "..", so the location would not be the one for the path that the backend reads.
 	if hasSteps(to) {
-		return true, ErrPath
+		return true, ErrAmbiguousPath
 	}
 	r.setQuery(query)
 	r.Path, err = parseMade(to)
@@ -215,17 +216,17 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 }
 
 // give answers the request. The texts are expanded now, because later steps could change their variables.
-func (r *runner) give(value Variables, status int, location, body model.Text) {
-	query := slices.IndexFunc(location, func(p model.TextPart) bool { return strings.Contains(p.Literal, "?") })
+func (r *runner) give(value Variables, status int, location, body model.Template) {
+	query := slices.IndexFunc(location, func(p model.TemplatePart) bool { return strings.Contains(p.Literal, "?") })
 	if query < 0 {
 		query = len(location)
 	}
-	path := r.texts.Of(location[:query], func(name string) string { return r.inPath(name, value(name)) })
-	rest := r.texts.Of(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
-	text := r.texts.Of(body, value)
-	r.answer = &model.Answer{Status: status, Body: model.Text{{Literal: text}}}
+	path := r.texts.Expand(location[:query], func(name string) string { return r.inPath(name, value(name)) })
+	rest := r.texts.Expand(location[query:], func(name string) string { return r.inQuery(name, value(name)) })
+	text := r.texts.Expand(body, value)
+	r.answer = &model.StaticResponse{Status: status, Body: model.Template{{Literal: text}}}
 	if len(location) > 0 {
-		r.answer.Location = model.Text{{Literal: path + rest}}
+		r.answer.Location = model.Template{{Literal: path + rest}}
 	}
 }
 
@@ -243,14 +244,14 @@ func (r *runner) inPath(name, value string) string {
 
 func (r *runner) inQuery(name, value string) string {
 	if r.ofPath(name) {
-		return PathAsArgument(value, r.sent.Escaped)
+		return EscapePathForQuery(value, r.sent.Escaped)
 	}
 	return EscapeArgument(value, "")
 }
 
-// PathAsArgument escapes a part of a path for a query. nginx does so only if the path that was sent has an escape or a
-// plus, so "/a&b" gives two arguments and "/a%26b" gives one.
-func PathAsArgument(part, sent string) string {
+// EscapePathForQuery escapes a part of a path for a query. nginx does so only if the path that was sent has an escape
+// or a plus, so "/a&b" gives two arguments and "/a%26b" gives one.
+func EscapePathForQuery(part, sent string) string {
 	if plain, err := url.PathUnescape(part); err == nil {
 		part = plain
 	}

@@ -32,12 +32,14 @@ import (
 )
 
 // Table has the ports of a proxy. The zero value has none.
-type Table struct{ ports model.Ordered[uint16, *Port] }
+type Table struct {
+	ports model.OrderedMap[uint16, *Port]
+}
 
 // With returns the table with p in place of the port with the same number.
 func (t Table) With(p *Port) Table {
 	if t.ports.Len() == 0 {
-		t.ports = model.NewOrdered[uint16, *Port](cmp.Compare)
+		t.ports = model.NewOrderedMap[uint16, *Port](cmp.Compare)
 	}
 	return Table{t.ports.Set(p.Number, p)}
 }
@@ -71,12 +73,12 @@ type Port struct {
 	Public    uint16
 	TLS       bool
 	HTTP3     bool // the same Number is also served over UDP
-	Listeners Hosts[*Listener]
+	Listeners HostMap[*Listener]
 	// Controller has the settings for connections, and for requests without a rule. At the port of a Gateway, they count
 	// for all requests. It is nil unless the port belongs to a class that was taken over, or has parameters.
-	Controller *model.Controller
+	Controller *model.ProxyConfig
 	Fallback   *Rule // for the requests that match no other one; nil: they get error 404
-	Health     *Rule // answers the probes of load balancers, which name no host; may be nil
+	HealthRule *Rule // answers the probes of load balancers, which name no host; may be nil
 	// HasPassthrough says that some host has a Passthrough, so the proxy must keep the start of each connection.
 	HasPassthrough bool
 }
@@ -85,31 +87,32 @@ type Port struct {
 // pattern for its name, and never gets to a rule of another one.
 type Listener struct {
 	Certificate *model.Certificate // for names whose hosts have none; nil: the proxy's own
-	Hosts       Hosts[*Host]
-	// Of is the listener of a Gateway, with its protocol, certificates and client validation; nil for Ingresses. With the
-	// protocol TLS, the rules for its connections are the Passthrough of its hosts, also if the proxy terminates TLS.
-	Of *model.Listener
+	Hosts       HostMap[*Host]
+	// Spec is the listener of a Gateway, with its protocol, certificates and client validation; nil for Ingresses. With
+	// the protocol TLS, the rules for its connections are the Passthrough of its hosts, also if the proxy terminates TLS.
+	Spec *model.Listener
 }
 
 // Host has the rules and the certificate for a name or a wildcard.
 type Host struct {
-	Pattern
+	HostPattern
 	Rules Rules
-	// Owner is the namespace that decides about the connections for the host; empty if it has no rules of Ingresses.
-	Owner string
-	// Parts has a host for each namespace, if several have rules here. One of them decides alone about a request, and
+	// OwnerNamespace is the namespace that decides about the connections for the host; empty if it has no rules of
+	// Ingresses.
+	OwnerNamespace string
+	// Partitions has a host for each namespace, if several have rules here. One of them decides alone about a request, and
 	// Rules only lists the rules of all.
-	Parts []*Host
-	// OwnReading is the host again, with the paths read as in minato's own classes. It gets the requests for
+	Partitions []*Host
+	// NativeVariant is the host again, with the paths read as in minato's own classes. It gets the requests for
 	// which it has the stricter rule. It is usually nil.
-	OwnReading *Host
-	// Server is Rule.Server for the requests that match none of Rules; nil if there are no snippets for them.
-	Server *Rule
+	NativeVariant *Host
+	// ServerBlock is Rule.ServerZone for the requests that match none of Rules; nil if there are no snippets for them.
+	ServerBlock *Rule
 	// FallThrough lets the less specific hosts of the same listener have the requests that match none of Rules.
-	FallThrough bool
-	TLS         *TLS           // nil: nobody has configured TLS for the host
-	OthersTLS   *TLS           // of a wildcard: what other namespaces have configured, for their own hosts below it
-	Security    *model.HostTLS // nil: it asks nothing of connections
+	FallThrough        bool
+	TLS                *TLS           // nil: nobody has configured TLS for the host
+	OtherNamespacesTLS *TLS           // of a wildcard: what other namespaces have configured, for their own hosts below it
+	Security           *model.HostTLS // nil: it asks nothing of connections
 	// Unmatched has the checks that come before error 404 for requests without a rule; nil: there are none.
 	Unmatched *Rule
 	// DefaultCertificate is that of its class, and comes before that of the listener; usually nil.
@@ -137,21 +140,21 @@ type TLS struct {
 	Next        *TLS // that of another namespace for the same host; nil if there is none
 }
 
-// For returns the entry that counts for the rules of a namespace; nil if none does. t may be nil.
-func (t *TLS) For(namespace string) *TLS {
+// ForNamespace returns the entry that counts for the rules of a namespace; nil if none does. t may be nil.
+func (t *TLS) ForNamespace(namespace string) *TLS {
 	for t != nil && !t.Shared && t.Source.Namespace != namespace {
 		t = t.Next
 	}
 	return t
 }
 
-// With returns the entries of t, which may be nil, and then those of next.
-func (t *TLS) With(next *TLS) *TLS {
+// Append returns the entries of t, which may be nil, and then those of next.
+func (t *TLS) Append(next *TLS) *TLS {
 	if t == nil {
 		return next
 	}
 	first := *t
-	first.Next = t.Next.With(next)
+	first.Next = t.Next.Append(next)
 	return &first
 }
 

@@ -16,20 +16,20 @@ func pool(service string) PoolName { return PoolName{Service: model.ServiceName{
 
 // ruleTo returns a rule that sends the requests for a prefix to a Service.
 func ruleTo(service, prefix string, when ...Condition) *Rule {
-	return &Rule{Match: Match{Path: prefix, When: when}, Policy: &model.RoutePolicy{},
+	return &Rule{Match: Match{Path: prefix, Conditions: when}, Policy: &model.RoutePolicy{},
 		Backends: []Backend{{Pool: pool(service), Weight: 1}}}
 }
 
 // pattern reads a name. A wildcard for many labels is written with two asterisks.
-func pattern(name string) Pattern {
+func pattern(name string) HostPattern {
 	if rest, many := strings.CutPrefix(name, "**"); many {
-		return Pattern{Name: "*" + rest, ManyLabels: true}
+		return HostPattern{Name: "*" + rest, MultiLabel: true}
 	}
-	return Pattern{Name: name}
+	return HostPattern{Name: name}
 }
 
 func newHost(name string, rules ...*Rule) *Host {
-	return &Host{Pattern: pattern(name), Rules: NewRules(rules...)}
+	return &Host{HostPattern: pattern(name), Rules: NewRules(rules...)}
 }
 
 func fallingThrough(h *Host) *Host {
@@ -40,7 +40,7 @@ func fallingThrough(h *Host) *Host {
 func newListener(hosts ...*Host) *Listener {
 	l := &Listener{}
 	for _, h := range hosts {
-		l.Hosts = l.Hosts.With(h.Pattern, h)
+		l.Hosts = l.Hosts.With(h.HostPattern, h)
 	}
 	return l
 }
@@ -67,10 +67,10 @@ func outcome(found Result) string {
 		return "421"
 	case r == nil:
 		return "404"
-	case r.Policy.Answer != nil:
-		return fmt.Sprint(r.Policy.Answer.Status)
+	case r.Policy.StaticResponse != nil:
+		return fmt.Sprint(r.Policy.StaticResponse.Status)
 	}
-	return found.Rule.Pool().Service.Name
+	return found.Rule.FirstPool().Service.Name
 }
 
 // expect checks requests to port 80, which are written as "HOST/PATH VARIABLE=VALUE ...".
@@ -105,8 +105,8 @@ func TestPortsShareNoRules(t *testing.T) {
 		{two, 80, "admin", "web"}, {two, 8080, "admin", "admin"}, {two, 8080, "other", "404"}, {two, 81, "admin", "404"},
 		{one, 8080, "admin", "404"}, {Table{}, 80, "admin", "404"},
 	} {
-		q := Request{Port: c.port, Host: c.host, Path: Path{Match: "/"}}
-		if got := outcome(c.routes.Lookup(q, PlainRequest)); got != c.want {
+		q := Request{Port: c.port, Host: c.host, Path: Path{Normalized: "/"}}
+		if got := outcome(c.routes.Lookup(q, DefaultVariables)); got != c.want {
 			t.Errorf("%s:%d: %s, want %s", c.host, c.port, got, c.want)
 		}
 	}
@@ -128,8 +128,8 @@ func TestSNIAndHostMustSelectTheSameListener(t *testing.T) {
 		{443, "empty.x", "empty.x", "404"}, // the rules of the wildcard's listener are not tried
 		{80, "", "a.x", "a"}, {80, "", "b.x", "wild"},
 	} {
-		q := Request{Port: c.port, SNI: c.sni, Host: c.host, Path: Path{Match: "/"}}
-		if got := outcome(routes.Lookup(q, PlainRequest)); got != c.want {
+		q := Request{Port: c.port, SNI: c.sni, Host: c.host, Path: Path{Normalized: "/"}}
+		if got := outcome(routes.Lookup(q, DefaultVariables)); got != c.want {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}
@@ -149,7 +149,7 @@ func TestSNISelectsCertificateAndPassthrough(t *testing.T) {
 		if port.Certificate(sni) != want {
 			t.Errorf("%s gets another certificate", sni)
 		}
-		if got := port.Passthrough(sni); (got != nil) != (sni == "db.y") {
+		if got := port.PassthroughRule(sni); (got != nil) != (sni == "db.y") {
 			t.Errorf("%s is passed through by %v", sni, got)
 		}
 	}
@@ -170,7 +170,7 @@ func TestWildcardsStandForOneOrManyLabels(t *testing.T) {
 
 func TestFallThroughTriesLessSpecificHosts(t *testing.T) {
 	refusing := ruleTo("", "/secret")
-	refusing.Policy.Answer, refusing.AnswerProtects = &model.Answer{Status: 403}, true
+	refusing.Policy.StaticResponse, refusing.ResponseBlocksAccess = &model.StaticResponse{Status: 403}, true
 	expect(t, tableOf(
 		fallingThrough(newHost("a.b.x", ruleTo("own", "/own"))), newHost("stop.b.x", ruleTo("own", "/own")),
 		fallingThrough(newHost("**.b.x", ruleTo("longer", "/own/longer"), ruleTo("b", "/b"), refusing)),
@@ -185,10 +185,10 @@ func TestFallThroughTriesLessSpecificHosts(t *testing.T) {
 func TestRulesWithConditions(t *testing.T) {
 	exact := func(r *Rule) *Rule { r.Type = model.PathExact; return r }
 	expect(t, tableOf(newHost("",
-		exact(ruleTo("edit", "/api/users", Method("POST"), Cookie("user", "root"))),
-		exact(ruleTo("page", "/api/users", Query("page", "1"))),
-		ruleTo("v2", "/api", Header("version", "2")),
-		ruleTo("v3", "/api", Header("version", "").Matching(regexp.MustCompile("^3|^$"))),
+		exact(ruleTo("edit", "/api/users", MethodCondition("POST"), CookieCondition("user", "root"))),
+		exact(ruleTo("page", "/api/users", QueryCondition("page", "1"))),
+		ruleTo("v2", "/api", HeaderCondition("version", "2")),
+		ruleTo("v3", "/api", HeaderCondition("version", "").WithPattern(regexp.MustCompile("^3|^$"))),
 		ruleTo("api", "/api"), ruleTo("web", ""),
 	)), map[string]string{
 		"/": "web", "/api": "api", "/api http_version=2": "v2", "/api http_version=3.1": "v3", "/x http_version=2": "web",
@@ -200,8 +200,9 @@ func TestRulesWithConditions(t *testing.T) {
 // TestTheFirstMatchingRuleWins uses rules in any order, with and without an index.
 func TestTheFirstMatchingRuleWins(t *testing.T) {
 	paths := rapid.StringMatching(`(/[ab]{1,2}){0,2}`)
-	types := rapid.SampledFrom([]model.PathType{model.PathPrefix, model.PathStart, model.PathExact, model.PathRegex})
-	methods := rapid.SampledFrom([][]Condition{nil, {Method("GET")}, {Method("PUT")}})
+	types := rapid.SampledFrom([]model.PathType{model.PathPrefix, model.PathStringPrefix,
+		model.PathExact, model.PathRegex})
+	methods := rapid.SampledFrom([][]Condition{nil, {MethodCondition("GET")}, {MethodCondition("PUT")}})
 	rapid.Check(t, func(t *rapid.T) {
 		var rules []*Rule
 		for n := range rapid.IntRange(0, 3*maxUnindexed).Draw(t, "rules") {
@@ -215,11 +216,11 @@ func TestTheFirstMatchingRuleWins(t *testing.T) {
 			path := paths.Draw(t, "requested") + rapid.SampledFrom([]string{"/", "/a", "/ab"}).Draw(t, "end")
 			var want *Rule
 			for _, r := range rules {
-				if want == nil && r.Matches(path, PlainRequest) {
+				if want == nil && r.Matches(path, DefaultVariables) {
 					want = r
 				}
 			}
-			if got := NewRules(rules...).First(path, PlainRequest); got != want {
+			if got := NewRules(rules...).FirstMatch(path, DefaultVariables); got != want {
 				t.Fatalf("%s gets %v, want %v", path, got, want)
 			}
 		}
@@ -228,7 +229,7 @@ func TestTheFirstMatchingRuleWins(t *testing.T) {
 
 func TestBackendsGetTheirShares(t *testing.T) {
 	r := &Rule{Backends: []Backend{
-		{Pool: pool("main"), Weight: 4}, {Pool: pool("idle")}, {Status: 500, Weight: 1},
+		{Pool: pool("main"), Weight: 4}, {Pool: pool("idle")}, {ErrorStatus: 500, Weight: 1},
 		{Pool: pool("canary"), Weight: 2, Fallback: new(pool("spare"))}, {Pool: pool("alone"), Weight: 3},
 	}}
 	for ready, want := range map[bool]map[string]int{
@@ -237,8 +238,8 @@ func TestBackendsGetTheirShares(t *testing.T) {
 	} {
 		got := map[string]int{}
 		for random := range 2 * r.TotalWeight() {
-			if b := r.Choose(random); b.Status != 0 {
-				got[fmt.Sprint(b.Status)]++
+			if b := r.ChooseBackend(random); b.ErrorStatus != 0 {
+				got[fmt.Sprint(b.ErrorStatus)]++
 			} else {
 				got[b.ReadyPool(func(PoolName) bool { return ready }).Service.Name]++
 			}
@@ -254,15 +255,15 @@ func TestBackendsGetTheirShares(t *testing.T) {
 	if got := strings.Join(needed, " "); got != "main idle canary spare alone" {
 		t.Errorf("the rule needs the pools %q", got)
 	}
-	if b := (&Rule{Backends: []Backend{{Pool: pool("idle")}}}).Choose(0); b != nil {
+	if b := (&Rule{Backends: []Backend{{Pool: pool("idle")}}}).ChooseBackend(0); b != nil {
 		t.Errorf("%s is chosen without a weight", b)
 	}
 }
 
 func TestPoolNamesDifferInEveryField(t *testing.T) {
 	ascending := []PoolName{
-		{}, {Upstream: model.Upstream{Send: 1}}, {Upstream: model.Upstream{Read: 1}},
-		{Upstream: model.Upstream{Connect: 1}}, {Upstream: model.Upstream{ServerName: "a"}},
+		{}, {Upstream: model.Upstream{SendTimeout: 1}}, {Upstream: model.Upstream{ReadTimeout: 1}},
+		{Upstream: model.Upstream{ConnectTimeout: 1}}, {Upstream: model.Upstream{ServerName: "a"}},
 		{Upstream: model.Upstream{Protocol: model.GRPC}}, {PortName: "a"}, {Port: 1}, pool("a"),
 		{Service: model.ServiceName{Namespace: "a"}},
 	}

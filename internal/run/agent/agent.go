@@ -62,30 +62,30 @@ type Config struct {
 	APIServers []string // hosts with ports, until the agent has learned them from the cluster
 	NodeName   string
 	StateDir   string // survives the agent; another agent on the node must have the same
-	Workload   Workload
+	Workload   WorkloadConfig
 	Components Components
-	// ComponentsChosen is false if Components are the default. Then those that lack their rights are left out.
-	ComponentsChosen bool
-	Proxy            node.Proxy
-	DNS              DNS
-	LoadBalancing    source.LoadBalancerDefaults
-	MetalLBMetrics   bool // the metrics also have the names of MetalLB
+	// ComponentsExplicit is false if Components are the default. Then those that lack their rights are left out.
+	ComponentsExplicit   bool
+	Proxy                node.DataplaneConfig
+	DNS                  DNSConfig
+	LoadBalancerDefaults source.LoadBalancerDefaults
+	MetalLBMetrics       bool // the metrics also have the names of MetalLB
 	// HeartbeatKeyFile has the key that all agents share. Without it, they send no heartbeats.
 	HeartbeatKeyFile string
 	// ControllerDir has the files of package shared. With it, the controller does the work for the whole cluster.
 	ControllerDir  string
 	AgentNamespace string // has the Service and the Lease that say which agents and nodes are alive
 	model.IngressPolicy
-	Ingress     route.Settings
-	Gateways    bool       // the component ingress also serves the GatewayClass minato
-	MetricsAddr netip.Addr // where /metrics answers
-	HealthPort  uint16     // 0: model.HealthPort
-	Log         *slog.Logger
+	Ingress          route.Settings
+	EnableGatewayAPI bool       // the component ingress also serves the GatewayClass minato
+	MetricsAddr      netip.Addr // where /metrics answers
+	HealthPort       uint16     // 0: model.HealthPort
+	Log              *slog.Logger
 
-	KeepDeadConnections bool // see model.NewDrains
+	KeepDeadConnections bool // see model.NewTimers
 
-	// LocalhostChosen and MetricsChosen keep kube-proxy's configuration from changing Proxy.Localhost and MetricsAddr.
-	LocalhostChosen, MetricsChosen bool
+	// LocalhostExplicit and MetricsAddrExplicit keep kube-proxy's configuration from changing Proxy.LocalhostNodePorts and MetricsAddr.
+	LocalhostExplicit, MetricsAddrExplicit bool
 
 	inherited inheritance
 	readOnly  bool // nothing can be written to StateDir
@@ -102,7 +102,7 @@ type agent struct {
 	limits  *connlimit.Limits // of connections to the sockets
 	*lifecycle.Process
 
-	servers   kube.Servers
+	servers   kube.APIServers
 	memory    memory
 	state     state
 	ranges    serviceRanges
@@ -123,13 +123,13 @@ func (a *agent) start() (err error) {
 	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
-	a.servers.Log, a.servers.More = a.Log, shared.Dir(a.ControllerDir).Servers
-	a.servers.Connecting = func(at netip.AddrPort) {
-		a.builder.Update(func(b *source.Batch) { b.ReserveAPI(at) })
+	a.servers.Log, a.servers.ExtraServers = a.Log, shared.Dir(a.ControllerDir).ReadAPIServers
+	a.servers.OnConnect = func(at netip.AddrPort) {
+		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(at) })
 		a.connecting(at.Addr().Unmap())
 	}
 	a.recall()
-	client, err := a.servers.Client(a.Kubeconfig)
+	client, err := a.servers.NewClient(a.Kubeconfig)
 	if err != nil {
 		return err
 	}
@@ -137,17 +137,17 @@ func (a *agent) start() (err error) {
 	if err != nil {
 		return err
 	}
-	events, stop := statuswriter.RecordTo(client)
+	events, stop := statuswriter.StartEventRecorder(client)
 	a.OnClose(stop)
 	a.api = statuswriter.API{Client: client, Source: a.builder, Board: a.board, Log: a.Log, Events: events}
 	a.warnings = statuswriter.NewEventRecorder(a.api, 0)
 	a.Run("events", a.warnings.RunForNode)
 	a.builder.Update(func(b *source.Batch) {
-		b.Policy.IngressPolicy, b.Policy.TrustsProxies = a.IngressPolicy, a.Ingress.TrustsProxies()
-		b.Policy.ProxyProtocol = len(a.Ingress.ProxyProtocol) > 0
-		b.Policy.AgentService = model.ServiceName{Namespace: a.AgentNamespace, Name: model.AgentServiceName}
-		b.Policy.GatewayClass = model.DefaultGatewayClass
-		b.LoadBalancing = a.LoadBalancing
+		b.Restrictions.IngressPolicy, b.Restrictions.TrustsProxies = a.IngressPolicy, a.Ingress.TrustsProxies()
+		b.Restrictions.ProxyProtocol = len(a.Ingress.ProxyProtocol) > 0
+		b.Restrictions.AgentService = model.ServiceName{Namespace: a.AgentNamespace, Name: model.AgentServiceName}
+		b.Restrictions.GatewayClass = model.DefaultGatewayClass
+		b.LoadBalancing = a.LoadBalancerDefaults
 	})
 	if a.Components.DNS {
 		a.builder.Update(a.reserveDNS)
@@ -161,9 +161,9 @@ func (a *agent) start() (err error) {
 	a.inherit()
 	if s := a.Proxy.Settings; s != nil {
 		a.builder.Update(func(b *source.Batch) {
-			b.Policy.Proxy = s
+			b.Restrictions.ProxySettings = s
 			if s.RefuseExternalIPs != nil {
-				b.Policy.RefuseExternalIPs = *s.RefuseExternalIPs
+				b.Restrictions.RefuseExternalIPs = *s.RefuseExternalIPs
 			}
 		})
 	}
@@ -172,14 +172,14 @@ func (a *agent) start() (err error) {
 			return err
 		}
 		kinds := components.kinds()
-		kinds.Gateways = components.Ingress && a.Gateways
+		kinds.Gateways = components.Ingress && a.EnableGatewayAPI
 		if a.ownNode.suffices(ctx, a.ranges.flagged) {
-			kinds.OwnNode, kinds.AllNodes = a.NodeName, a.ownNode.outgrown
+			kinds.LocalNode, kinds.AllNodesNeeded = a.NodeName, a.ownNode.outgrown
 		}
-		api := kube.APIAddrs{Client: client, Builder: a.builder, More: a.APIServers, Log: a.Log, FirstLookup: nodeTime / 2}
+		api := kube.APIAddrResolver{Client: client, Builder: a.builder, ExtraHosts: a.APIServers, Log: a.Log, FirstLookupTimeout: nodeTime / 2}
 		return api.Run(ctx, kinds)
 	})
-	if !a.ComponentsChosen {
+	if !a.ComponentsExplicit {
 		a.Run("rights", func(ctx context.Context) error { return a.checkRights(ctx, components) })
 	}
 	a.followState()
@@ -231,27 +231,27 @@ const drainTime = 20 * time.Second
 // nodeConfig is the Service layer of this node.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
 	c := node.Config{Node: self, Source: snapshots, Board: a.board, Sockets: a.sockets, Log: a.Log,
-		Metrics:      []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
-		MetricsAddrs: []netip.Addr{a.MetricsAddr}, Warn: a.warn, DNS: a.dns, HealthAtAllAddrs: true, Ready: a.state.err,
+		Collectors:   []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
+		MetricsAddrs: []netip.Addr{a.MetricsAddr}, RecordWarning: a.warn, DNS: a.dns, HealthOnAllAddrs: true, CheckReady: a.state.err,
 		HealthPort: a.HealthPort, KeepDeadConnections: a.KeepDeadConnections}
 	if a.heartbeat != nil {
-		c.Metrics = append(c.Metrics, a.heartbeat)
+		c.Collectors = append(c.Collectors, a.heartbeat)
 	}
 	if a.Components.Proxy {
-		c.Proxy = &a.Proxy
+		c.Dataplane = &a.Proxy
 	}
 	if a.Components.LoadBalancer {
-		c.LoadBalancer = &node.LoadBalancer{WarnOutside: true, Outlived: true, SessionChanged: a.warnings.RecordSession,
+		c.LoadBalancer = &node.LoadBalancerConfig{WarnOffSubnet: true, ForwardsAfterExit: true, OnSessionChange: a.warnings.RecordBGPSession,
 			AwaitTurn: a.awaitTurn}
 		if a.heartbeat != nil {
-			c.LoadBalancer.SetSpreads, c.LoadBalancer.Unfit = a.heartbeat.SetSpreads, a.heartbeat.Unfit
+			c.LoadBalancer.SetSupportsDSR, c.LoadBalancer.MayHaveFailedOver = a.heartbeat.SetSupportsDSR, a.heartbeat.MayHaveFailedOver
 		}
 	}
 	if a.Components.Ingress {
-		c.Ingress = &node.Ingress{Settings: a.Ingress, Shared: true, FrontPorts: statuswriter.FrontPorts, Grace: drainTime,
-			OnChange: a.ingressChanged, CertificateFile: a.stateFile("ingress-default.pem"), Domain: a.DNS.Domain,
-			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.Spare}, c.Log), Budget: a.limits.Budget,
-			Failed: a.api.RecordFailure}
+		c.Ingress = &node.IngressConfig{Settings: a.Ingress, SharedNetns: true, ProxyServicePorts: statuswriter.ProxyServiceTargetPorts, GracePeriod: drainTime,
+			OnListenChange: a.ingressChanged, DefaultCertificateFile: a.stateFile("ingress-default.pem"), ClusterDomain: a.DNS.Domain,
+			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, c.Log), Budget: a.limits.Budget,
+			OnFailure: a.api.RecordRequestFailure}
 	}
 	return c
 }
@@ -263,18 +263,18 @@ func (a *agent) warn(service model.ServiceName, reason, text string) {
 // ingressChanged warns if another program has the usual ports of the HTTP proxy.
 func (a *agent) ingressChanged() {
 	a.targets.Notify()
-	at, known := a.services.Listening()
+	at, known := a.services.IngressPorts()
 	if !known {
 		return
 	}
 	before := a.listening.Swap(&at) // the same if only the port of a Gateway has changed
-	if at == (route.Ports{}) || at == route.UsualPorts || before != nil && *before == at {
+	if at == (route.Ports{}) || at == route.DefaultPorts || before != nil && *before == at {
 		return
 	}
 	text := fmt.Sprintf("another program has port 80 or 443 of node %s; Ingresses are served there only at the address of "+
-		"Service %s", a.NodeName, statuswriter.Front)
+		"Service %s", a.NodeName, statuswriter.ProxyService)
 	a.Log.Warn(text)
-	a.warn(statuswriter.Front, "PortTaken", text)
+	a.warn(statuswriter.ProxyService, "PortTaken", text)
 }
 
 // settle lets the heap grow as usual once the first revision is in the kernel, and then waits for the HTTP proxy to
@@ -282,9 +282,9 @@ func (a *agent) ingressChanged() {
 func (a *agent) settle(usual func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
-	_ = a.board.Wait(ctx, status.Attempted(a.NodeName))
+	_ = a.board.Wait(ctx, status.NodeAttempted(a.NodeName))
 	usual()
-	for ctx.Err() == nil && !a.services.Settled() {
+	for ctx.Err() == nil && !a.services.IngressPortsKnown() {
 		select {
 		case <-ctx.Done():
 		case <-time.After(10 * time.Millisecond):
@@ -297,31 +297,31 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
 	a := &agent{Config: cfg, builder: source.NewBuilder(), board: new(status.Board), sockets: sockets,
 		limits: connlimit.New(cfg.Log, node.BaseMemory), targets: wake.New()}
-	sockets.Guard(a.limits.Listener)
+	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
-	usual := sync.OnceFunc(heap.GrowSlowly())
+	usual := sync.OnceFunc(heap.TightenGCForStartup())
 	defer time.AfterFunc(time.Minute, usual).Stop() // the start may wait for ever beside another agent
 	if err := a.start(); err != nil {
 		usual()
-		a.End()
-		a.Finish()
+		a.Stop()
+		a.Shutdown()
 		sockets.Close()
 		return false, err
 	}
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
-	if sockets.Succeeding() { // an agent without a predecessor may lack its state, and must make way for a better one
+	if sockets.HasPredecessor() { // an agent without a predecessor may lack its state, and must make way for a better one
 		a.settle(usual)
 	}
-	if err := sockets.Ready(); err != nil {
+	if err := sockets.NotifyReady(); err != nil {
 		cfg.Log.Warn("the replaced agent was not told to end", "error", err)
 	}
-	a.Run("free memory", heap.ReturnAfterBursts)
+	a.Run("free memory", heap.ReleaseAfterBursts)
 	a.Run("startup probe", func(ctx context.Context) error {
 		a.settle(usual)
 		return a.answerProbes(ctx)
 	})
-	err = a.Wait(cfg.handoverSocket(), a.services.AwaitRelease)
-	return sockets.Handed(), err
+	err = a.Wait(cfg.handoverSocket(), a.services.WaitForRelease)
+	return sockets.HasSuccessor(), err
 }
 
 // Cleanup removes everything that agents have left in nftables and iptables.
@@ -334,11 +334,11 @@ func Cleanup(ctx context.Context) error {
 
 	var host netns.NS
 	return errors.Join(
-		reset.Remove(host, dataplane),
+		reset.RemoveTables(host, dataplane),
 		reset.RemoveInherited(host, dataplane),
 		dataplane.Remove(ctx),
-		relay.Remove(host, dataplane.Commit),
-		direct.Remove(host, dataplane.Commit),
-		pass.Remove(host, dataplane.Commit),
+		relay.RemoveRules(host, dataplane.Commit),
+		direct.RemoveRules(host, dataplane.Commit),
+		pass.RemoveRules(host, dataplane.Commit),
 		firewall.Remove(ctx, host))
 }

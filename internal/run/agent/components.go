@@ -8,8 +8,9 @@ import (
 	"minato/internal/statuswriter"
 )
 
-// Workload has the flags that make the process an ordinary pod, which package workload runs. An agent ignores them.
-type Workload struct {
+// WorkloadConfig has the flags that make the process an ordinary pod, which package workload runs. An agent ignores
+// them.
+type WorkloadConfig struct {
 	Name         string // dns, ingress or controller; empty or "agent": the agent of a node
 	IngressClass string
 	IngressPods  statuswriter.IngressPods
@@ -68,6 +69,6 @@ func (c Components) names() (on []string) {
 }
 
 // kinds are the objects that the components need.
-func (c Components) kinds() kube.Kinds {
-	return kube.Kinds{DNS: c.DNS, LoadBalancing: c.LoadBalancer, Ingresses: c.Ingress}
+func (c Components) kinds() kube.WatchOptions {
+	return kube.WatchOptions{DNS: c.DNS, LoadBalancing: c.LoadBalancer, Ingresses: c.Ingress}
 }

@@ -9,25 +9,29 @@ import (
 
 // process is what the control socket can tell before the agent serves its node.
 func (a *agent) process() podcontrol.Process {
-	return podcontrol.Process{Jobs: a.Components.names(), Class: source.DefaultIngressClass, Ready: a.state.err,
-		Refusals: &a.servers.Refusals}
+	return podcontrol.Process{
+		Components:   a.Components.names(),
+		IngressClass: source.DefaultIngressClass,
+		CheckReady:   a.state.err,
+		APIDenials:   &a.servers.Errors,
+	}
 }
 
 // reportWaiting tells the control socket that the agent does not serve its node yet. Another agent may still do so.
-func (a *agent) reportWaiting() { a.control.Set(a.process()) }
+func (a *agent) reportWaiting() { a.control.SetProcess(a.process()) }
 
 // reportServing lets the control socket read the node, until the agent ends or hands the node over.
 func (a *agent) reportServing() {
 	p, jobs := a.process(), a.Components.names()
-	p.Node, p.Board, p.Leading, p.Controlled = a.services, a.board, &a.leading, a.ControllerDir != ""
+	p.Node, p.Board, p.IsLeader, p.UsesController = a.services, a.board, &a.leading, a.ControllerDir != ""
 	if a.Components.Proxy {
 		p.Proxy = a.Proxy.Settings
 	}
 	if a.heartbeat != nil {
 		members := a.members()
-		p.Heartbeats = func() bool { return len(members()) > 0 }
+		p.SendsHeartbeats = func() bool { return len(members()) > 0 }
 	}
 	a.Run("revisions", func(ctx context.Context) error { return a.board.Follow(ctx, a.builder) })
-	a.control.Set(p)
-	a.OnClose(func() { a.control.Set(podcontrol.Process{Jobs: jobs}) })
+	a.control.SetProcess(p)
+	a.OnClose(func() { a.control.SetProcess(podcontrol.Process{Components: jobs}) })
 }

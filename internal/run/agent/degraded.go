@@ -41,11 +41,11 @@ func (a *agent) self() (model.Node, error) {
 	defer cancel()
 	a.awaitCluster(ctx)
 	s := a.builder.Current()
-	n := s.NodeNamed(a.NodeName)
+	n := s.NodeByName(a.NodeName)
 	if !s.Complete { // the cluster may just be large
 		ctx, cancel := context.WithTimeout(a.Context(), nodeTime)
 		defer cancel()
-		n = kube.Node(ctx, a.api.Client, a.NodeName)
+		n = kube.GetNode(ctx, a.api.Client, a.NodeName)
 	}
 	if n != nil {
 		self.Addrs, self.PodCIDRs = usable(n.Addrs), n.PodCIDRs
@@ -56,7 +56,7 @@ func (a *agent) self() (model.Node, error) {
 // usable returns the addresses of a Node that this machine has. It returns none without the first one, because other
 // agents know the node by that.
 func usable(addrs []netip.Addr) []netip.Addr {
-	own, _ := netns.OwnAddrs()
+	own, _ := netns.HostAddrs()
 	if len(addrs) == 0 || !slices.Contains(own, addrs[0]) {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 	for warned := ""; ; {
 		s, problem := a.builder.Current(), "the cluster has no Node of this name with an address; check --node-name"
 		next, links := changed, (<-chan time.Time)(nil)
-		if n := s.NodeNamed(a.NodeName); n != nil && len(n.Addrs) > 0 {
+		if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 			now := usable(n.Addrs)
 			if needed && len(now) > len(has) {
 				return restart{}
@@ -107,9 +107,9 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 // checkRights restarts the agent without the components whose objects it may not read. So an account with only the
 // rights of kube-proxy is enough, unless the administrator asks for more.
 func (a *agent) checkRights(ctx context.Context, have Components) error {
-	pools := a.LoadBalancing.Namespace()
-	kinds, err := kube.Allowed(ctx, a.api.Client, pools)
-	for ; err != nil; kinds, err = kube.Allowed(ctx, a.api.Client, pools) { // the client logs the error
+	pools := a.LoadBalancerDefaults.Namespace()
+	kinds, err := kube.AllowedKinds(ctx, a.api.Client, pools)
+	for ; err != nil; kinds, err = kube.AllowedKinds(ctx, a.api.Client, pools) { // the client logs the error
 		select {
 		case <-ctx.Done():
 			return nil

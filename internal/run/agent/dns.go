@@ -10,11 +10,11 @@ import (
 	"minato/internal/source"
 )
 
-// DNS configures how the agent answers questions about names.
-type DNS struct {
-	Domain  string         // of the cluster
-	Port    uint16         // at the node's addresses: the targetPort of Service kube-system/kube-dns
-	Clients []netip.Prefix // whose questions are answered, beside those of nodes and pods; none: privateRanges
+// DNSConfig configures how the agent answers questions about names.
+type DNSConfig struct {
+	Domain         string         // of the cluster
+	Port           uint16         // at the node's addresses: the targetPort of Service kube-system/kube-dns
+	AllowedClients []netip.Prefix // whose questions are answered, beside those of nodes and pods; none: privateRanges
 }
 
 // privateRanges are the ranges that are not routed on the Internet (RFC 6890). They include 100.64.0.0/10,
@@ -31,13 +31,14 @@ func privateRanges() (all []netip.Prefix) {
 // there.
 func (a *agent) reserveDNS(b *source.Batch) {
 	for _, p := range []model.Protocol{model.UDP, model.TCP} {
-		b.Policy.Ports = append(b.Policy.Ports, model.SystemPort{Protocol: p, Port: a.DNS.Port, Owner: "DNS"})
+		b.Restrictions.SystemPorts = append(b.Restrictions.SystemPorts,
+			model.SystemPort{Protocol: p, Port: a.DNS.Port, Owner: "DNS"})
 	}
 }
 
 // startDNS starts the DNS server of this node. The reverse zones are those of the Corefile.
 func (a *agent) startDNS(self model.Node) (err error) {
-	clients := a.DNS.Clients
+	clients := a.DNS.AllowedClients
 	if len(clients) == 0 {
 		clients = privateRanges()
 	}
@@ -45,8 +46,8 @@ func (a *agent) startDNS(self model.Node) (err error) {
 		clients = slices.Concat(clients, s.ClusterCIDRs)
 	}
 	a.dns, err = node.NewDNS(node.DNSConfig{Node: self, Sockets: a.sockets, Log: a.Log,
-		Zone: dns.Zone{Domain: a.DNS.Domain, Service: model.DNSService}, Port: a.DNS.Port, Clients: clients,
-		File: a.stateFile("names")})
+		Zone: dns.Zone{Domain: a.DNS.Domain, Service: model.DNSService}, Port: a.DNS.Port, AllowedClients: clients,
+		StateFile: a.stateFile("names")})
 	if err == nil {
 		a.dns.Start(a.Run, a.Serve)
 	}

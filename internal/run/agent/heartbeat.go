@@ -46,23 +46,25 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	if key == nil {
 		return a.builder
 	}
-	view := source.NewView(a.builder, self.Name)
+	view := source.NewNodeView(a.builder, self.Name)
 	publisher := silent.NewPublisher(silent.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log},
 		self.Name, func(node string) bool {
-			n := a.builder.Current().NodeNamed(node)
+			n := a.builder.Current().NodeByName(node)
 			return n != nil && n.Ready
 		})
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self: heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]}, Key: key, Members: a.members(),
-		Changed: func(m heartbeat.Membership) {
+		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
-			publisher.Hear(m)
+			publisher.SetMembership(m)
 		}})
 	a.Run("silent nodes", publisher.Run)
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
 		a.Run("links", func(ctx context.Context) error {
-			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(all []lan.Link) { a.heartbeat.SetLinks(lan.States(all)) })
+			return lan.WatchLinks(ctx, netns.NS{}, self.Addrs, func(all []lan.Link) {
+				a.heartbeat.SetLinks(lan.LinkStates(all))
+			})
 		})
 	}
 	a.Serve("heartbeats", func(ctx context.Context) error { // until the next agent on this node sends its own
@@ -105,7 +107,7 @@ func (a *agent) members() func() []heartbeat.Member {
 		l := &list{of: s}
 		for n := range s.Nodes() {
 			if len(n.Addrs) > 0 {
-				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], Away: !n.Ready,
+				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: !n.Ready,
 					NoAgent: s.LacksAgent(n.Name)})
 			}
 			if len(l.all) > model.MaxHeartbeatNodes {

@@ -14,7 +14,7 @@ import (
 func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
 	members := a.members()
-	if all := members(); len(all) != 1 || all[0].Name != "node1" || !all[0].Away {
+	if all := members(); len(all) != 1 || all[0].Name != "node1" || !all[0].KnownDown {
 		t.Errorf("the only node, which is not Ready: %+v", all)
 	}
 	for _, count := range []int{100, 101} {

@@ -51,12 +51,12 @@ func (a *agent) inherit() {
 		return
 	}
 	a.Log.Info("kube-proxy's configuration has the defaults of the flags", "copy", a.inheritanceFile())
-	a.Proxy.Settings = new(a.Proxy.Settings.Or(c.Proxy))
-	a.Proxy.Conntrack = new(a.Proxy.Conntrack.Or(c.Conntrack))
-	if !a.LocalhostChosen {
-		a.Proxy.Localhost = c.Localhost
+	a.Proxy.Settings = new(a.Proxy.Settings.WithDefaults(c.Proxy))
+	a.Proxy.Conntrack = new(a.Proxy.Conntrack.WithDefaults(c.Conntrack))
+	if !a.LocalhostExplicit {
+		a.Proxy.LocalhostNodePorts = c.LocalhostNodePorts
 	}
-	if !a.MetricsChosen && c.MetricsAddr.IsValid() {
+	if !a.MetricsAddrExplicit && c.MetricsAddr.IsValid() {
 		a.MetricsAddr = c.MetricsAddr
 	}
 }
@@ -68,9 +68,9 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	n, err := kube.NodeOrZero(ctx, a.api.Client, a.NodeName)
-	text = cmp.Or(text, kubeproxy.ConfigOfNodeArgs(kubeproxy.NodeArgs(n.Annotations)))
-	return kubeproxy.ForVersion(text, n.Status.NodeInfo.KubeletVersion), err
+	n, err := kube.GetNodeOrZero(ctx, a.api.Client, a.NodeName)
+	text = cmp.Or(text, kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations)))
+	return kubeproxy.AddVersionDefaults(text, n.Status.NodeInfo.KubeletVersion), err
 }
 
 // askKubeProxy returns kube-proxy's configuration. If that is gone or unusable, the known one stays.
@@ -78,7 +78,7 @@ func (a *agent) askKubeProxy(ctx context.Context) inheritance {
 	kept := inheritance{a.inherited.text, true}
 	text, err := a.readKubeProxyConfig(ctx)
 	switch {
-	case errors.Is(err, kube.ErrUnreadable):
+	case errors.Is(err, kube.ErrKubeProxyConfigUnreadable):
 		a.Log.Warn("the flags get no new defaults from kube-proxy", "error", err)
 		return kept
 	case err != nil:
@@ -88,12 +88,12 @@ func (a *agent) askKubeProxy(ctx context.Context) inheritance {
 	}
 	c, err := kubeproxy.ParseConfig(text)
 	if err != nil {
-		a.api.WarnNode(a.NodeName, "KubeProxySettingIgnored",
+		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			fmt.Sprintf("the configuration in kube-proxy's ConfigMap cannot be read, so minato does not follow it: %v", err))
 		return kept
 	}
 	if len(c.Ignored) > 0 {
-		a.api.WarnNode(a.NodeName, "KubeProxySettingIgnored",
+		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			"minato does not follow these settings of kube-proxy: "+strings.Join(c.Ignored, "; "))
 	}
 	return inheritance{text, true}
@@ -140,11 +140,11 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			return nil
 		case <-time.After(wait):
 		}
-		if wait = soon; kubeproxy.Running(ctx, netns.NS{}) != "" {
+		if wait = soon; kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
 			suspected, warned = false, false
 			continue
 		}
-		places, err := kubeproxy.Leftovers(netns.NS{})
+		places, err := kubeproxy.FindLeftovers(netns.NS{})
 		switch wait = rarely; {
 		case err != nil:
 			a.Log.Debug("cannot look for rules of kube-proxy", "error", err)
@@ -154,7 +154,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			suspected, wait = true, soon
 		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // it may run without its ports
 			warned = true
-			a.api.WarnNode(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
+			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+
 				"minato-agent --cleanup-kube-proxy", strings.Join(places, ", ")))
 		}

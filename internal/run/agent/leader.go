@@ -13,8 +13,8 @@ import (
 // startLeader takes part in elections, if the components have work that only one agent of the cluster may do.
 func (a *agent) startLeader() {
 	if c := a.Components; a.ControllerDir == "" && (c.DNS || c.LoadBalancer || c.Ingress) {
-		election := leader.Election{Client: a.api.Client, Lease: allocator.Lease(), Name: a.NodeName,
-			Candidates: a.candidates}
+		election := leader.Election{Client: a.api.Client, Lease: allocator.LeaseName(), Identity: a.NodeName,
+			CandidateCount: a.candidates}
 		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.lead) })
 	}
 }
@@ -23,7 +23,7 @@ func (a *agent) startLeader() {
 // cluster could do no work, and does not know how large the cluster is.
 func (a *agent) candidates() int {
 	s := a.builder.Current()
-	if !s.Complete || !s.StandsForElection(a.NodeName) {
+	if !s.Complete || !s.IsLeaderCandidate(a.NodeName) {
 		return 0
 	}
 	if s.AgentsKnown() {
@@ -42,8 +42,12 @@ func countNodes(s *model.Snapshot) (n int) {
 // awaitTurn lets the agents reset their BGP sessions one after the other.
 func (a *agent) awaitTurn(ctx context.Context) (done func()) {
 	nodes := countNodes(a.builder.Current())
-	done, err := leader.Election{Client: a.api.Client, Name: a.NodeName, Candidates: func() int { return max(nodes, 1) },
-		Lease: model.ObjectName{Namespace: a.AgentNamespace, Name: "minato-bgp"}}.AwaitTurn(ctx)
+	done, err := leader.Election{
+		Client:         a.api.Client,
+		Identity:       a.NodeName,
+		CandidateCount: func() int { return max(nodes, 1) },
+		Lease:          model.ObjectName{Namespace: a.AgentNamespace, Name: "minato-bgp"},
+	}.AcquireLock(ctx)
 	if err != nil && ctx.Err() == nil {
 		a.Log.Warn("cannot read the Lease minato-bgp, so all nodes reset their BGP sessions at once; install the "+
 			"manifests of this release", "error", err)
@@ -56,28 +60,28 @@ func (a *agent) lead(ctx context.Context) {
 	a.Log.Info("this agent is the leader")
 	a.leading.Store(true)
 	defer a.leading.Store(false)
-	services := allocator.Allocator{API: a.api, Builder: a.builder, Heard: a.heard, NodeName: a.NodeName}
+	services := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heard, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
-		services.Pools = &a.LoadBalancing
+		services.Pools = &a.LoadBalancerDefaults
 	}
 	work := services.Writers()
 	if a.Components.Ingress {
 		work = append(work,
-			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, Proxy: a.services.Routes}).Run)
+			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, ProxyPlan: a.services.RoutePlan}).Run)
 	}
-	if a.Components.Ingress && a.Gateways {
+	if a.Components.Ingress && a.EnableGatewayAPI {
 		work = append(work, a.writeGateways)
 	}
 	if a.Components.DNS {
-		work = append(work, statuswriter.DNSConfigWriter{API: a.api, Check: a.dns.Check}.Run,
+		work = append(work, statuswriter.DNSConfigWriter{API: a.api, Check: a.dns.ValidateCorefile}.Run,
 			statuswriter.DNSOutageWriter{API: a.api, Port: a.DNS.Port}.Run)
 	}
-	a.api.RunAll(ctx, work...)
+	a.api.RunWriters(ctx, work...)
 }
 
 func (a *agent) writeGateways(ctx context.Context) error {
-	return gateway.New(gateway.Config{API: a.api, Class: model.DefaultGatewayClass, Changed: a.targets,
-		Proxies:  model.ServiceName{Namespace: a.AgentNamespace, Name: statuswriter.Front.Name},
-		Forwards: func(*model.Snapshot) bool { return a.Components.Proxy },
-		Listens:  func(_ string, port uint16) (bool, bool) { return a.services.ServesTarget(port) }}).Run(ctx)
+	return gateway.New(gateway.Config{API: a.api, GatewayClass: model.DefaultGatewayClass, Changed: a.targets,
+		ProxyService:        model.ServiceName{Namespace: a.AgentNamespace, Name: statuswriter.ProxyService.Name},
+		HasServiceProxy:     func(*model.Snapshot) bool { return a.Components.Proxy },
+		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.services.ServesTargetPort(port) }}).Run(ctx)
 }

@@ -46,7 +46,7 @@ func (a *agent) recall() {
 			a.Log.Warn("--api-server must be HOST:PORT; this server cannot be reached", "address", server)
 		}
 	}
-	a.servers.Know(slices.Concat(a.memory.Servers, a.APIServers))
+	a.servers.SetKnown(slices.Concat(a.memory.Servers, a.APIServers))
 }
 
 var hostPort = regexp.MustCompile(`^[\w.-]+:\w+$`)
@@ -74,7 +74,7 @@ func (a *agent) remember(ctx context.Context, self model.Node) error {
 	for {
 		if now := a.know(a.builder.Current()); !reflect.DeepEqual(now, a.memory) {
 			a.memory = now
-			a.servers.Know(append(slices.Clone(now.Servers), a.APIServers...))
+			a.servers.SetKnown(append(slices.Clone(now.Servers), a.APIServers...))
 			if err := a.memory.write(a.memoryFile()); err != nil && !a.readOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}
@@ -99,10 +99,10 @@ func (a *agent) remember(ctx context.Context, self model.Node) error {
 // know takes from a snapshot what is worth remembering. What the snapshot lacks stays as it was.
 func (a *agent) know(s *model.Snapshot) memory {
 	now := a.memory
-	if n := s.NodeNamed(a.NodeName); n != nil && len(n.Addrs) > 0 {
+	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 		now.Addrs, now.PodCIDRs = n.Addrs, n.PodCIDRs
 	}
-	if servers := shared.ServersOf(s); len(servers) > 0 {
+	if servers := shared.APIServers(s); len(servers) > 0 {
 		now.Servers = servers
 	}
 	return now

@@ -34,12 +34,12 @@ func newAgent(t *testing.T, node string, server netip.AddrPort) *agent {
 		builder: source.NewBuilder()}
 	port, name := int32(server.Port()), "https"
 	a.builder.Update(func(b *source.Batch) {
-		b.Nodes.Replace([]*model.Node{source.Node(apiNode(node))})
+		b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode(node))})
 		b.Namespaces.Replace([]source.Namespace{{Name: "default"}})
-		b.Services.Replace([]*source.ServiceObject{source.Service(&corev1.Service{
+		b.Services.Replace([]*source.ServiceObject{source.ConvertService(&corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes"},
 			Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.1", Ports: []corev1.ServicePort{{Name: name, Port: 443}}}})})
-		slice, _ := source.Slice(&discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
+		slice, _ := source.ConvertEndpointSlice(&discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4,
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes",
 				Labels: map[string]string{discoveryv1.LabelServiceName: "kubernetes"}},
 			Ports:     []discoveryv1.EndpointPort{{Name: &name, Port: &port}},
@@ -71,13 +71,13 @@ func TestTheNextAgentUsesTheAPIServersOfTheLastOne(t *testing.T) {
 	if err != nil || !slices.Equal(m.Addrs, []netip.Addr{netip.MustParseAddr("172.30.0.11")}) {
 		t.Fatalf("remembered: %+v, %v", m, err)
 	}
-	var servers kube.Servers
-	servers.Know(m.Servers)
+	var servers kube.APIServers
+	servers.SetKnown(m.Servers)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	if err := os.WriteFile(kubeconfig, []byte(deadServer), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	client, err := servers.Client(kubeconfig)
+	client, err := servers.NewClient(kubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestAnAgentEndsWhenItsNodeHasAnotherAddress(t *testing.T) {
 	self := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}}
 	ended := make(chan error, 1)
 	go func() { ended <- a.remember(t.Context(), self) }()
-	a.builder.Update(func(b *source.Batch) { b.Nodes.Replace([]*model.Node{source.Node(apiNode("172.30.0.12"))}) })
+	a.builder.Update(func(b *source.Batch) { b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode("172.30.0.12"))}) })
 	<-changed
 	const want = "the addresses of node node1 have changed from [172.30.0.11] to [172.30.0.12]"
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), want) {

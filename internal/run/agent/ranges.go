@@ -98,7 +98,7 @@ func (r *serviceRanges) follow(s *model.Snapshot) {
 		r.snapshot = s
 		return last == nil || last.Service(model.APIService) != s.Service(model.APIService) ||
 			slices.ContainsFunc(model.Diff(last, s).NodeChanges, func(c model.NodeChange) bool {
-				return c.Moved() && (r.meets(c.Old) || r.meets(c.New))
+				return c.AddrsChanged() && (r.meets(c.Old) || r.meets(c.New))
 			})
 	})
 }
@@ -140,7 +140,7 @@ func (a *agent) guardRanges() error {
 	r := &a.ranges
 	r.flagged = a.Proxy.ServiceCIDRs
 	r.write = func(ranges []netip.Prefix) error { return a.services.SetServiceCIDRs(ranges) }
-	r.warn = func(text string) { a.api.WarnNode(a.NodeName, "ServiceRangeRefused", text) }
+	r.warn = func(text string) { a.api.RecordNodeWarning(a.NodeName, "ServiceRangeRefused", text) }
 	a.Proxy.BeforeProgram = r.follow
 	if err := a.rescue(append(networkAddrs(), a.memory.Addrs...)...); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (a *agent) connecting(server netip.Addr) {
 }
 
 func (a *agent) rescue(addrs ...netip.Addr) error {
-	rescued, err := kernel.Rescue(netns.NS{}, addrs...)
+	rescued, err := kernel.UnblockAddrs(netns.NS{}, addrs...)
 	if err == nil && len(rescued) > 0 {
 		a.Log.Warn("removed the Service ranges of an earlier agent, because they cut off the node or the API",
 			"addresses", rescued)

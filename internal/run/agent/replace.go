@@ -24,7 +24,7 @@ const lookAgain = 200 * time.Millisecond // whether the other agent on the node 
 // state. If another agent comes later, Run gives its sockets to that one and then stands by until ctx ends, because a
 // container that ended would be started again and take them back. If the other agent ends first, this one goes on.
 func Run(ctx context.Context, cfg Config) error {
-	kube.LogTo(cfg.Log)
+	kube.SetClientLogger(cfg.Log)
 	if err := cfg.checkStateDir(); err != nil {
 		cfg.readOnly = true
 		cfg.Log.Warn("cannot write to the state folder; this agent leaves nothing for the next one, and may be "+
@@ -47,7 +47,7 @@ func (c Config) runInTurn(ctx context.Context) error {
 		if again := (restart{}); errors.As(err, &again) && ctx.Err() == nil {
 			c.restarted, c.inherited = true, again.inherited
 			if again.allowed != nil {
-				c.Components, c.ComponentsChosen = *again.allowed, true
+				c.Components, c.ComponentsExplicit = *again.allowed, true
 			}
 			continue
 		}
@@ -55,7 +55,7 @@ func (c Config) runInTurn(ctx context.Context) error {
 			return err
 		}
 		c.Log.Info("another agent has taken over this node; standing by")
-		c.control.Set(podcontrol.Process{Jobs: c.Components.names(), Standby: true})
+		c.control.SetProcess(podcontrol.Process{Components: c.Components.names(), Standby: true})
 		unlock, err := c.lock(ctx, func() error { return nil })
 		if err != nil {
 			return err
@@ -71,10 +71,10 @@ func (a *agent) acquire() error {
 	ctx := a.Context()
 	unlock, err := a.lock(ctx, func() error {
 		a.state.beside.Store(true)
-		if a.sockets.Succeeding() || a.state.err() != nil {
+		if a.sockets.HasPredecessor() || a.state.err() != nil {
 			return nil
 		}
-		err := a.sockets.Take(ctx, a.handoverSocket())
+		err := a.sockets.Inherit(ctx, a.handoverSocket())
 		if err == nil || errors.Is(err, handover.ErrNoPredecessor) { // it has just started, or is about to end
 			return nil
 		}

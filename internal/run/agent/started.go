@@ -61,13 +61,13 @@ func (a *agent) answerProbes(ctx context.Context) error {
 // It counts as started then, or the kubelet would end it again and again while it answers DNS queries.
 func (a *agent) outage() bool {
 	return a.state.recalled && time.Since(a.state.since) >= time.Minute && !a.builder.Current().Complete &&
-		a.servers.Refusals.Err() == nil
+		a.servers.Errors.Err() == nil
 }
 
-// Started returns an error unless the agent in this container serves the node. An answer at the node's ports does not
-// tell that: it may come from the agent that is to be replaced. So Started asks the kernel which process listens at a
-// socket. Processes of other containers have the id 0 here.
-func Started(stateDir string) error {
+// CheckStarted returns an error unless the agent in this container serves the node. An answer at the node's ports does
+// not tell that: it may come from the agent that is to be replaced. So Started asks the kernel which process listens at
+// a socket. Processes of other containers have the id 0 here.
+func CheckStarted(stateDir string) error {
 	err := listensHere(Config{StateDir: stateDir}.startedSocket())
 	if err != nil && listensHere(probeSocket()) == nil { // second, because any program of the node can take this name
 		return nil

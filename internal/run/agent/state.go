@@ -16,7 +16,7 @@ import (
 // in force: all agents of a cluster would otherwise give up at once.
 type state struct {
 	builder    *source.Builder
-	refusals   *kube.Refusals
+	refusals   *kube.APIErrors
 	components Components
 	node       string
 	since      time.Time // the agent has been reading
@@ -46,15 +46,15 @@ func (s *state) missing() string {
 	switch now, c := s.builder.Current(), s.components; {
 	case !now.Complete:
 		return "the cluster's Services, EndpointSlices and Nodes have not all been read"
-	case c.DNS && !now.DNSKnown:
+	case c.DNS && !now.DNSSynced:
 		return "the Corefile has not been read"
 	case c.LoadBalancer && now.LoadBalancing == nil:
 		return "the configuration of load balancers has not been read"
-	case c.Ingress && !now.IngressesKnown:
+	case c.Ingress && !now.IngressesSynced:
 		return "the Ingresses and their Secrets have not been read"
-	case s.refusals.Stale():
+	case s.refusals.IsWatchForbidden():
 		return "changes of the cluster cannot be followed"
-	case now.NodeNamed(s.node) == nil:
+	case now.NodeByName(s.node) == nil:
 		return "the cluster has no Node " + s.node
 	}
 	return ""
@@ -77,7 +77,7 @@ func (s *state) await(ctx context.Context) {
 // reached and no agent waits to be replaced, the log of the client is enough.
 func (a *agent) followState() {
 	s := &a.state
-	s.builder, s.refusals, s.components, s.node = a.builder, &a.servers.Refusals, a.Components, a.NodeName
+	s.builder, s.refusals, s.components, s.node = a.builder, &a.servers.Errors, a.Components, a.NodeName
 	s.since, s.recalled = time.Now(), len(a.memory.Addrs) > 0
 	a.Run("state", func(ctx context.Context) error {
 		for wait := nodeTime; ; wait = min(2*wait, time.Minute) {
@@ -90,9 +90,9 @@ func (a *agent) followState() {
 				<-ctx.Done()
 				return nil
 			case s.beside.Load() && (s.refusals.Err() != nil || s.builder.Current().Complete || wait == time.Minute):
-				a.api.WarnNode(s.node, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
+				a.api.RecordNodeWarning(s.node, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
 			case s.refusals.Err() != nil:
-				a.api.WarnNode(s.node, "AgentNotReady", "the agent is not ready: "+err.Error())
+				a.api.RecordNodeWarning(s.node, "AgentNotReady", "the agent is not ready: "+err.Error())
 			default:
 				continue
 			}

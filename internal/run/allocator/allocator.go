@@ -14,16 +14,16 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// Lease is the same in every installation, so that two of them never allocate addresses at once.
-func Lease() model.ObjectName { return model.ObjectName{Namespace: "kube-system", Name: "minato"} }
+// LeaseName is the same in every installation, so that two of them never allocate addresses at once.
+func LeaseName() model.ObjectName { return model.ObjectName{Namespace: "kube-system", Name: "minato"} }
 
 // Allocator is what the work needs. The process must be in the network of its node.
 type Allocator struct {
-	API      statuswriter.API
-	Builder  *source.Builder
-	Heard    statuswriter.Source // its snapshots say which nodes are silent
-	NodeName string
-	Pools    *source.LoadBalancerDefaults // nil without the component loadbalancer
+	API             statuswriter.API
+	Builder         *source.Builder
+	HeartbeatSource statuswriter.SnapshotSource // its snapshots say which nodes are silent
+	NodeName        string
+	Pools           *source.LoadBalancerDefaults // nil without the component loadbalancer
 }
 
 // Writers returns the parts of the work, for statuswriter.API.RunAll.
@@ -33,21 +33,22 @@ func (a Allocator) Writers() []func(context.Context) error {
 		return all
 	}
 	statuses := announced.Config{API: a.API, Namespace: a.Pools.Namespace()}
-	statuses.Source = a.Heard
-	return append(all, statuswriter.New(statuswriter.Config{API: a.API}).Run, a.followLinks, announced.New(statuses).Run,
-		statuswriter.NewUnreachedRecorder(statuses.API, 0).Run)
+	statuses.Source = a.HeartbeatSource
+	return append(all, statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
+		a.followLinks, announced.New(statuses).Run,
+		statuswriter.NewUnreachableRecorder(statuses.API, 0).Run)
 }
 
 // followLinks keeps the networks of this node's links in the snapshots until ctx ends. The pools are compared with
 // them.
 func (a Allocator) followLinks(ctx context.Context) error {
 	var own []netip.Addr
-	if n := a.Builder.Current().NodeNamed(a.NodeName); n != nil {
+	if n := a.Builder.Current().NodeByName(a.NodeName); n != nil {
 		own = n.Addrs
 	}
 	return lan.WatchLinks(ctx, netns.NS{}, own, func(links []lan.Link) {
 		a.Builder.Update(func(b *source.Batch) {
-			b.LoadBalancing.Links = &model.NodeLinks{Node: a.NodeName, Networks: lan.Networks(links)}
+			b.LoadBalancing.Links = &model.NodeNetworks{Node: a.NodeName, Networks: lan.Networks(links)}
 		})
 	})
 }

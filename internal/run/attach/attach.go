@@ -16,12 +16,12 @@ import (
 
 // Attacher is a cni.Attacher for the network of the nodes.
 type Attacher struct {
-	Network  *nodes.Network
-	API      netip.AddrPort // where nodes and pods reach the Kubernetes API
-	Host     bool           // the API is at an address of the node
-	Services []netip.Prefix // addresses of Services, which belong to no node
-	// Policies waits until the Enforcer has started. If it has, the context does not matter.
-	Policies func(context.Context) (*policies.Enforcer, error)
+	Network       *nodes.Network
+	APIAddr       netip.AddrPort // where nodes and pods reach the Kubernetes API
+	HostIsNode    bool           // the API is at an address of the node
+	ServiceRanges []netip.Prefix // addresses of Services, which belong to no node
+	// WaitForEnforcer waits until the Enforcer has started. If it has, the context does not matter.
+	WaitForEnforcer func(context.Context) (*policies.Enforcer, error)
 }
 
 // Attach answers the CNI command ADD.
@@ -66,7 +66,7 @@ func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachRe
 	if r.HostNetwork {
 		return nil
 	}
-	enforcer, err := a.Policies(ctx)
+	enforcer, err := a.WaitForEnforcer(ctx)
 	if err != nil {
 		return err
 	}
@@ -87,10 +87,10 @@ func (a Attacher) owner(p nodes.PortMapping) string {
 	}
 	everywhere := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
 	switch {
-	case p.Protocol == uint8(model.TCP) && p.HostPort == a.API.Port() &&
-		(p.HostAddr == a.API.Addr() || a.Host && everywhere):
+	case p.Protocol == uint8(model.TCP) && p.HostPort == a.APIAddr.Port() &&
+		(p.HostAddr == a.APIAddr.Addr() || a.HostIsNode && everywhere):
 		return "the Kubernetes API"
-	case model.Within(a.Services, p.HostAddr):
+	case model.PrefixesContain(a.ServiceRanges, p.HostAddr):
 		return "Services, whose range contains the hostIP"
 	}
 	return ""
@@ -103,7 +103,7 @@ func (a Attacher) Detach(ctx context.Context, r cni.Request) error {
 	}
 	now, cancel := context.WithCancel(ctx)
 	cancel() // containerd removes sandboxes during its own start, before there is an Enforcer
-	if enforcer, err := a.Policies(now); err == nil {
+	if enforcer, err := a.WaitForEnforcer(now); err == nil {
 		enforcer.Detach(r.ContainerID)
 	}
 	return nil
@@ -114,7 +114,7 @@ func attachRequest(r cni.Request) nodes.AttachRequest {
 		HostNetwork: r.HostNetwork}
 }
 
-func portMappings(ports []cni.Port) (all []nodes.PortMapping, err error) {
+func portMappings(ports []cni.PortMapping) (all []nodes.PortMapping, err error) {
 	protocols := map[string]uint8{"tcp": uint8(model.TCP), "udp": uint8(model.UDP), "sctp": uint8(model.SCTP)}
 	for _, p := range ports {
 		m := nodes.PortMapping{Protocol: protocols[p.Protocol], HostPort: p.HostPort, PodPort: p.ContainerPort}

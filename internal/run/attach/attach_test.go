@@ -9,10 +9,10 @@ import (
 )
 
 func TestNoHostPortTakesWhatTheClusterItselfUses(t *testing.T) {
-	a := Attacher{API: netip.MustParseAddrPort("172.30.0.1:6443"),
-		Services: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}}
+	a := Attacher{APIAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
+		ServiceRanges: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}}
 	onHost := a
-	onHost.Host = true
+	onHost.HostIsNode = true
 	for _, c := range []struct {
 		name     string
 		attacher Attacher

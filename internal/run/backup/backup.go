@@ -28,16 +28,16 @@ import (
 // format is the version of the file format.
 const format = 1
 
-// Head is the first line of a backup.
-type Head struct {
-	Format int               `json:"minatoBackup"`
-	Name   string            `json:"name"`
-	Made   time.Time         `json:"made"`
-	Config instance.Config   `json:"config"`
-	Files  map[string][]byte `json:"files"` // below the state folder
+// Header is the first line of a backup.
+type Header struct {
+	Format    int               `json:"minatoBackup"`
+	Name      string            `json:"name"`
+	CreatedAt time.Time         `json:"made"`
+	Config    instance.Config   `json:"config"`
+	Files     map[string][]byte `json:"files"` // below the state folder
 
-	Volumes []string `json:"volumes,omitempty"` // the folders of persistent volumes, whose data is not in the backup
-	Empty   []string `json:"-"`                 // set by Restore: those that the instance did not have yet
+	Volumes      []string `json:"volumes,omitempty"` // the folders of persistent volumes, whose data is not in the backup
+	EmptyVolumes []string `json:"-"`                 // set by Restore: those that the instance did not have yet
 }
 
 // end is the last line.
@@ -57,7 +57,7 @@ var files = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
 
 // Write writes the state of an instance that does not run. It fails if the store is in use.
 func Write(ctx context.Context, inst instance.Instance, w io.Writer) error {
-	cfg, ok, err := inst.Load()
+	cfg, ok, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
@@ -81,8 +81,8 @@ func openStore(ctx context.Context, inst instance.Instance) (*store.Store, error
 // WriteObjects writes the state of an instance, with the objects that its store has.
 func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
-	cfg.Version = cfg.OldestVersion()
-	head := Head{Format: format, Name: inst.Name, Made: time.Now().UTC().Truncate(time.Second), Config: cfg,
+	cfg.Version = cfg.MinStateVersion()
+	head := Header{Format: format, Name: inst.Name, CreatedAt: time.Now().UTC().Truncate(time.Second), Config: cfg,
 		Files: map[string][]byte{}}
 	state := os.DirFS(inst.StateDir)
 	for _, pattern := range files {
@@ -128,7 +128,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 }
 
 // Read reads the head of a backup. objects then yields the objects, and an ErrInvalid at the end if some are missing.
-func Read(r io.Reader) (head Head, objects iter.Seq2[store.Object, error], err error) {
+func Read(r io.Reader) (head Header, objects iter.Seq2[store.Object, error], err error) {
 	z, err := gzip.NewReader(bufio.NewReader(r))
 	if err != nil {
 		return head, nil, fmt.Errorf("%w: %w", ErrInvalid, err)
@@ -141,7 +141,7 @@ func Read(r io.Reader) (head Head, objects iter.Seq2[store.Object, error], err e
 		return head, nil, fmt.Errorf("%w: its first line has no version of the format", ErrInvalid)
 	}
 	if head.Format > format || head.Config.Version > instance.StateVersion {
-		return head, nil, fmt.Errorf("%w; use a newer minato", instance.ErrNewer)
+		return head, nil, fmt.Errorf("%w; use a newer minato", instance.ErrStateTooNew)
 	}
 	if len(head.Config.Nodes) == 0 || len(head.Config.Families) == 0 {
 		return head, nil, fmt.Errorf("%w: its first line has no nodes or no IP families", ErrInvalid)
@@ -176,19 +176,20 @@ func Read(r io.Reader) (head Head, objects iter.Seq2[store.Object, error], err e
 
 // Restore makes an instance from a backup, under the name of inst, which must not run. It replaces an existing instance
 // only with force, and only after the whole backup has been written beside it.
-func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force bool) (Head, error) {
+func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force bool) (Header, error) {
 	head, objects, err := Read(r)
 	if err != nil {
 		return head, err
 	}
 	if _, err := os.Stat(filepath.Join(inst.StateDir, "etcd")); err == nil && !force {
-		return head, fmt.Errorf("%w; choose another --name, or replace the state in %s with --force", ErrExists, inst.StateDir)
+		return head, fmt.Errorf("%w; choose another --name, or replace the state in %s with --force",
+			ErrExists, inst.StateDir)
 	}
 	if err := inst.MakeDirs(); err != nil {
 		return head, err
 	}
 	unlock, err := inst.Lock()
-	if errors.Is(err, instance.ErrRunning) {
+	if errors.Is(err, instance.ErrAlreadyRunning) {
 		return head, fmt.Errorf("%w; stop it with `minato down --name %s`", err, inst.Name)
 	}
 	if err != nil {
@@ -203,7 +204,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	if err := fill(ctx, beside, head, objects); err != nil {
 		return head, err
 	}
-	if err := beside.Save(head.Config); err != nil {
+	if err := beside.SaveConfig(head.Config); err != nil {
 		return head, err
 	}
 	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
@@ -218,12 +219,12 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 			return head, fmt.Errorf("put %s in its place: %w", name, err)
 		}
 	}
-	head.Empty, err = folders.Dir(inst.VolumesDir()).Restore(head.Volumes)
+	head.EmptyVolumes, err = folders.Dir(inst.VolumesDir()).CreateMissing(head.Volumes)
 	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 
 // fill writes a backup into an empty state folder.
-func fill(ctx context.Context, inst instance.Instance, head Head, objects iter.Seq2[store.Object, error]) error {
+func fill(ctx context.Context, inst instance.Instance, head Header, objects iter.Seq2[store.Object, error]) error {
 	for name, content := range head.Files {
 		if !filepath.IsLocal(name) {
 			return fmt.Errorf("%w: it contains a file %q", ErrInvalid, name)
@@ -243,7 +244,7 @@ func fill(ctx context.Context, inst instance.Instance, head Head, objects iter.S
 	defer s.Stop()
 	client := s.NewClient()
 	defer client.Close()
-	return store.Fill(ctx, client, objects)
+	return store.Restore(ctx, client, objects)
 }
 
 // exchange puts a file or folder in the place of another, which is removed.

@@ -26,7 +26,7 @@ func made(t *testing.T, name string) instance.Instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := inst.Save(cfg); err != nil {
+	if err := inst.SaveConfig(cfg); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Mkdir(filepath.Join(inst.StateDir, "pki"), 0o700); err != nil {
@@ -89,7 +89,7 @@ func content(t *testing.T, inst instance.Instance) (text string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg, _, err := inst.Load()
+	cfg, _, err := inst.LoadConfig()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,8 +133,8 @@ func TestPersistentVolumesThatAreThereKeepTheirData(t *testing.T) {
 	other := instance.Instance{Name: "other", StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run")}
 	for inst, empty := range map[instance.Instance][]string{one: nil, other: {volume}} {
 		head, err := Restore(t.Context(), inst, bytes.NewReader(saved), true)
-		if err != nil || !slices.Equal(head.Empty, empty) {
-			t.Errorf("%s: the empty volumes are %v (%v)", inst.Name, head.Empty, err)
+		if err != nil || !slices.Equal(head.EmptyVolumes, empty) {
+			t.Errorf("%s: the empty volumes are %v (%v)", inst.Name, head.EmptyVolumes, err)
 		}
 		if _, err := os.Stat(filepath.Join(inst.VolumesDir(), volume)); err != nil {
 			t.Errorf("%s: %v", inst.Name, err)
@@ -180,7 +180,7 @@ func TestARunningInstanceIsNotRestoredOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unlock()
-	if _, err := Restore(t.Context(), one, bytes.NewReader(file), true); !errors.Is(err, instance.ErrRunning) {
+	if _, err := Restore(t.Context(), one, bytes.NewReader(file), true); !errors.Is(err, instance.ErrAlreadyRunning) {
 		t.Error(err)
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// EngineHost returns the addresses of the machine that runs this container of Docker or Podman. ok is false outside of
-// one. Docker on Linux has no name for its host, which is the container's gateway there.
+// EngineHostAddrs returns the addresses of the machine that runs this container of Docker or Podman. ok is false
+// outside of one. Docker on Linux has no name for its host, which is the container's gateway there.
 // The gateway of a rootless engine is only a namespace of that engine.
-func EngineHost(ctx context.Context) (addrs []netip.Addr, ok bool) {
+func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	exists := func(file string) bool { _, err := os.Stat(file); return err == nil }
 	names := []string{"host.docker.internal."}
 	if exists("/run/.containerenv") {
@@ -30,7 +30,7 @@ func EngineHost(ctx context.Context) (addrs []netip.Addr, ok bool) {
 			break
 		}
 	}
-	if len(addrs) == 0 && !idmap.Read(idmap.Users).Partial() {
+	if len(addrs) == 0 && !idmap.Read(idmap.UIDMapFile).IsPartial() {
 		_, four := netns.NS{}.Uplink(false)
 		_, six := netns.NS{}.Uplink(true)
 		addrs = []netip.Addr{four, six}

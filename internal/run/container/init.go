@@ -26,13 +26,13 @@ import (
 // imageVariable is set in minato's own image.
 const imageVariable = "MINATO_IMAGE"
 
-// InImage reports whether this program runs in minato's own image.
-func InImage() bool { return os.Getenv(imageVariable) != "" }
+// InMinatoImage reports whether this program runs in minato's own image.
+func InMinatoImage() bool { return os.Getenv(imageVariable) != "" }
 
-// IsFirst reports whether the container ends with this process. In minato's image, that also holds below the small init
-// of `docker run --init`, but not below a shell.
-func IsFirst() bool {
-	if os.Getppid() != 1 || !InImage() {
+// IsMainProcess reports whether the container ends with this process. In minato's image, that also holds below the
+// small init of `docker run --init`, but not below a shell.
+func IsMainProcess() bool {
+	if os.Getppid() != 1 || !InMinatoImage() {
 		return os.Getpid() == 1
 	}
 	parent, _ := os.ReadFile("/proc/1/comm")
@@ -42,15 +42,15 @@ func IsFirst() bool {
 // handoverTime is how long the instance's lock may be without a holder, before a successor or `minato down` has it.
 const handoverTime = time.Second
 
-// Init runs this program again as a child with args, and returns an exit code when no process holds the instance any
+// RunInit runs this program again as a child with args, and returns an exit code when no process holds the instance any
 // more. It reaps the orphans of containerd, which the child cannot do without taking the results of its own commands.
 // SIGTERM and SIGINT take the instance down, since its pods would be killed with the container. ctx ends with an
 // earlier signal.
-func Init(ctx context.Context, inst instance.Instance, args []string) (code int, err error) {
+func RunInit(ctx context.Context, inst instance.Instance, args []string) (code int, err error) {
 	if err := imitateBoot(inst); err != nil {
 		return 0, err
 	}
-	release, err := inst.Reserve()
+	release, err := inst.ReserveStateDir()
 	if err != nil {
 		return 0, err
 	}
@@ -126,7 +126,7 @@ func (f *follower) update() bool {
 			break
 		}
 	}
-	if holder, err := f.inst.Holder(); err == nil && holder != f.pid && alive(holder) {
+	if holder, err := f.inst.LockHolder(); err == nil && holder != f.pid && alive(holder) {
 		// Only a child tells its exit code. Another `up` that nobody has stopped counts as failed, but `down` does not.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
 		if f.code = 0; bytes.Contains(args, []byte("\x00up\x00")) {

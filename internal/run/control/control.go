@@ -25,27 +25,27 @@ import (
 
 // Config is what the answers are made of.
 type Config struct {
-	Instance instance.Instance
-	Settings instance.Config
-	Source   *source.Builder
-	Board    *status.Board
-	Fleet    *fleet.Fleet
-	Network  *nodes.Network
-	Except   map[model.ServiceName]bool           // Services that the nodes answer by themselves
-	Pods     func(ctx context.Context) *kube.Pods // asks the API, for one question
-	Policies *policies.Enforcer
-	Log      *slog.Logger
+	Instance         instance.Instance
+	Settings         instance.Config
+	Source           *source.Builder
+	Board            *status.Board
+	Fleet            *fleet.Fleet
+	Network          *nodes.Network
+	ExcludedServices map[model.ServiceName]bool                // Services that the nodes answer by themselves
+	Pods             func(ctx context.Context) *kube.PodLookup // asks the API, for one question
+	Policies         *policies.Enforcer
+	Log              *slog.Logger
 }
 
 type control struct{ Config }
 
-// Backend returns the answers. Images, Load and Backup are left to the caller.
-func Backend(cfg Config) controlsocket.Backend {
+// NewBackend returns the answers. Images, Load and Backup are left to the caller.
+func NewBackend(cfg Config) controlsocket.Backend {
 	c := control{cfg}
 	return controlsocket.Backend{
-		Status: c.status, Nodes: c.nodes, Change: cfg.Fleet.Change, Show: c.show, Diff: c.diff, Flows: c.flows,
+		Status: c.status, Nodes: c.nodes, ChangeNode: cfg.Fleet.ChangeNode, Show: c.show, Diff: c.diff, Flows: c.flows,
 		Check: c.check, Probe: c.probe,
-		Explain: c.explain, Service: c.service, Services: c.services, Page: c.page(),
+		Explain: c.explain, ServiceURLs: c.service, ServiceNames: c.services, Dashboard: c.page(),
 	}
 }
 
@@ -54,7 +54,7 @@ func (c control) nodes(context.Context) ([]controlsocket.Node, error) {
 	snapshot := c.Source.Current()
 	var all []controlsocket.Node
 	for _, n := range c.Fleet.Nodes {
-		api := snapshot.NodeNamed(n.Name)
+		api := snapshot.NodeByName(n.Name)
 		all = append(all, controlsocket.Node{Name: n.Name, Addr: n.Addrs[0].String(), Netns: n.Netns,
 			Ready:     api != nil && api.Ready,
 			Condition: n.Condition()})
@@ -64,11 +64,11 @@ func (c control) nodes(context.Context) ([]controlsocket.Node, error) {
 
 // show prints how Services are programmed on a node.
 func (c control) show(_ context.Context, view string, q controlsocket.Query, w io.Writer) error {
-	n, err := c.Fleet.Named(q.Node)
+	n, err := c.Fleet.LookupNode(q.Node)
 	if err != nil {
 		return err
 	}
-	return n.Services.Print(w, view, q)
+	return n.Services.WriteView(w, view, q)
 }
 
 // diff compares the kernel of one node, or of all, with the plan.
@@ -86,7 +86,7 @@ func (c control) diff(ctx context.Context, q controlsocket.Query, w io.Writer) (
 			all = append(all, report.Difference{Node: n.Name, Text: d})
 		}
 	}
-	for node, text := range c.Policies.Differences() {
+	for node, text := range c.Policies.Diff() {
 		if q.Node == "" || q.Node == node {
 			all = append(all, report.Difference{Node: node, Text: text})
 		}
@@ -99,14 +99,22 @@ func (c control) diff(ctx context.Context, q controlsocket.Query, w io.Writer) (
 
 // flows prints the connections of Services. The names of client pods are those at the start.
 func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
-	only, err := show.Requested(c.Source.Current(), q)
+	only, err := show.ResolveService(c.Source.Current(), q)
 	if err != nil {
 		return err
 	}
-	cfg := printer.Config{Source: c.Source.Current, Except: c.Except, Only: only, Output: q.Output, Watch: q.Watch,
-		Pods: map[netip.Addr]string{}, Denials: c.Policies.Denials, Mode: c.Settings.NetworkPolicy}
+	cfg := printer.Config{
+		Snapshot:          c.Source.Current,
+		NodeLocalServices: c.ExcludedServices,
+		ServiceFilter:     only,
+		Output:            q.Output,
+		Watch:             q.Watch,
+		PodNames:          map[netip.Addr]string{},
+		Denials:           c.Policies.Denials,
+		PolicyMode:        c.Settings.NetworkPolicy,
+	}
 	if q.Node != "" {
-		if _, err := c.Fleet.Named(q.Node); err != nil {
+		if _, err := c.Fleet.LookupNode(q.Node); err != nil {
 			return err
 		}
 	}
@@ -116,9 +124,9 @@ func (c control) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 		}
 	}
 	pods := c.Pods(ctx)
-	for _, pod := range pods.In("") {
+	for _, pod := range pods.PodsInNamespace("") {
 		if !pod.HostNetwork {
-			cfg.Pods[pod.Addr] = pod.Namespace + "/" + pod.Name
+			cfg.PodNames[pod.Addr] = pod.Namespace + "/" + pod.Name
 		}
 	}
 	if err := pods.Err(); err != nil {

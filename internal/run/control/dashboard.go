@@ -12,12 +12,16 @@ import (
 // page is the dashboard.
 func (c control) page() http.Handler {
 	return dashboard.Handler(dashboard.Config{
-		Instance: c.Instance.Name, Source: c.Source, Board: c.Board, Own: c.Except, Explain: c.explanation,
-		Flows: c.flows,
-		Check: func(ctx context.Context) (check.Report, error) { return c.report(ctx, "") },
+		Instance:          c.Instance.Name,
+		Source:            c.Source,
+		Board:             c.Board,
+		NodeLocalServices: c.ExcludedServices,
+		Explain:           c.explanation,
+		Flows:             c.flows,
+		Check:             func(ctx context.Context) (check.Report, error) { return c.report(ctx, "") },
 		Pods: func(ctx context.Context) ([]model.Pod, error) {
 			api := c.Pods(ctx)
-			pods := api.In("")
+			pods := api.PodsInNamespace("")
 			return pods, api.Err()
 		},
 	})

@@ -32,10 +32,10 @@ func (c control) explain(ctx context.Context, to string, q controlsocket.Query, 
 	if err != nil {
 		return 0, err
 	}
-	if q.Output != controlsocket.Text {
+	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
-	return r.ExitCode(q.Strict), printer.Result(w, r, layoutOf(q))
+	return r.ExitCode(q.Strict), printer.WriteResult(w, r, layoutOf(q))
 }
 
 func (c control) explanation(ctx context.Context, q explain.Query) (explain.Result, error) {
@@ -51,54 +51,54 @@ func (c control) check(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil {
 		return 0, err
 	}
-	r.IgnoreAnnotated(kube.Annotation(ctx, c.Pods(ctx).Client, q.Namespace, model.IgnoreAnnotation))
-	if q.Output != controlsocket.Text {
+	r.IgnoreAnnotated(kube.NewAnnotationLookup(ctx, c.Pods(ctx).Client, q.Namespace, model.IgnoreAnnotation))
+	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
 	r.Calls = nil
-	return r.ExitCode(q.Strict), printer.Report(w, r, layoutOf(q))
+	return r.ExitCode(q.Strict), printer.WriteReport(w, r, layoutOf(q))
 }
 
 func (c control) report(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
-	pods.Load()
+	pods.Preload()
 	w := c.world(ctx, pods)
 	r := check.Run(w, namespace)
-	calls.Add(w, namespace, nil, &r)
+	calls.AddToReport(w, namespace, nil, &r)
 	r.DropRepeatedCalls()
-	for _, what := range pods.Unread() {
+	for _, what := range pods.ForbiddenResources() {
 		r.NotChecked = append(r.NotChecked, what+", which the role minato:agent may not list")
 	}
 	return r, pods.Err()
 }
 
 // world adds to what one node knows: the other nodes, the pods, and this machine between the nodes and the LAN.
-func (c control) world(ctx context.Context, pods *kube.Pods) explain.World {
+func (c control) world(ctx context.Context, pods *kube.PodLookup) explain.World {
 	settings := c.Settings
-	node := c.Fleet.Reachable()
-	w := node.Services.World()
+	node := c.Fleet.ReachableNode()
+	w := node.Services.ExplainInput()
 	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
-	w.SetEngine(c.Policies.Engine())
+	w.SetPolicyEngine(c.Policies.Engine())
 	w.Denials = c.Policies.Denials
-	w.Vendors = vendors.Convert(vendors.List(ctx, pods.Client, nil), vendors.Services{Snapshot: w.Snapshot})
-	w.FormerNetworks = settings.Nodes[0].Former
-	if node.View.Frozen() { // no node knows the newest snapshot
+	w.ThirdParty = vendors.Convert(vendors.List(ctx, pods.Client, nil), vendors.Services{Snapshot: w.Snapshot})
+	w.FormerNetworks = settings.Nodes[0].PreviousAddrs
+	if node.View.IsFrozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()
 	}
-	sessions := report.Explained(c.Board.Sessions())
+	sessions := report.ToExplainSessions(c.Board.BGPSessions())
 	for i, s := range sessions {
-		if s.State == explain.SessionUp && c.Fleet.Frozen(s.Node) { // the node may not have noticed its end
+		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // the node may not have noticed its end
 			sessions[i].State = explain.SessionUnknown
 		}
 	}
 	w.Nodes, w.Workloads = nodeState{c, sessions, c.sockets(ctx)}, pods
-	if !settings.Host {
-		w.LAN, w.Outside = settings.HostAddrs(), thisMachine{c: c}
+	if !settings.HostIsNode {
+		w.LANAddrs, w.LANClient = settings.HostAddrs(), thisMachine{c: c}
 	}
 	return w
 }
 
-// nodeState is the explain.Nodes of an instance.
+// nodeState is the explain.NodeSource of an instance.
 type nodeState struct {
 	c        control
 	sessions []explain.Session
@@ -106,61 +106,64 @@ type nodeState struct {
 }
 
 func (n nodeState) Sockets(p *model.Pod) ([]model.Socket, error) { return n.sockets(p) }
-func (nodeState) SeesSockets() (ofNodes, ofPods bool)            { return true, true }
-func (n nodeState) Holder(a netip.Addr) (string, error)          { return n.c.Network.Holder(a), nil }
-func (n nodeState) Sessions([]string) []explain.Session          { return n.sessions }
+func (nodeState) CanReadSockets() (ofNodes, ofPods bool)         { return true, true }
+func (n nodeState) NodeWithAddr(a netip.Addr) (string, error) {
+	return n.c.Network.NodeWithAddr(a), nil
+}
+func (n nodeState) Sessions([]string) []explain.Session { return n.sessions }
 
-func (n nodeState) Held(node string, f explain.Frontend, client netip.Addr) (explain.Held, error) {
-	one, err := n.c.Fleet.Named(node)
+func (n nodeState) KernelState(node string, f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
+	one, err := n.c.Fleet.LookupNode(node)
 	if err != nil {
-		return explain.Held{}, err
+		return explain.KernelState{}, err
 	}
-	return one.Services.Held(f, client)
+	return one.Services.ReadFrontend(f, client)
 }
 
-func (n nodeState) Direct(node string, f explain.Frontend) (explain.Direct, error) {
-	one, err := n.c.Fleet.Named(node)
+func (n nodeState) DSR(node string, f explain.Frontend) (explain.DSR, error) {
+	one, err := n.c.Fleet.LookupNode(node)
 	if err != nil {
-		return explain.Direct{}, err
+		return explain.DSR{}, err
 	}
-	return one.Services.Direct(f.Addr), nil
+	return one.Services.DSRStatus(f.Addr), nil
 }
 
-func (n nodeState) Listens(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
-	return n.c.Network.Listens(node, at, uint8(p))
+func (n nodeState) IsListening(node string, at netip.AddrPort, p model.Protocol) (bool, error) {
+	return n.c.Network.HasListener(node, at, uint8(p))
 }
 
-func (n nodeState) Unannounced(node string, a netip.Addr) string {
-	one, err := n.c.Fleet.Named(node)
+func (n nodeState) UnannouncedReason(node string, a netip.Addr) string {
+	one, err := n.c.Fleet.LookupNode(node)
 	if err != nil { // a Node object that the user has made
 		return ""
 	}
-	return one.Services.Unannounced(a)
+	return one.Services.UnannouncedReason(a)
 }
 
-func (n nodeState) Exit(to netip.Addr) netip.Addr {
-	a, err := n.c.Network.Exit(to)
+func (n nodeState) EgressAddr(to netip.Addr) netip.Addr {
+	a, err := n.c.Network.EgressAddr(to)
 	if err != nil {
 		n.c.Log.Warn("explain shows the node's own address for connections to the outside", "error", err)
 	}
 	return a
 }
 
-// thisMachine is the explain.Outside of an instance whose nodes are behind the host.
+// thisMachine is the explain.LANClient of an instance whose nodes are behind the host.
 type thisMachine struct {
-	explain.Unseen
+	explain.NopSource
 	c control
 }
 
-func (m thisMachine) Refuses(a netip.Addr) (bool, error) { return m.c.Network.Refuses(a), nil }
-func (m thisMachine) Gateway(to netip.Addr) netip.Addr   { return m.c.Network.Gateway(to) }
+func (m thisMachine) Refuses(a netip.Addr) (bool, error) { return m.c.Network.HostRejects(a), nil }
+func (m thisMachine) NextHop(to netip.Addr) netip.Addr   { return m.c.Network.NextHop(to) }
 
-// KeptOut reports whether this machine's filter drops what a client sends to an address, see nodes.Config.LANAccess.
-func (m thisMachine) KeptOut(client, to netip.Addr) bool {
-	behind := func(a netip.Addr) bool { return model.Within(m.c.Settings.NodeCIDRs(), a) }
+// BlocksClient reports whether this machine's filter drops what a client sends to an address, see
+// nodes.Config.LANAccess.
+func (m thisMachine) BlocksClient(client, to netip.Addr) bool {
+	behind := func(a netip.Addr) bool { return model.PrefixesContain(m.c.Settings.NodeCIDRs(), a) }
 	if m.c.Settings.LANAccess || !behind(to) || behind(client) {
 		return false
 	}
-	own, err := netns.OwnAddrs()
+	own, err := netns.HostAddrs()
 	return err == nil && !slices.Contains(own, client)
 }

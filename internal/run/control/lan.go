@@ -19,27 +19,27 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// LAN connects to Services as this machine does from the nodes' network, on behalf of clients that have no route to it.
-// Those may have written the Service and its status, so LAN trusts only the instance's own nodes and pools.
-type LAN struct {
-	Settings instance.Config
-	Link     string // of this machine, into the nodes' network
-	Source   *source.Builder
-	Fleet    *fleet.Fleet
+// LANDialer connects to Services as this machine does from the nodes' network, on behalf of clients that have no route
+// to it. Those may have written the Service and its status, so LAN trusts only the instance's own nodes and pools.
+type LANDialer struct {
+	Settings  instance.Config
+	Interface string // of this machine, into the nodes' network
+	Source    *source.Builder
+	Fleet     *fleet.Fleet
 }
 
 // connectTimeout ends an attempt whose packets are dropped.
 const connectTimeout = 10 * time.Second
 
 // Dial connects to a port of a Service. It chooses the address anew each time.
-func (l LAN) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
+func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 	to, err := l.view().address(t)
 	if err != nil {
 		return nil, err
 	}
 	dialer := net.Dialer{Timeout: connectTimeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
 		// No route of this machine may lead the connection elsewhere.
-		return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Link) }), err)
+		return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
 	}}
 	c, err := dialer.DialContext(ctx, t.Protocol, to.String())
 	if err != nil {
@@ -50,18 +50,18 @@ func (l LAN) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 }
 
 // source returns this machine's address for a destination in the nodes' network.
-func (l LAN) source(to netip.Addr) netip.Addr {
+func (l LANDialer) source(to netip.Addr) netip.Addr {
 	own := l.Settings.HostAddrs()
 	return own[slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is6() == to.Is6() })]
 }
 
 // Ports lists the ports of a Service, each with its present address or its problem.
-func (l LAN) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.view().ports(t) }
+func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.view().ports(t) }
 
-func (l LAN) view() lanView {
+func (l LANDialer) view() lanView {
 	v := lanView{settings: l.Settings, snapshot: l.Source.Current()}
 	for _, n := range l.Fleet.Nodes {
-		v.nodes = append(v.nodes, lanNode{n.Name, n.Addrs, n.CutOff(), n.View.Current()})
+		v.nodes = append(v.nodes, lanNode{n.Name, n.Addrs, n.IsPartitioned(), n.View.Current()})
 	}
 	return v
 }
@@ -85,7 +85,7 @@ func (v lanView) service(t tunnel.Target) (*model.Service, error) {
 	name := model.ServiceName{Namespace: t.Namespace, Name: t.Service}
 	svc := v.snapshot.Service(name)
 	switch {
-	case v.settings.Host:
+	case v.settings.HostIsNode:
 		return nil, errors.New("this cluster runs with --host, so its machine is a node and no outside client; connect " +
 			"to the addresses that `kubectl get service` shows")
 	case svc == nil && !v.snapshot.Complete:
@@ -136,11 +136,11 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 		return !(f.Kind == model.NodePort && !restricted || node == "" && v.allocated(svc, f))
 	})
 	f, at := outside(svc, p, own, slices.Values(v.entries(svc, p, node)))
-	switch clients := svc.Clients(f, nil); {
+	switch clients := svc.AllowedSourceRanges(f, nil); {
 	case p.Protocol == model.SCTP:
 		return none, errors.New("only TCP and UDP can be forwarded, not SCTP")
 	case at.IsValid() && len(clients) > 0 &&
-		!slices.ContainsFunc(v.settings.HostAddrs(), func(a netip.Addr) bool { return model.Within(clients, a) }):
+		!slices.ContainsFunc(v.settings.HostAddrs(), func(a netip.Addr) bool { return model.PrefixesContain(clients, a) }):
 		return none, fmt.Errorf("the loadBalancerSourceRanges of Service %s exclude %v, from where the connection would "+
 			"come; add a range for it", svc.Name, v.settings.HostAddrs())
 	case at.IsValid():
@@ -159,10 +159,11 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 // allocated reports whether a frontend has an address that minato gives to this Service, on the nodes' network.
 func (v lanView) allocated(svc *model.Service, f model.Frontend) bool {
 	l, addr := v.snapshot.LoadBalancing, f.Addr.Addr()
-	pool := l.Pool(addr)
-	return f.Kind == model.LoadBalancer && !f.Machine && pool != nil && pool.Refuses(svc) == "" && l.Serves(svc) &&
+	pool := l.PoolByAddr(addr)
+	return f.Kind == model.LoadBalancer && !f.SharedWithHost && pool != nil &&
+		pool.RefusalReason(svc) == "" && l.Serves(svc) &&
 		(!pool.Advertised || len(pool.Advertisements) > 0) && // otherwise no node answers for it on the LAN
-		!l.Foreign(svc) && model.Within(v.settings.NodeCIDRs(), addr)
+		!l.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
 }
 
 // entries returns the nodes at which the NodePort leads to this Service. Elsewhere it could reach a program on the
@@ -172,14 +173,14 @@ func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes [
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
 	}
 	for _, n := range v.nodes {
-		api, known := v.snapshot.NodeNamed(n.name), n.knows.Service(svc.Name)
+		api, known := v.snapshot.NodeByName(n.name), n.knows.Service(svc.Name)
 		if only != "" && only != n.name || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, holds) {
 			continue
 		}
 		node := *api
 		node.Ready = api.Ready && !n.cutOff
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {
-			return !api.AnswersNodePorts(a) || known.IsShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
+			return !api.ServesNodePortsAt(a) || known.IsNodePortShadowed(netip.AddrPortFrom(a, p.NodePort), p.Protocol)
 		})
 		nodes = append(nodes, &node)
 	}

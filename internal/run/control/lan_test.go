@@ -25,13 +25,13 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 	local := func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }
 	setNode := func(name, addr string) func(*lanView) {
 		return func(v *lanView) {
-			v.snapshot = v.snapshot.With(func(e *model.Edit) {
+			v.snapshot = v.snapshot.Edit(func(e *model.Editor) {
 				e.SetNode(&model.Node{Name: name, Addrs: []netip.Addr{netip.MustParseAddr(addr)}, Ready: true})
 			})
 		}
 	}
 	machine := balancer
-	machine.Machine = true
+	machine.SharedWithHost = true
 	both, port := []model.Frontend{nodePort, balancer}, []model.Frontend{nodePort}
 	only := func(addr string) []model.Frontend { return []model.Frontend{at(model.LoadBalancer, addr)} }
 	const none = "has no load balancer address"
@@ -57,19 +57,21 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 		"no other class": {frontends: only("172.30.0.200:80"), want: none,
 			service: func(s *model.Service) { s.LoadBalancer.Class = "example.com/lb" }},
 		"no status of a cloud": {frontends: only("172.30.0.200:80"), want: none,
-			service: func(s *model.Service) { s.LoadBalancer.Author = model.ByCloud }},
+			service: func(s *model.Service) { s.LoadBalancer.StatusAuthor = model.AuthorCloud }},
 		"no Node that is only an object": {frontends: port, view: setNode("a", "192.0.2.7"), want: "172.30.0.11:30080"},
 		"also not by its name":           {frontends: port, view: setNode("a", "192.0.2.7"), node: "a", want: "no node a"},
 		"no address that a Node claims":  {frontends: port, view: setNode("node1", "192.0.2.7"), want: "172.30.0.11:30080"},
 		"no node that is cut off": {frontends: port, view: func(v *lanView) { v.nodes[0].cutOff = true },
 			want: "172.30.0.12:30080"},
 		"no node that does not know the port": {frontends: port, node: "node1", want: "node1 has no NodePort",
-			view: func(v *lanView) { v.nodes[0].knows = model.Empty() }},
+			view: func(v *lanView) { v.nodes[0].knows = model.EmptySnapshot() }},
 		"within the source ranges":     {frontends: both, service: ranges("172.30.0.1/32"), want: "172.30.0.200:80"},
 		"outside the source ranges":    {frontends: both, service: ranges("10.0.0.0/8"), want: "exclude [172.30.0.1]"},
 		"no NodePort with such ranges": {frontends: port, service: ranges("172.30.0.1/32"), want: none},
 		"also not on request":          {frontends: both, service: ranges("10.0.0.0/8"), node: "node1", want: "would bypass"},
-		"not with --host":              {frontends: both, view: func(v *lanView) { v.settings.Host = true }, want: "--host"},
+		"not with --host": {frontends: both, view: func(v *lanView) {
+			v.settings.HostIsNode = true
+		}, want: "--host"},
 		"no ClusterIP": {frontends: both, service: func(s *model.Service) { s.Type = model.TypeClusterIP },
 			want: "only a ClusterIP"},
 		"no other port": {frontends: both, service: func(s *model.Service) { s.Ports[0].Port = 81 }, want: "no port 80/tcp"},
@@ -82,7 +84,7 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 			if c.service != nil {
 				c.service(svc)
 			}
-			v := lanView{snapshot: exposed(svc).With(func(e *model.Edit) { e.SetLoadBalancing(pools); e.SetComplete() }),
+			v := lanView{snapshot: exposed(svc).Edit(func(e *model.Editor) { e.SetLoadBalancing(pools); e.SetComplete() }),
 				settings: instance.Config{Families: []instance.Family{{NodeCIDR: netip.MustParsePrefix("172.30.0.0/24")}}}}
 			for n := range v.snapshot.Nodes() {
 				v.nodes = append(v.nodes, lanNode{name: n.Name, addrs: n.Addrs, knows: v.snapshot})

@@ -15,13 +15,13 @@ func (c control) applyFindings(r *explain.Result) {
 	}
 	way := c.wayOf(r)
 	for _, f := range c.Network.Findings() {
-		if f.Broken && f.Cuts&way != 0 {
+		if f.Broken && f.BlockedPaths&way != 0 {
 			r.Drop(model.HostBlocks, "%s", f.Text)
-			r.Blame(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
-			r.Doubt, r.Gap = "", model.Finding{}
-			r.Settle()
+			r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
+			r.Doubt, r.Unknown = "", model.Finding{}
+			r.Finalize()
 			for i := range r.Backends {
-				r.Backends[i].Verdict, r.Backends[i].Beyond = explain.Dropped, "the way through this machine is broken"
+				r.Backends[i].Verdict, r.Backends[i].OnwardPath = explain.Dropped, "the way through this machine is broken"
 			}
 			return
 		}
@@ -29,28 +29,28 @@ func (c control) applyFindings(r *explain.Result) {
 }
 
 // wayOf returns the way through the host that a connection takes, or 0 if it stays among the nodes.
-func (c control) wayOf(r *explain.Result) nodes.Way {
+func (c control) wayOf(r *explain.Result) nodes.TrafficPath {
 	s, to, port := c.Settings, r.Addr.Addr(), r.Addr.Port()
 	if len(r.Backends) > 0 {
 		to, port = r.Backends[0].Addr.Addr(), r.Backends[0].Addr.Port()
 	}
 	switch {
-	case r.From.Kind == "lan" && s.Host:
-		if model.Within(s.PodCIDRs(), to) {
+	case r.From.Kind == "lan" && s.HostIsNode:
+		if model.PrefixesContain(s.PodCIDRs(), to) {
 			return nodes.LANToServices
 		}
 	case r.From.Kind == "lan":
 		return nodes.HostToNodes
-	case s.Host && r.From.Kind == "node", !to.IsValid():
-	case s.Host && model.Within(s.PodCIDRs(), to):
+	case s.HostIsNode && r.From.Kind == "node", !to.IsValid():
+	case s.HostIsNode && model.PrefixesContain(s.PodCIDRs(), to):
 		return nodes.PodsToPods
-	case s.Host && slices.Contains(s.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:
+	case s.HostIsNode && slices.Contains(s.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:
 		return nodes.PodsToDNS
-	case s.Host && slices.Contains(s.Nodes[0].Addrs, to) && port == s.APIPort:
+	case s.HostIsNode && slices.Contains(s.Nodes[0].Addrs, to) && port == s.APIPort:
 		return nodes.PodsToHost
-	case !s.Host && slices.Contains(s.HostAddrs(), to):
+	case !s.HostIsNode && slices.Contains(s.HostAddrs(), to):
 		return nodes.PodsToHost
-	case !model.Within(slices.Concat(s.PodCIDRs(), s.NodeCIDRs(), s.ServiceCIDRs()), to):
+	case !model.PrefixesContain(slices.Concat(s.PodCIDRs(), s.NodeCIDRs(), s.ServiceCIDRs()), to):
 		return nodes.PodsToOutside
 	}
 	return 0

@@ -40,7 +40,7 @@ func (c control) sockets(ctx context.Context) func(*model.Pod) ([]model.Socket, 
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, attempt.Sockets(tables, protocol)...)
+			all = append(all, attempt.ParseListeningSockets(tables, protocol)...)
 		}
 		known[name] = all
 		return all, nil
@@ -58,7 +58,7 @@ func (c control) podNetwork(ctx context.Context, pod string) (kubelet.PodNetwork
 }
 
 func (c control) networkOf(ctx context.Context, p *model.Pod) (kubelet.PodNetwork, error) {
-	n, err := c.Fleet.Named(p.Node)
+	n, err := c.Fleet.LookupNode(p.Node)
 	if err != nil {
 		return kubelet.PodNetwork{}, err
 	}
@@ -74,11 +74,11 @@ func (c control) socketTables(ctx context.Context, pod, protocol string) (string
 }
 
 func readTables(network kubelet.PodNetwork, protocol string) (string, error) {
-	ipv4, err := readBeginning(filepath.Join(network.Tables, protocol))
+	ipv4, err := readBeginning(filepath.Join(network.ProcNetDir, protocol))
 	if err == nil && ipv4 == "" {
 		err = errors.New("the pod has ended")
 	}
-	ipv6, ipv6Err := readBeginning(filepath.Join(network.Tables, protocol+"6"))
+	ipv6, ipv6Err := readBeginning(filepath.Join(network.ProcNetDir, protocol+"6"))
 	return ipv4 + "\n" + ipv6, cmp.Or(err, ipv6Err)
 }
 

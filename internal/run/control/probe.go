@@ -35,32 +35,32 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 		}
 	}
 	prober, err := c.prober(ctx, r.From)
-	if prober.Say = say; err != nil {
-		err = attempt.Failed(&r, err)
+	if prober.Notify = say; err != nil {
+		err = attempt.RecordFailure(&r, err)
 	} else {
 		err = attempt.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
 			question.To = to
 			return c.explanation(ctx, question)
 		})
 	}
-	if q.Output != controlsocket.Text {
+	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, r))
 	}
-	return r.ExitCode(q.Strict), errors.Join(err, printer.Result(w, r, layoutOf(q)))
+	return r.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, r, layoutOf(q)))
 }
 
 // anyPod returns an ordinary running pod of the origin's namespace, if possible one that is not a backend.
 func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 	best := -1
-	for _, p := range c.Pods(ctx).In(r.From.Namespace) {
-		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.Frozen(p.Node) {
+	for _, p := range c.Pods(ctx).PodsInNamespace(r.From.Namespace) {
+		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
 			continue
 		}
 		rank, full := 0, p.Namespace+"/"+p.Name
 		if strings.HasPrefix(p.DNSPolicy, "ClusterFirst") {
 			rank += 2
 		}
-		if !slices.ContainsFunc(r.Backends, func(b explain.Choice) bool { return b.Pod == full }) {
+		if !slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Pod == full }) {
 			rank++
 		}
 		if rank > best {
@@ -71,9 +71,9 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 }
 
 // prober returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
-func (c control) prober(ctx context.Context, from explain.Origin) (attempt.Direct, error) {
-	d := attempt.Direct{From: "this machine", Dial: netns.NS{}.DialContext, Tables: c.socketTables,
-		InPod: c.dialInPod}
+func (c control) prober(ctx context.Context, from explain.Origin) (attempt.LocalProber, error) {
+	d := attempt.LocalProber{From: "this machine", Dial: netns.NS{}.DialContext, ReadSocketTables: c.socketTables,
+		DialInPod: c.dialInPod}
 	switch {
 	case from.Assumed:
 		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
@@ -82,17 +82,17 @@ func (c control) prober(ctx context.Context, from explain.Origin) (attempt.Direc
 		if err != nil {
 			return d, err
 		}
-		d.From, d.Dial = "the network namespace of pod "+from.Name, netns.At(network.Netns).DialContext
+		d.From, d.Dial = "the network namespace of pod "+from.Name, netns.FromPath(network.Netns).DialContext
 		resolvConf, resolvErr := readBeginning(network.ResolvConf)
 		hosts, hostsErr := readBeginning(network.Hosts)
-		d.Files = &attempt.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
+		d.ResolverFiles = &attempt.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
 		return d, cmp.Or(resolvErr, hostsErr)
 	case from.Kind == "node":
-		n, err := c.Fleet.Named(from.Node)
+		n, err := c.Fleet.LookupNode(from.Node)
 		if err != nil {
 			return d, err
 		}
-		d.From, d.Dial = "the network namespace of "+n.Name, netns.At(n.Netns).DialContext
+		d.From, d.Dial = "the network namespace of "+n.Name, netns.FromPath(n.Netns).DialContext
 	}
 	return d, nil
 }
@@ -103,5 +103,5 @@ func (c control) dialInPod(ctx context.Context, pod, protocol, address string) (
 	if err != nil {
 		return nil, err
 	}
-	return netns.At(network.Netns).DialContext(ctx, protocol, address)
+	return netns.FromPath(network.Netns).DialContext(ctx, protocol, address)
 }

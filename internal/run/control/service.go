@@ -32,7 +32,7 @@ func (c control) services(_ context.Context, namespace string) []string {
 func serviceURLs(s *model.Snapshot, name model.ServiceName) ([]string, error) {
 	svc := s.Service(name)
 	if svc == nil {
-		return nil, show.NotFound(s, name)
+		return nil, show.NotFoundError(s, name)
 	}
 	var urls []string
 	nodes := slices.DeleteFunc(slices.Collect(s.Nodes()), func(n *model.Node) bool { return s.LacksAgent(n.Name) })
@@ -68,7 +68,7 @@ func outside(svc *model.Service, p model.Port, frontends []model.Frontend,
 	nodes iter.Seq[*model.Node]) (model.Frontend, netip.AddrPort) {
 	preference := []model.FrontendKind{model.LoadBalancer, model.ExternalIP, model.NodePort}
 	frontends = slices.DeleteFunc(slices.Clone(frontends), func(f model.Frontend) bool {
-		return f.PortName != p.Name || f.Protocol != p.Protocol || !f.Kind.External()
+		return f.PortName != p.Name || f.Protocol != p.Protocol || !f.Kind.IsExternal()
 	})
 	if len(frontends) == 0 {
 		return model.Frontend{}, netip.AddrPort{}
@@ -92,7 +92,7 @@ func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Fronte
 	var first *model.Node
 	for n := range nodes {
 		addr := n.Addr(f.Addr.Addr().Is6())
-		if !addr.IsValid() || svc.IsShadowed(netip.AddrPortFrom(addr, f.Addr.Port()), f.Protocol) {
+		if !addr.IsValid() || svc.IsNodePortShadowed(netip.AddrPortFrom(addr, f.Addr.Port()), f.Protocol) {
 			continue
 		}
 		if n.Ready && model.Select(svc, f, n, model.Outside).Verdict == model.Forward {

@@ -14,7 +14,7 @@ import (
 
 // exposed is a snapshot of two nodes, of which only node2 has a backend, and these Services.
 func exposed(services ...*model.Service) *model.Snapshot {
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for _, s := range services {
 			e.SetService(s)
 		}

@@ -22,14 +22,14 @@ const statusPause = time.Second
 
 // state is what `minato status` says.
 type state struct {
-	Revision   uint64             `json:"revision"`
-	Services   int                `json:"services"`
-	Healthy    bool               `json:"healthy"`
-	Components []report.Component `json:"components"`
-	Problems   []report.Problem   `json:"problems,omitempty"`
-	Warnings   []report.Problem   `json:"warnings,omitempty"` // they leave the cluster healthy
-	Sessions   []status.Session   `json:"sessions,omitempty"` // of BGP
-	Policies   *policyState       `json:"networkPolicies,omitempty"`
+	Revision   uint64                   `json:"revision"`
+	Services   int                      `json:"services"`
+	Healthy    bool                     `json:"healthy"`
+	Components []report.ComponentStatus `json:"components"`
+	Problems   []report.ComponentError  `json:"problems,omitempty"`
+	Warnings   []report.ComponentError  `json:"warnings,omitempty"` // they leave the cluster healthy
+	Sessions   []status.BGPSession      `json:"sessions,omitempty"` // of BGP
+	Policies   *policyState             `json:"networkPolicies,omitempty"`
 
 	nodes      int
 	port       uint16 // of the API
@@ -47,14 +47,20 @@ func (p policyState) String() string { return fmt.Sprintf("%d in the mode %s", p
 // state reads what every component has reached by now.
 func (c control) state(now time.Time) state {
 	snapshot := c.Source.Current()
-	s := state{Revision: snapshot.Revision, Services: snapshot.Len(), nodes: len(c.Fleet.Nodes), port: c.Settings.APIPort,
-		conditions: c.Fleet.Conditions(), Components: report.Components(c.Board, snapshot)}
+	s := state{
+		Revision:   snapshot.Revision,
+		Services:   snapshot.ServiceCount(),
+		nodes:      len(c.Fleet.Nodes),
+		port:       c.Settings.APIPort,
+		conditions: c.Fleet.DescribeConditions(),
+		Components: report.ComponentStatuses(c.Board, snapshot),
+	}
 	for i, e := range s.Components {
-		s.Components[i].Frozen = e.Node != "" && c.Fleet.Frozen(e.Node)
+		s.Components[i].Frozen = e.Node != "" && c.Fleet.IsFrozen(e.Node)
 	}
 	for _, n := range c.Fleet.Nodes {
 		for _, p := range n.Services.Problems() {
-			s.Problems = append(s.Problems, report.Problem{Node: n.Name, Part: p.Part, Error: p.Text})
+			s.Problems = append(s.Problems, report.ComponentError{Node: n.Name, Part: p.Component, Error: p.Text})
 		}
 	}
 	problems, warnings := report.Findings(c.Board, snapshot)
@@ -62,21 +68,21 @@ func (c control) state(now time.Time) state {
 	if n := c.Policies.Count(); n > 0 {
 		s.Policies = &policyState{n, c.Settings.NetworkPolicy}
 	}
-	s.setSessions(c.Board.Sessions())
+	s.setSessions(c.Board.BGPSessions())
 	s.Healthy = s.healthy(now)
 	return s
 }
 
-func (s *state) setSessions(all []status.Session) {
+func (s *state) setSessions(all []status.BGPSession) {
 	s.Sessions = all
 	for _, text := range report.SessionWarnings(all) {
-		s.Warnings = append(s.Warnings, report.Problem{Part: "bgp", Error: text})
+		s.Warnings = append(s.Warnings, report.ComponentError{Part: "bgp", Error: text})
 	}
 }
 
 // healthy reports whether every node has, or is about to have, what the API says.
 func (s state) healthy(now time.Time) bool {
-	faulty := slices.ContainsFunc(s.Components, func(c report.Component) bool { return c.Fault(now) != "" })
+	faulty := slices.ContainsFunc(s.Components, func(c report.ComponentStatus) bool { return c.Fault(now) != "" })
 	return !faulty && s.silentNodes() <= 0 && len(s.Problems) == 0 && s.conditions == ""
 }
 
@@ -95,13 +101,13 @@ func (s state) api() string { return fmt.Sprintf("https://127.0.0.1:%d", s.port)
 
 func (s state) writeText(w io.Writer, now time.Time) error {
 	fmt.Fprintf(w, "revision %d, %s, %s; API %s\n\n", s.Revision,
-		plural.Of(s.Services, "Service"), plural.Of(s.nodes, "node"), s.api())
+		plural.Count(s.Services, "Service"), plural.Count(s.nodes, "node"), s.api())
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tCOMPONENT\tAPPLIED\tLAG\tSINCE\tSTATE")
 	for _, c := range s.Components {
 		lag, state := "0", cmp.Or(c.Fault(now), "ok")
-		if c.Behind > 0 {
-			lag = fmt.Sprintf("%d (%s)", c.Behind, c.Lag(now).Round(time.Second))
+		if c.RevisionsBehind > 0 {
+			lag = fmt.Sprintf("%d (%s)", c.RevisionsBehind, c.Lag(now).Round(time.Second))
 		}
 		if state == "ok" && c.Note != "" {
 			state = "ok; " + c.Note
@@ -161,10 +167,10 @@ func (c control) status(ctx context.Context, q controlsocket.Query, w io.Writer)
 }
 
 func (s state) write(w io.Writer, q controlsocket.Query, now time.Time) error {
-	if q.Output != controlsocket.Text {
+	if q.Output != controlsocket.OutputText {
 		return controlsocket.Encode(w, q.Output, s)
 	}
-	if l := layoutOf(q); l.Folded() {
+	if l := layoutOf(q); l.IsCompact() {
 		return s.summary(now).Write(w, l)
 	}
 	return s.writeText(w, now)

@@ -13,28 +13,30 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 	now := time.Unix(1000, 0)
 	ago := func(seconds int64) time.Time { return time.Unix(1000-seconds, 0) }
 	for name, tt := range map[string]struct {
-		of      report.Component
+		of      report.ComponentStatus
 		frozen  string // line below the table
 		row     string
 		healthy bool
 	}{
-		"up to date": {report.Component{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "", "9 0 5s ok", true},
-		"just behind": {report.Component{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2)}, Behind: 1}, "",
+		"up to date": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "", "9 0 5s ok", true},
+		"just behind": {report.ComponentStatus{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2)},
+			RevisionsBehind: 1}, "",
 			"8 1 (2s) 5s ok", true},
-		"a request unmet": {report.Component{Entry: status.Entry{Applied: 9, Since: ago(5), Note: "web waits"}}, "",
+		"a request unmet": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5), Note: "web waits"}}, "",
 			"9 0 5s ok; web waits", true},
-		"behind for long": {report.Component{Entry: status.Entry{Applied: 7, Since: ago(40), BehindSince: ago(30)}, Behind: 2},
+		"behind for long": {report.ComponentStatus{Entry: status.Entry{Applied: 7, Since: ago(40), BehindSince: ago(30)},
+			RevisionsBehind: 2},
 			"", "7 2 (30s) 40s behind", false},
-		"failing": {report.Component{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2),
-			Error: "no room"}, Behind: 1}, "", "8 1 (2s) 5s no room", false},
-		"frozen": {report.Component{Entry: status.Entry{Applied: 9, Since: ago(5)}, Frozen: true}, "",
+		"failing": {report.ComponentStatus{Entry: status.Entry{Applied: 8, Since: ago(5), BehindSince: ago(2),
+			Error: "no room"}, RevisionsBehind: 1}, "", "8 1 (2s) 5s no room", false},
+		"frozen": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}, Frozen: true}, "",
 			"9 0 5s frozen", false},
-		"a node was stopped": {report.Component{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "\nnode1: stopped\n",
+		"a node was stopped": {report.ComponentStatus{Entry: status.Entry{Applied: 9, Since: ago(5)}}, "\nnode1: stopped\n",
 			"9 0 5s ok", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.of.Node, tt.of.Component = "node1", "dns"
-			s := state{Revision: 9, Components: []report.Component{tt.of}, conditions: tt.frozen}
+			s := state{Revision: 9, Components: []report.ComponentStatus{tt.of}, conditions: tt.frozen}
 			var b strings.Builder
 			if err := s.writeText(&b, now); err != nil {
 				t.Fatal(err)
@@ -51,7 +53,7 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 }
 
 func TestAProblemOfAPartIsNotHealthy(t *testing.T) {
-	s := state{Problems: []report.Problem{{Node: "node1", Part: "ingress proxy", Error: "port 80 is taken"}}}
+	s := state{Problems: []report.ComponentError{{Node: "node1", Part: "ingress proxy", Error: "port 80 is taken"}}}
 	var b strings.Builder
 	if err := s.writeText(&b, time.Now()); err != nil || !strings.Contains(b.String(), "port 80 is taken") ||
 		s.healthy(time.Now()) {
@@ -60,12 +62,12 @@ func TestAProblemOfAPartIsNotHealthy(t *testing.T) {
 }
 
 func TestANodeThatHasReportedNothingYetIsNotHealthy(t *testing.T) {
-	s := state{nodes: 2, Components: []report.Component{{Entry: status.Entry{Component: "addresses"}},
+	s := state{nodes: 2, Components: []report.ComponentStatus{{Entry: status.Entry{Component: "addresses"}},
 		{Entry: status.Entry{Node: "node1"}}}}
 	if s.healthy(time.Now()) {
 		t.Error("healthy with node1 alone of 2")
 	}
-	s.Components = append(s.Components, report.Component{Entry: status.Entry{Node: "node2"}})
+	s.Components = append(s.Components, report.ComponentStatus{Entry: status.Entry{Node: "node2"}})
 	if !s.healthy(time.Now()) {
 		t.Error("not healthy with both")
 	}
@@ -73,7 +75,7 @@ func TestANodeThatHasReportedNothingYetIsNotHealthy(t *testing.T) {
 
 func TestASessionThatIsDownIsOnlyAWarning(t *testing.T) {
 	var s state
-	s.setSessions([]status.Session{{Node: "node1", Peer: "tor", Reason: "connection refused"}})
+	s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Reason: "connection refused"}})
 	var b strings.Builder
 	if err := s.writeText(&b, time.Now()); err != nil || !s.healthy(time.Now()) || len(s.Warnings) != 1 ||
 		!strings.Contains(b.String(), "warning: down: connection refused") {

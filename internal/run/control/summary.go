@@ -13,7 +13,7 @@ import (
 // summary is the state in a few lines, for a terminal.
 func (s state) summary(now time.Time) report.Summary {
 	sum := report.Summary{Healthy: s.healthy(now), Sessions: s.Sessions, API: s.api(),
-		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Of(s.nodes, "node"), plural.Of(s.Services, "Service"),
+		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodes, "node"), plural.Count(s.Services, "Service"),
 			s.Revision)}
 	for line := range strings.SplitSeq(s.conditions, "\n") {
 		if line != "" {
@@ -35,17 +35,20 @@ func (s state) summary(now time.Time) report.Summary {
 		}
 	}
 	if silent := s.silentNodes(); silent > 0 {
-		sum.Problems.Add("", "no report yet from "+plural.Of(silent, "node"))
+		sum.Problems.Add("", "no report yet from "+plural.Count(silent, "node"))
 	}
 	for _, p := range s.Problems {
-		sum.Problems.Add(p.Node, p.Part+model.Prefixed(": ", p.Error))
+		sum.Problems.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
 	for _, p := range s.Warnings {
-		sum.Warnings.Add(p.Node, p.Part+model.Prefixed(": ", p.Error))
+		sum.Warnings.Add(p.Node, p.Part+model.PrefixIfNotEmpty(": ", p.Error))
 	}
-	sum.Parts = []report.Part{{Label: "checked", Text: report.Share(ok, len(s.Components), "component", "ok")}}
+	sum.Lines = []report.SummaryLine{{
+		Label: "checked",
+		Text:  report.FormatCount(ok, len(s.Components), "component", "ok"),
+	}}
 	if p := s.Policies; p != nil {
-		sum.Parts = append(sum.Parts, report.Part{Label: "policies", Text: p.String()})
+		sum.Lines = append(sum.Lines, report.SummaryLine{Label: "policies", Text: p.String()})
 	}
 	return sum
 }

@@ -16,7 +16,7 @@ func twoNodes() state {
 	s := state{Revision: 9, Services: 4, nodes: 2, port: 6443}
 	for _, node := range []string{"node1", "node2"} {
 		for _, name := range []string{"dns", "nftables"} {
-			s.Components = append(s.Components, report.Component{Entry: status.Entry{Node: node, Component: name}})
+			s.Components = append(s.Components, report.ComponentStatus{Entry: status.Entry{Node: node, Component: name}})
 		}
 	}
 	return s
@@ -44,7 +44,7 @@ more     -v shows the full tables
 `},
 		"warnings": {func(s *state) {
 			s.Components[0].Note, s.Policies = "the Corefile is ignored", &policyState{2, "enforce"}
-			s.setSessions([]status.Session{{Node: "node1", Peer: "tor", Up: true}, {Node: "node2", Peer: "tor"}})
+			s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Up: true}, {Node: "node2", Peer: "tor"}})
 		}, `
 healthy   2 nodes, 4 Services, revision 9
 warning   node1: dns: the Corefile is ignored
@@ -58,8 +58,8 @@ more      -v shows the full tables
 `},
 		"faults": {func(s *state) {
 			s.Components[1].Error, s.Components[3].Error = "no room\x1b", "no room\x1b"
-			s.Components[2].Behind, s.Components[2].BehindSince = 1, time.Unix(900, 0)
-			s.nodes, s.Problems = 3, []report.Problem{{Part: "set aside", Error: "Service a/b"}}
+			s.Components[2].RevisionsBehind, s.Components[2].BehindSince = 1, time.Unix(900, 0)
+			s.nodes, s.Problems = 3, []report.ComponentError{{Part: "set aside", Error: "Service a/b"}}
 		}, `
 unhealthy  3 nodes, 4 Services, revision 9
 problem    node1, node2: nftables: no room\x1b
@@ -85,7 +85,8 @@ more       -v shows the full tables
 	} {
 		s := twoNodes()
 		tt.change(&s)
-		if d := cmp.Diff(tt.want, "\n"+written(t, s, controlsocket.Query{Output: controlsocket.Text, Width: 60})); d != "" {
+		if d := cmp.Diff(tt.want,
+			"\n"+written(t, s, controlsocket.Query{Output: controlsocket.OutputText, Width: 60})); d != "" {
 			t.Errorf("%s (-want +got):\n%s", name, d)
 		}
 	}
@@ -93,12 +94,13 @@ more       -v shows the full tables
 
 func TestOnlyTextForATerminalIsSummarized(t *testing.T) {
 	s := twoNodes()
-	table := written(t, s, controlsocket.Query{Output: controlsocket.Text})
+	table := written(t, s, controlsocket.Query{Output: controlsocket.OutputText})
 	if strings.Count(table, " ok\n") != 4 ||
-		written(t, s, controlsocket.Query{Output: controlsocket.Text, Width: 80, Verbose: true}) != table {
+		written(t, s, controlsocket.Query{Output: controlsocket.OutputText, Width: 80, Verbose: true}) != table {
 		t.Errorf("a pipe and -v must get all rows:\n%s", table)
 	}
-	if got := written(t, s, controlsocket.Query{Output: controlsocket.JSON, Width: 80}); !strings.HasPrefix(got, "{") {
+	if got := written(t, s, controlsocket.Query{Output: controlsocket.OutputJSON, Width: 80}); !strings.HasPrefix(got,
+		"{") {
 		t.Errorf("JSON on a terminal: %s", got)
 	}
 }

@@ -31,8 +31,8 @@ const changeTimeout = 30 * time.Second
 
 func (c condition) linked() bool { return c == running || c == paused }
 
-// Linked reports whether a node's link is up in this condition, as Config.Save gets it.
-func Linked(c string) bool { return condition(c).linked() }
+// IsLinkUp reports whether a node's link is up in this condition, as Config.SaveConditions gets it.
+func IsLinkUp(c string) bool { return condition(c).linked() }
 
 func (c condition) String() string {
 	switch c {
@@ -44,16 +44,17 @@ func (c condition) String() string {
 	return string(c)
 }
 
-// Change carries out a command of `minato node`, and returns the result in words. grace is how long open connections
-// may continue before a node stops.
-func (f *Fleet) Change(ctx context.Context, command, name string, grace time.Duration) (string, error) {
-	n, err := f.Named(name)
+// ChangeNode carries out a command of `minato node`, and returns the result in words. grace is how long open
+// connections may continue before a node stops.
+func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time.Duration) (string, error) {
+	n, err := f.LookupNode(name)
 	if err != nil {
 		return "", err
 	}
 	to, known := conditions[command]
 	if !known {
-		return "", fmt.Errorf("unknown command %q; use stop, kill, pause-agent or start: %w", command, controlsocket.ErrNotFound)
+		return "", fmt.Errorf("unknown command %q; use stop, kill, pause-agent or start: %w",
+			command, controlsocket.ErrNotFound)
 	}
 	f.changing.Lock() // one node after the other
 	defer f.changing.Unlock()
@@ -64,7 +65,7 @@ func (f *Fleet) Change(ctx context.Context, command, name string, grace time.Dur
 	case from != running && to != running:
 		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, string(from),
 			name)
-	case !f.cfg.Witness.IsValid() && !to.linked():
+	case !f.cfg.WitnessAddr.IsValid() && !to.linked():
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 	began := time.Now()
@@ -88,7 +89,7 @@ func (f *Fleet) Change(ctx context.Context, command, name string, grace time.Dur
 func (f *Fleet) SaveConditions() error {
 	f.changing.Lock()
 	defer f.changing.Unlock()
-	return f.cfg.Save(f.conditionsByName())
+	return f.cfg.SaveConditions(f.conditionsByName())
 }
 
 func (f *Fleet) conditionsByName() map[string]string {
@@ -103,29 +104,29 @@ func (f *Fleet) conditionsByName() map[string]string {
 func (f *Fleet) set(ctx context.Context, n *Node, c condition) error {
 	all := f.conditionsByName()
 	all[n.Name] = string(c)
-	if err := f.cfg.Save(all); err != nil {
+	if err := f.cfg.SaveConditions(all); err != nil {
 		return err
 	}
 	if before := n.setCondition(c); before.linked() != c.linked() {
-		return f.cfg.SetLinked(ctx, n.Name, c.linked())
+		return f.cfg.SetLinkUp(ctx, n.Name, c.linked())
 	}
 	return nil
 }
 
 // stop lets all nodes withdraw the endpoints and addresses of a node before it goes.
 func (f *Fleet) stop(ctx context.Context, n *Node, grace time.Duration) error {
-	n.Kubelet.SetLeaving(true)
+	n.Kubelet.SetShuttingDown(true)
 	s, err := f.until(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool { return !receives(s, n.Name) })
 	if err == nil {
 		err = f.reached(ctx, s)
 	}
 	if err == nil {
-		n.Services.Leave(true)
+		n.Services.SetLeaving(true)
 		err = wake.Sleep(ctx, grace)
 	}
 	if err != nil {
-		n.Services.Leave(false)
-		n.Kubelet.SetLeaving(false)
+		n.Services.SetLeaving(false)
+		n.Kubelet.SetShuttingDown(false)
 		return fmt.Errorf("node %s did not stop: %w; to stop it at once, use `minato node kill %s`", n.Name, err, n.Name)
 	}
 	return f.set(ctx, n, stopped)
@@ -134,7 +135,7 @@ func (f *Fleet) stop(ctx context.Context, n *Node, grace time.Duration) error {
 // receives reports whether a node may still get new connections or addresses. Endpoints whose readiness nobody judges
 // do not count: those of Services without selector, or with publishNotReadyAddresses.
 func receives(s *model.Snapshot, node string) bool {
-	if n := s.NodeNamed(node); n != nil && n.Ready {
+	if n := s.NodeByName(node); n != nil && n.Ready {
 		return true
 	}
 	for svc := range s.Services() {
@@ -152,14 +153,14 @@ func receives(s *model.Snapshot, node string) bool {
 
 // start brings a node back, and waits until it has caught up.
 func (f *Fleet) start(ctx context.Context, n *Node) error {
-	n.Kubelet.SetLeaving(false)
+	n.Kubelet.SetShuttingDown(false)
 	if err := f.set(ctx, n, running); err != nil {
 		return err
 	}
-	n.Services.Leave(false)
+	n.Services.SetLeaving(false)
 	changed, cancel := n.View.Subscribe()
 	defer cancel()
-	for !f.ready(n) || n.View.Frozen() {
+	for !f.ready(n) || n.View.IsFrozen() {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("node %s is started, but not Ready yet (see `minato status`): %w", n.Name, context.Cause(ctx))
@@ -181,9 +182,9 @@ func (n *Node) setCondition(c condition) (before condition) {
 	defer n.mu.Unlock()
 	before, n.is = n.is, c
 	n.waking = before == paused && n.Heartbeat != nil // until it knows which node announces which address by now
-	n.Services.Mute(c == paused)
+	n.Services.SetMuted(c == paused)
 	if n.Heartbeat != nil {
-		n.Heartbeat.Pause(c == paused)
+		n.Heartbeat.SetPaused(c == paused)
 	}
 	n.connect()
 	return before
@@ -205,8 +206,8 @@ func (n *Node) Condition() string {
 	return string(n.is)
 }
 
-// Conditions has a line for each node with an unusual condition.
-func (f *Fleet) Conditions() string {
+// DescribeConditions has a line for each node with an unusual condition.
+func (f *Fleet) DescribeConditions() string {
 	var b strings.Builder
 	for _, n := range f.Nodes {
 		switch text := n.Condition(); {

@@ -22,7 +22,7 @@ func TestANodeIsTurnedAwayFromWhenNobodyIsSentThere(t *testing.T) {
 			model.Service{Selector: "app=web", PublishNotReady: true, Slices: ready}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := model.Empty().With(func(e *model.Edit) {
+			s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 				e.SetNode(c.node)
 				e.SetService(&c.svc)
 			})

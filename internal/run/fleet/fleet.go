@@ -32,15 +32,15 @@ type Config struct {
 	Source *source.Builder
 	Board  *status.Board
 	// Conditions are those of the nodes when the last process ended. Save keeps them for the next one.
-	Conditions map[string]string
-	Save       func(map[string]string) error
-	SetLinked  func(ctx context.Context, node string, linked bool) error // takes a node's link up or down
-	DialAPI    func(ctx context.Context, from netns.NS) (net.Conn, error)
+	Conditions     map[string]string
+	SaveConditions func(map[string]string) error
+	SetLinkUp      func(ctx context.Context, node string, linked bool) error // takes a node's link up or down
+	DialAPI        func(ctx context.Context, from netns.NS) (net.Conn, error)
 
-	// Witness is this machine's address on the nodes' network. A node that does not hear it cannot reach the API. If it is
-	// invalid, the only node is this machine itself.
-	Witness netip.Addr
-	Key     []byte // of the heartbeats
+	// WitnessAddr is this machine's address on the nodes' network. A node that does not hear it cannot reach the API. If
+	// it is invalid, the only node is this machine itself.
+	WitnessAddr  netip.Addr
+	HeartbeatKey []byte // of the heartbeats
 }
 
 // Fleet is all nodes of an instance. Its methods may be called from any goroutine.
@@ -55,7 +55,7 @@ type Fleet struct {
 // Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
 type Node struct {
 	model.Node                      // as configured
-	View       *source.View         // what the node knows of the API
+	View       *source.NodeView     // what the node knows of the API
 	Heartbeat  *heartbeat.Heartbeat // nil if there is no other machine
 	DNS        *node.DNS
 	Services   *node.Node
@@ -72,15 +72,15 @@ type Node struct {
 func New(cfg Config, nodes []model.Node) *Fleet {
 	f := &Fleet{cfg: cfg, source: cfg.Source, turn: make(chan struct{}, 1)}
 	for _, n := range nodes {
-		ns := netns.At(n.Netns)
-		node := &Node{Node: n, View: source.NewView(cfg.Source, n.Name), is: condition(cfg.Conditions[n.Name]),
+		ns := netns.FromPath(n.Netns)
+		node := &Node{Node: n, View: source.NewNodeView(cfg.Source, n.Name), is: condition(cfg.Conditions[n.Name]),
 			uplink: newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) })}
-		if cfg.Witness.IsValid() {
+		if cfg.WitnessAddr.IsValid() {
 			node.Heartbeat = heartbeat.New(heartbeat.Config{
-				Self: heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]}, Key: cfg.Key, Netns: ns, Witness: f.witness(),
-				Members: func() []heartbeat.Member { return f.members(node.View.Current()) }, Changed: node.setMembership,
+				Self: heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]}, Key: cfg.HeartbeatKey, Netns: ns, Witness: f.witness(),
+				Members: func() []heartbeat.Member { return f.members(node.View.Current()) }, OnChange: node.setMembership,
 			})
-			node.Heartbeat.Pause(node.is == paused)
+			node.Heartbeat.SetPaused(node.is == paused)
 		}
 		node.connect()
 		f.Nodes = append(f.Nodes, node)
@@ -88,8 +88,8 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 	return f
 }
 
-// AwaitTurn lets the nodes reset their BGP sessions one after the other; see bgp.Config.
-func (f *Fleet) AwaitTurn(ctx context.Context) (done func()) {
+// AcquireBGPReset lets the nodes reset their BGP sessions one after the other; see bgp.Config.
+func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 	select {
 	case f.turn <- struct{}{}:
 		return func() { <-f.turn }
@@ -99,30 +99,32 @@ func (f *Fleet) AwaitTurn(ctx context.Context) (done func()) {
 }
 
 // Start starts the views and the heartbeats of all nodes. Call it before the nodes' Services start.
-func (f *Fleet) Start(run node.Start) {
+func (f *Fleet) Start(run node.StartFunc) {
 	var heartbeats []*heartbeat.Heartbeat
 	for _, n := range f.Nodes {
-		n.Services.Mute(n.condition() == paused)
+		n.Services.SetMuted(n.condition() == paused)
 		run("view of "+n.Name, n.View.Run)
 		if n.Heartbeat != nil {
 			heartbeats = append(heartbeats, n.Heartbeat)
 		}
 	}
-	if f.cfg.Witness.IsValid() {
-		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{Self: f.witness(), Key: f.cfg.Key,
+	if f.cfg.WitnessAddr.IsValid() {
+		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{Self: f.witness(), Key: f.cfg.HeartbeatKey,
 			Members: func() []heartbeat.Member { return f.members(f.source.Current()) }}))
-		run("heartbeats", func(ctx context.Context) error { return heartbeat.RunTogether(ctx, heartbeats...) })
+		run("heartbeats", func(ctx context.Context) error { return heartbeat.RunInLockstep(ctx, heartbeats...) })
 	}
 }
 
 // witness is the host. No node may have the name.
-func (f *Fleet) witness() heartbeat.Member { return heartbeat.Member{Name: "lan", Addr: f.cfg.Witness} }
+func (f *Fleet) witness() heartbeat.Member {
+	return heartbeat.Member{Name: "lan", Addr: f.cfg.WitnessAddr}
+}
 
 func (f *Fleet) members(s *model.Snapshot) []heartbeat.Member {
 	all := make([]heartbeat.Member, 0, len(f.Nodes))
 	for _, n := range f.Nodes {
-		api := s.NodeNamed(n.Name)
-		all = append(all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], Away: api != nil && !api.Ready})
+		api := s.NodeByName(n.Name)
+		all = append(all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: api != nil && !api.Ready})
 	}
 	return all
 }
@@ -132,28 +134,28 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetPeers(m.Peers)
-	n.lost, n.waking = !m.Connected, false
+	n.lost, n.waking = !m.WitnessReachable, false
 	n.connect()
 }
 
 // connect opens or closes the node's connections to the API. The mutex is held.
 func (n *Node) connect() {
 	cut := n.lost || !n.is.linked()
-	n.View.Freeze(cut || n.waking || n.is == paused)
+	n.View.SetFrozen(cut || n.waking || n.is == paused)
 	n.uplink.cut(cut)
 }
 
 // DialAPI connects to the API over the node's link. While the node is cut off, it waits.
 func (n *Node) DialAPI(ctx context.Context) (net.Conn, error) { return n.uplink.dial(ctx) }
 
-// CutOff reports whether the node is known to have lost its link or the host.
-func (n *Node) CutOff() bool { return n.uplink.isCut() }
+// IsPartitioned reports whether the node is known to have lost its link or the host.
+func (n *Node) IsPartitioned() bool { return n.uplink.isCut() }
 
-// Named finds a node. If the name is empty, it returns a node that knows the newest snapshot, if there is one.
-func (f *Fleet) Named(name string) (*Node, error) {
+// LookupNode finds a node. If the name is empty, it returns a node that knows the newest snapshot, if there is one.
+func (f *Fleet) LookupNode(name string) (*Node, error) {
 	var names []string
 	for _, n := range f.Nodes {
-		if n.Name == name || name == "" && !n.View.Frozen() {
+		if n.Name == name || name == "" && !n.View.IsFrozen() {
 			return n, nil
 		}
 		names = append(names, n.Name)
@@ -161,17 +163,18 @@ func (f *Fleet) Named(name string) (*Node, error) {
 	if name == "" {
 		return f.Nodes[0], nil
 	}
-	return nil, fmt.Errorf("there is no node %s; the nodes are %s: %w", name, strings.Join(names, ", "), controlsocket.ErrNotFound)
+	return nil, fmt.Errorf("there is no node %s; the nodes are %s: %w", name, strings.Join(names, ", "),
+		controlsocket.ErrNotFound)
 }
 
-// Reachable returns a node that knows the newest snapshot. If there is none, it returns the first node.
-func (f *Fleet) Reachable() *Node {
-	n, _ := f.Named("")
+// ReachableNode returns a node that knows the newest snapshot. If there is none, it returns the first node.
+func (f *Fleet) ReachableNode() *Node {
+	n, _ := f.LookupNode("")
 	return n
 }
 
-// Frozen reports whether a node learns nothing new.
-func (f *Fleet) Frozen(node string) bool {
-	n, err := f.Named(node)
-	return err == nil && n.View.Frozen()
+// IsFrozen reports whether a node learns nothing new.
+func (f *Fleet) IsFrozen(node string) bool {
+	n, err := f.LookupNode(node)
+	return err == nil && n.View.IsFrozen()
 }

@@ -26,13 +26,13 @@ var ErrNotReady = fmt.Errorf("not ready after %v", readyTimeout)
 
 // AwaitReady waits until every node is Ready in the API, and its components have applied the state of the API. An error
 // that lasts does not make it fail, because other Services work.
-func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Progress) error {
+func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	reporting, stop := context.WithCancel(ctx)
 	reported := make(chan struct{})
 	go func() { // ended below
 		defer close(reported)
 		for wake.Sleep(reporting, reportEvery) == nil {
-			p.Say("  waiting for %s", f.awaited())
+			p.Printf("  waiting for %s", f.awaited())
 		}
 	}()
 	defer func() { stop(); <-reported }()
@@ -53,12 +53,12 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Progress) error {
 	if err != nil {
 		return f.late(limited)
 	}
-	_ = f.Settled(limited) // a component without a result is reported below
+	_ = f.AwaitApplied(limited) // a component without a result is reported below
 	limited, cancel = context.WithTimeout(ctx, errorTimeout)
 	defer cancel()
 	err = f.cfg.Board.Wait(limited, f.every(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
-		p.Say("  some components have errors (see `minato status`): %s", f.awaited())
+		p.Printf("  some components have errors (see `minato status`): %s", f.awaited())
 		return nil
 	}
 	return err
@@ -74,7 +74,7 @@ func (f *Fleet) late(ctx context.Context) error {
 
 // ready reports whether the API calls a node Ready.
 func (f *Fleet) ready(n *Node) bool {
-	api := f.source.Current().NodeNamed(n.Name)
+	api := f.source.Current().NodeByName(n.Name)
 	return api != nil && api.Ready
 }
 
@@ -93,7 +93,7 @@ func (f *Fleet) awaited() string {
 	all := f.notReady()
 	for _, e := range f.cfg.Board.Entries() {
 		switch {
-		case e.Node == "" || f.Frozen(e.Node):
+		case e.Node == "" || f.IsFrozen(e.Node):
 		case e.Error != "":
 			all = append(all, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
 		case e.Applied == 0:

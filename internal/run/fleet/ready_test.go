@@ -32,7 +32,8 @@ func TestUpSaysWhatItWaitsForAndDoesNotWaitForever(t *testing.T) {
 					time.AfterFunc(c.mended, func() { board.Report("node1", "dns", 1, nil) })
 				}
 				start := time.Now()
-				if err := fleetOn(newFeed(), board).AwaitReady(t.Context(), progress.To(&out)); err != nil || time.Since(start) != c.took {
+				if err := fleetOn(newFeed(), board).AwaitReady(t.Context(), progress.New(&out)); err != nil ||
+					time.Since(start) != c.took {
 					t.Errorf("after %v: %v, want %v", time.Since(start), err, c.took)
 				}
 				for _, text := range c.says {
@@ -50,8 +51,8 @@ func TestUpSaysWhatItWaitsForAndDoesNotWaitForever(t *testing.T) {
 
 func TestUpNamesABrokenHostWhileItWaits(t *testing.T) {
 	board := new(status.Board)
-	board.Observe("host", status.Finding{Part: "host", Text: "a chain drops", Broken: true},
-		status.Finding{Part: "host", Text: "a range overlaps"})
+	board.SetFindings("host", status.Observation{Part: "host", Text: "a chain drops", Broken: true},
+		status.Observation{Part: "host", Text: "a range overlaps"})
 	if got := fleetOn(newFeed(), board).awaited(); !strings.Contains(got, "a chain drops") ||
 		strings.Contains(got, "overlaps") {
 		t.Errorf("it waits for %q", got)

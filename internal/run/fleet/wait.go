@@ -13,9 +13,9 @@ import (
 // inFlight is how long a packet may take to arrive that was sent before the last node withdrew an endpoint.
 const inFlight = 10 * time.Millisecond
 
-// Withdrawn returns when no node that can be reached sends new connections to a pod. It returns at once for a pod that
-// belongs to no Service.
-func (f *Fleet) Withdrawn(ctx context.Context, namespace, name string) error {
+// AwaitPodWithdrawn returns when no node that can be reached sends new connections to a pod. It returns at once for a
+// pod that belongs to no Service.
+func (f *Fleet) AwaitPodWithdrawn(ctx context.Context, namespace, name string) error {
 	var selected, inUse bool
 	s, err := f.until(ctx, "its endpoints do not say yet that it terminates", func(s *model.Snapshot) bool {
 		selected, inUse = use(s, namespace, namespace+"/"+name)
@@ -34,9 +34,9 @@ func (f *Fleet) Withdrawn(ctx context.Context, namespace, name string) error {
 // use reports whether some Service has the pod as a backend, and whether one still sends it new connections, even if it
 // has others.
 func use(s *model.Snapshot, namespace, pod string) (selected, inUse bool) {
-	for svc := range s.ServicesIn(namespace) {
+	for svc := range s.ServicesInNamespace(namespace) {
 		for b := range svc.AllBackends() {
-			if b.Target == pod {
+			if b.Pod == pod {
 				selected = true
 				inUse = inUse || b.Ready && !b.Terminating
 			}
@@ -70,9 +70,9 @@ func (f *Fleet) reached(ctx context.Context, s *model.Snapshot) error {
 	return nil
 }
 
-// Settled returns when every component of every node that can be reached has applied something, or reported that it
-// cannot.
-func (f *Fleet) Settled(ctx context.Context) error {
+// AwaitApplied returns when every component of every node that can be reached has applied something, or reported that
+// it cannot.
+func (f *Fleet) AwaitApplied(ctx context.Context) error {
 	return f.cfg.Board.Wait(ctx, f.every(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
 }
 
@@ -83,12 +83,12 @@ func (f *Fleet) every(ok func(status.Entry) bool) func([]status.Entry) bool {
 		reported := map[string]bool{}
 		for _, e := range entries {
 			reported[e.Node] = true
-			if e.Node != "" && !f.Frozen(e.Node) && !ok(e) {
+			if e.Node != "" && !f.IsFrozen(e.Node) && !ok(e) {
 				return false
 			}
 		}
 		for _, n := range f.Nodes {
-			if !reported[n.Name] && !n.View.Frozen() {
+			if !reported[n.Name] && !n.View.IsFrozen() {
 				return false
 			}
 		}

@@ -23,10 +23,10 @@ func (f *feed) Current() *model.Snapshot             { return f.current }
 func (f *feed) Subscribe() (<-chan struct{}, func()) { return f.changed, func() {} }
 
 func (f *feed) publish(b model.Backend) {
-	b.Addr, b.Target = netip.MustParseAddrPort("10.244.1.1:80"), "shop/web-1"
+	b.Addr, b.Pod = netip.MustParseAddrPort("10.244.1.1:80"), "shop/web-1"
 	svc := &model.Service{Name: model.ServiceName{Namespace: "shop", Name: "web"},
 		Slices: []*model.BackendSlice{{Backends: []model.Backend{b}}}}
-	f.current = f.current.With(func(e *model.Edit) { e.SetService(svc) })
+	f.current = f.current.Edit(func(e *model.Editor) { e.SetService(svc) })
 	select {
 	case f.changed <- struct{}{}:
 	default:
@@ -37,20 +37,20 @@ func (f *feed) publish(b model.Backend) {
 func fleetOn(f apply.Source, board *status.Board, nodes ...string) *Fleet {
 	fleet := &Fleet{cfg: Config{Board: board}, source: f}
 	for _, n := range nodes {
-		fleet.Nodes = append(fleet.Nodes, &Node{Node: model.Node{Name: n}, View: source.NewView(source.NewBuilder(), n)})
+		fleet.Nodes = append(fleet.Nodes, &Node{Node: model.Node{Name: n}, View: source.NewNodeView(source.NewBuilder(), n)})
 	}
 	return fleet
 }
 
-func newFeed() *feed { return &feed{current: model.Empty(), changed: make(chan struct{}, 1)} }
+func newFeed() *feed { return &feed{current: model.EmptySnapshot(), changed: make(chan struct{}, 1)} }
 
 func TestAPodThatNobodySelectsDoesNotWait(t *testing.T) {
 	f := newFeed()
 	f.publish(model.Backend{Ready: true})
-	if err := fleetOn(f, new(status.Board)).Withdrawn(t.Context(), "shop", "batch-1"); err != nil {
+	if err := fleetOn(f, new(status.Board)).AwaitPodWithdrawn(t.Context(), "shop", "batch-1"); err != nil {
 		t.Error(err)
 	}
-	if err := fleetOn(f, new(status.Board)).Withdrawn(t.Context(), "other", "web-1"); err != nil {
+	if err := fleetOn(f, new(status.Board)).AwaitPodWithdrawn(t.Context(), "other", "web-1"); err != nil {
 		t.Error(err)
 	}
 }
@@ -62,7 +62,7 @@ func TestAStopWaitsForEveryNode(t *testing.T) {
 		board.Report("node1", "nftables", 1, nil)
 		board.Report("node2", "nftables", 1, nil)
 		done := make(chan error, 1)
-		go func() { done <- fleetOn(f, board).Withdrawn(t.Context(), "shop", "web-1") }()
+		go func() { done <- fleetOn(f, board).AwaitPodWithdrawn(t.Context(), "shop", "web-1") }()
 		waits := func(why string) {
 			t.Helper()
 			synctest.Wait()
@@ -89,7 +89,7 @@ func TestAStopGivesUpWhenItsTimeIsOver(t *testing.T) {
 	f.publish(model.Backend{Ready: true, Serving: true})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := fleetOn(f, new(status.Board)).Withdrawn(ctx, "shop", "web-1"); !errors.Is(err,
+	if err := fleetOn(f, new(status.Board)).AwaitPodWithdrawn(ctx, "shop", "web-1"); !errors.Is(err,
 		context.Canceled) {
 		t.Errorf("got %v", err)
 	}
@@ -102,7 +102,7 @@ func TestNobodyIsSettledBeforeEveryNodeHasAppliedSomething(t *testing.T) {
 	is := func() bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		return fleetOn(newFeed(), board, "node1", "node2").Settled(ctx) == nil
+		return fleetOn(newFeed(), board, "node1", "node2").AwaitApplied(ctx) == nil
 	}
 	if is() {
 		t.Error("settled with one of two nodes")

@@ -14,10 +14,10 @@ import (
 
 // The defaults: three nodes on a network of their own. Family.complete has the default address ranges.
 const (
-	DefaultNodes         = 3
-	DefaultClusterDomain = "cluster.local"
-	DefaultAPIPort       = 6443
-	DefaultShutdownGrace = time.Minute
+	DefaultNodes               = 3
+	DefaultClusterDomain       = "cluster.local"
+	DefaultAPIPort             = 6443
+	DefaultShutdownGracePeriod = time.Minute
 )
 
 // MaxNodes is the largest number of nodes. They share one Linux bridge, which has at most 1023 ports.
@@ -49,7 +49,7 @@ func (c Config) Complete(numNodes int) (Config, error) {
 			c.Nodes = append(c.Nodes, Node{Name: fmt.Sprintf("node%d", i+1)})
 		}
 	}
-	if err := cmp.Or(c.CheckTakeOver(), c.checkRanges(), c.checkZone()); err != nil {
+	if err := cmp.Or(c.ValidateTakeOver(), c.checkRanges(), c.checkZone()); err != nil {
 		return c, err
 	}
 	if err := c.address(); err != nil {
@@ -98,15 +98,15 @@ func (c Config) checkRanges() error {
 	if len(c.Nodes) == 0 {
 		return fmt.Errorf("the cluster needs at least one node (--nodes 1)")
 	}
-	if c.Host && c.Publish {
+	if c.HostIsNode && c.Publish {
 		return fmt.Errorf("--publish does not work with --host, whose node has this machine's ports 80 and 443 itself; " +
 			"leave one of them out")
 	}
-	if c.Host && len(c.Nodes) > 1 {
+	if c.HostIsNode && len(c.Nodes) > 1 {
 		return fmt.Errorf("with --host, this machine is the only node; leave the others out")
 	}
 	for _, f := range c.Families {
-		if err := f.check(len(c.Nodes), c.Host); err != nil {
+		if err := f.check(len(c.Nodes), c.HostIsNode); err != nil {
 			return err
 		}
 	}
@@ -170,7 +170,7 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 			users = append(users, user{a, "node " + n.Name})
 		}
 	}
-	for i, r := range c.LoadBalancer {
+	for i, r := range c.LoadBalancerRanges {
 		inside := func(p netip.Prefix) bool { return p.Contains(r.First) && p.Contains(r.Last) }
 		if networks := c.NodeCIDRs(); !slices.ContainsFunc(networks, inside) {
 			return fmt.Errorf("--lb-range %s is not in the network of the nodes, %s, so no machine there would ask for it", r,
@@ -181,27 +181,27 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 				return fmt.Errorf("--lb-range %s contains %s, the address of %s; choose a range without it", r, u.addr, u.name)
 			}
 		}
-		if slices.ContainsFunc(c.LoadBalancer[:i], r.Overlaps) {
+		if slices.ContainsFunc(c.LoadBalancerRanges[:i], r.Overlaps) {
 			return fmt.Errorf("--lb-range %s overlaps another one", r)
 		}
 	}
 	return nil
 }
 
-// Changed returns the flag of the first setting in want that cannot change while the instance has state; empty if there
-// is none. Upstream DNS and the path of the kubeconfig may change at every start. So may the addresses of a Host node,
-// because they belong to the machine.
-func (c Config) Changed(want Config) string {
+// ChangedImmutableFlag returns the flag of the first setting in want that cannot change while the instance has state;
+// empty if there is none. Upstream DNS and the path of the kubeconfig may change at every start. So may the addresses
+// of a Host node, because they belong to the machine.
+func (c Config) ChangedImmutableFlag(want Config) string {
 	ipv6 := func(f Family) bool { return f.IPv6 }
 	switch {
 	case !slices.Equal(collect(c, ipv6), collect(want, ipv6)):
 		return "--ip-family"
-	case c.Host != want.Host:
+	case c.HostIsNode != want.HostIsNode:
 		return "--host"
 	case !slices.EqualFunc(c.Nodes, want.Nodes,
-		func(a, b Node) bool { return a.Name == b.Name && (c.Host || slices.Equal(a.Addrs, b.Addrs)) }):
+		func(a, b Node) bool { return a.Name == b.Name && (c.HostIsNode || slices.Equal(a.Addrs, b.Addrs)) }):
 		return "--nodes/--node"
-	case !c.Host && !slices.Equal(c.NodeCIDRs(), want.NodeCIDRs()):
+	case !c.HostIsNode && !slices.Equal(c.NodeCIDRs(), want.NodeCIDRs()):
 		return "--node-cidr"
 	case !slices.Equal(c.PodCIDRs(), want.PodCIDRs()):
 		return "--pod-cidr"

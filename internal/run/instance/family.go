@@ -199,7 +199,7 @@ func (c Config) ServiceCIDRs() []netip.Prefix {
 
 // HostAddrs returns the host's addresses on the node network. There are none if the host itself is the node.
 func (c Config) HostAddrs() []netip.Addr {
-	if c.Host {
+	if c.HostIsNode {
 		return nil
 	}
 	return collect(c, Family.HostAddr)

@@ -43,8 +43,8 @@ var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
 // runDir holds the run folders of all instances.
 const runDir = "/run/minato"
 
-// Names lists the instances that have run since the machine was booted, sorted.
-func Names() (names []string) {
+// ListNames lists the instances that have run since the machine was booted, sorted.
+func ListNames() (names []string) {
 	entries, err := os.ReadDir(runDir)
 	if err != nil {
 		return nil // no instance has run yet
@@ -92,8 +92,8 @@ func (i Instance) inRun(file string) string   { return filepath.Join(i.RunDir, f
 // ControlSocket is the unix socket at which the running instance serves HTTP.
 func (i Instance) ControlSocket() string { return i.inRun("control.sock") }
 
-// Kubeconfig is the instance's own copy. --kubeconfig sets the path of a second one.
-func (i Instance) Kubeconfig() string { return i.inState("kubeconfig") }
+// KubeconfigPath is the instance's own copy. --kubeconfig sets the path of a second one.
+func (i Instance) KubeconfigPath() string { return i.inState("kubeconfig") }
 
 // LogFile is the log of an instance that runs in the background.
 func (i Instance) LogFile() string { return i.inState("minato.log") }
@@ -102,8 +102,10 @@ func (i Instance) LogFile() string { return i.inState("minato.log") }
 func (i Instance) ContainerdDir() string    { return i.inState("containerd") }
 func (i Instance) ContainerdRunDir() string { return i.inRun("containerd") }
 
-// UpgradeBackup is the backup from before the first start with a minor version of Kubernetes.
-func (i Instance) UpgradeBackup(minor string) string { return i.inState("before-" + minor + ".backup") }
+// UpgradeBackupPath is the backup from before the first start with a minor version of Kubernetes.
+func (i Instance) UpgradeBackupPath(minor string) string {
+	return i.inState("before-" + minor + ".backup")
+}
 
 // ImagesDir holds loaded images.
 func (i Instance) ImagesDir() string { return i.inState("images") }
@@ -111,9 +113,9 @@ func (i Instance) ImagesDir() string { return i.inState("images") }
 // VolumesDir holds the data of persistent volumes.
 func (i Instance) VolumesDir() string { return i.inState("volumes") }
 
-// NodeDir holds the state of one node. NamesFile holds the names that the node's DNS last served.
-func (i Instance) NodeDir(node string) string   { return filepath.Join(i.StateDir, "nodes", node) }
-func (i Instance) NamesFile(node string) string { return filepath.Join(i.NodeDir(node), "names") }
+// NodeDir holds the state of one node. DNSNamesFile holds the names that the node's DNS last served.
+func (i Instance) NodeDir(node string) string      { return filepath.Join(i.StateDir, "nodes", node) }
+func (i Instance) DNSNamesFile(node string) string { return filepath.Join(i.NodeDir(node), "names") }
 
 // CgroupRoot is the parent of all pods' cgroups, as a path below every hierarchy's mount point.
 func (i Instance) CgroupRoot() string { return "/minato-" + i.Name }
@@ -165,7 +167,7 @@ func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,
-		ErrRunning, path)
+		ErrAlreadyRunning, path)
 }
 
 // usualPath returns the path of the last start if dir is the same folder, because containerd is found by that path.
@@ -200,8 +202,9 @@ func (i Instance) CNISocket() string { return i.inRun("cni.sock") }
 // HandoverSocket passes the sockets of the running process to its replacement. Only root may use it.
 func (i Instance) HandoverSocket() string { return i.inRun("handover.sock") }
 
-// Remove deletes the state folder, or all of it but the paths to keep. It refuses a folder without minato's marker.
-func (i Instance) Remove(keep ...string) error {
+// RemoveStateDir deletes the state folder, or all of it but the paths to keep. It refuses a folder without minato's
+// marker.
+func (i Instance) RemoveStateDir(keep ...string) error {
 	switch _, err := os.Stat(i.inState(marker)); {
 	case err == nil:
 	case !errors.Is(err, fs.ErrNotExist):
@@ -241,35 +244,35 @@ func removeExcept(path string, keep []string) error {
 type Node struct {
 	Name  string       `json:"name"`
 	Addrs []netip.Addr `json:"addrs"` // after Complete: one of each family, in the order of Config.Families
-	// PodRange says which part of the pod range the node has, from 1 on; 0 means its place in Config.Nodes.
-	PodRange int `json:"podRange,omitempty"`
+	// PodRangeIndex says which part of the pod range the node has, from 1 on; 0 means its place in Config.Nodes.
+	PodRangeIndex int `json:"podRange,omitempty"`
 	// The other fields are for a Host node. The state of an older program lacks them.
-	Links  []string       `json:"links,omitempty"`  // that have Addrs; empty for one that the node should leave
-	Chosen []netip.Addr   `json:"chosen,omitempty"` // those of Addrs that the user has given with --node
-	Former []netip.Prefix `json:"former,omitempty"` // addresses that the node has left, the newest first
+	Interfaces    []string       `json:"links,omitempty"`  // that have Addrs; empty for one that the node should leave
+	ExplicitAddrs []netip.Addr   `json:"chosen,omitempty"` // those of Addrs that the user has given with --node
+	PreviousAddrs []netip.Prefix `json:"former,omitempty"` // addresses that the node has left, the newest first
 }
 
 // Config is the configuration of an instance. Complete fills in the settings that the user has left out.
 type Config struct {
-	Version  int      `json:"version"` // of the state, see StateVersion; set by Save
-	Nodes    []Node   `json:"nodes"`
-	Host     bool     `json:"host,omitempty"` // this machine itself is the only node, on its own network
-	Families []Family `json:"families"`       // Services that do not ask for a family get the first one
-	// Kubernetes is the minor version of the last start, such as 1.37. Releases with 1.36 leave it out.
-	Kubernetes string `json:"kubernetes,omitempty"`
+	Version    int      `json:"version"` // of the state, see StateVersion; set by Save
+	Nodes      []Node   `json:"nodes"`
+	HostIsNode bool     `json:"host,omitempty"` // this machine itself is the only node, on its own network
+	Families   []Family `json:"families"`       // Services that do not ask for a family get the first one
+	// KubernetesVersion is the minor version of the last start, such as 1.37. Releases with 1.36 leave it out.
+	KubernetesVersion string `json:"kubernetes,omitempty"`
 	// NodesChanged says that `minato node add` or `remove` has chosen the nodes, and no longer a flag of `minato up`.
 	NodesChanged bool `json:"nodesChanged,omitempty"`
-	// LoadBalancer holds the addresses for LoadBalancer Services while no ConfigMap defines pools. If it is empty,
+	// LoadBalancerRanges holds the addresses for LoadBalancer Services while no ConfigMap defines pools. If it is empty,
 	// Family.LoadBalancerRange applies. With Host there is no such default, because any address could belong to another
 	// machine.
-	LoadBalancer  []model.AddrRange `json:"loadBalancer,omitempty"`
-	ClusterDomain string            `json:"clusterDomain"`
-	APIPort       uint16            `json:"apiPort"`
-	UpstreamDNS   []netip.AddrPort  `json:"upstreamDNS,omitempty"` // empty: the host's resolv.conf
-	// NodePorts are the ranges of node addresses that answer NodePorts; empty: all of them.
-	NodePorts     []netip.Prefix `json:"nodePortAddresses,omitempty"`
-	NoExternalIPs bool           `json:"refuseExternalIPs,omitempty"`
-	NoGatewayAPI  bool           `json:"noGatewayAPI,omitempty"` // leave out its CRDs and the class
+	LoadBalancerRanges []model.AddrRange `json:"loadBalancer,omitempty"`
+	ClusterDomain      string            `json:"clusterDomain"`
+	APIPort            uint16            `json:"apiPort"`
+	UpstreamDNS        []netip.AddrPort  `json:"upstreamDNS,omitempty"` // empty: the host's resolv.conf
+	// NodePortAddresses are the ranges of node addresses that answer NodePorts; empty: all of them.
+	NodePortAddresses []netip.Prefix `json:"nodePortAddresses,omitempty"`
+	RefuseExternalIPs bool           `json:"refuseExternalIPs,omitempty"`
+	NoGatewayAPI      bool           `json:"noGatewayAPI,omitempty"` // leave out its CRDs and the class
 	model.IngressPolicy
 	Ingress      route.Settings `json:"ingress,omitzero"`
 	LANAccess    bool           `json:"lanAccess,omitempty"`    // other machines may connect to the cluster
@@ -279,29 +282,29 @@ type Config struct {
 	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
 	// EventTTL is how long Events are kept; zero means an hour.
 	EventTTL time.Duration `json:"eventTTL,omitempty"`
-	// RegistryHosts is the absolute path of a folder like containerd's certs.d, or empty.
-	RegistryHosts string `json:"registryHosts,omitempty"`
-	// ShutdownGrace limits the grace of pods when the machine shuts down; zero means DefaultShutdownGrace.
-	ShutdownGrace time.Duration `json:"shutdownGrace,omitempty"`
+	// RegistryHostsDir is the absolute path of a folder like containerd's certs.d, or empty.
+	RegistryHostsDir string `json:"registryHosts,omitempty"`
+	// ShutdownGracePeriod limits the grace of pods when the machine shuts down; zero means DefaultShutdownGracePeriod.
+	ShutdownGracePeriod time.Duration `json:"shutdownGrace,omitempty"`
 	// Publish serves the API, HTTP and HTTPS at this machine's own addresses, where a container's published ports end.
 	Publish bool `json:"publish,omitempty"`
 	// LANZone is the DNS zone in which other machines find Ingresses, Gateways and load balancers; empty for none.
 	LANZone string `json:"lanZone,omitempty"`
-	// NetworkPolicy is empty until the first start has seen whether the cluster has policies; see netpol.FirstMode.
+	// NetworkPolicy is empty until the first start has seen whether the cluster has policies; see netpol.InitialMode.
 	NetworkPolicy netpol.Mode `json:"networkPolicy,omitempty"`
 	// KeepDeadConnections leaves the connections to pods on a dead node open.
 	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
 }
 
 // StateVersion is the newest version of the state folder's format. It increases whenever older programs can no longer
-// read it. Version 2 has Node.PodRange.
+// read it. Version 2 has Node.PodRangeIndex.
 const StateVersion = 2
 
-// ErrNewer means that a newer version of the program has written the state.
-var ErrNewer = errors.New("the state is newer than this program")
+// ErrStateTooNew means that a newer version of the program has written the state.
+var ErrStateTooNew = errors.New("the state is newer than this program")
 
-// Load reads the saved configuration of the instance. ok is false if there is none.
-func (i Instance) Load() (c Config, ok bool, err error) {
+// LoadConfig reads the saved configuration of the instance. ok is false if there is none.
+func (i Instance) LoadConfig() (c Config, ok bool, err error) {
 	b, err := os.ReadFile(i.inState(configFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Config{}, false, nil
@@ -319,7 +322,7 @@ func (i Instance) Load() (c Config, ok bool, err error) {
 	}
 	if c.Version > StateVersion {
 		return Config{}, false, fmt.Errorf("%w: %s has version %d, and this program knows up to %d; use a newer minato",
-			ErrNewer, i.StateDir, c.Version, StateVersion)
+			ErrStateTooNew, i.StateDir, c.Version, StateVersion)
 	}
 	if len(c.Families) == 0 {
 		return Config{}, false,
@@ -328,14 +331,14 @@ func (i Instance) Load() (c Config, ok bool, err error) {
 	return c, true, nil
 }
 
-// Save writes the configuration atomically.
-func (i Instance) Save(c Config) error {
-	c.Version = c.OldestVersion()
+// SaveConfig writes the configuration atomically.
+func (i Instance) SaveConfig(c Config) error {
+	c.Version = c.MinStateVersion()
 	return save(i.inState(configFile), c)
 }
 
-// NodeConditions reads the conditions that SaveNodeConditions last wrote; nil if there are none.
-func (i Instance) NodeConditions() (conditions map[string]string, err error) {
+// LoadNodeConditions reads the conditions that SaveNodeConditions last wrote; nil if there are none.
+func (i Instance) LoadNodeConditions() (conditions map[string]string, err error) {
 	b, err := os.ReadFile(i.inState(conditionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

@@ -193,15 +193,15 @@ func TestNamesOfInstances(t *testing.T) {
 
 func TestConfigurationSurvives(t *testing.T) {
 	i := temp(t)
-	if _, ok, err := i.Load(); ok || err != nil {
+	if _, ok, err := i.LoadConfig(); ok || err != nil {
 		t.Fatalf("a new instance has a configuration (%v)", err)
 	}
 	want := complete(t, Config{UpstreamDNS: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.53:53")}}, 2)
-	if err := i.Save(want); err != nil {
+	if err := i.SaveConfig(want); err != nil {
 		t.Fatal(err)
 	}
-	got, ok, err := i.Load()
-	if err != nil || !ok || got.Changed(want) != "" || got.UpstreamDNS[0].String() != "192.0.2.53:53" {
+	got, ok, err := i.LoadConfig()
+	if err != nil || !ok || got.ChangedImmutableFlag(want) != "" || got.UpstreamDNS[0].String() != "192.0.2.53:53" {
 		t.Errorf("got %+v, %v, %v", got, ok, err)
 	}
 }
@@ -212,7 +212,8 @@ func TestStateOfANewerProgramIsRefused(t *testing.T) {
 	if err := os.WriteFile(i.inState(configFile), []byte(newer), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := i.Load(); !errors.Is(err, ErrNewer) || !strings.HasSuffix(err.Error(), "use a newer minato") {
+	if _, _, err := i.LoadConfig(); !errors.Is(err, ErrStateTooNew) ||
+		!strings.HasSuffix(err.Error(), "use a newer minato") {
 		t.Error(err)
 	}
 }
@@ -230,20 +231,20 @@ func TestAStateThatMayNotBeReadNeedsRoot(t *testing.T) {
 		}
 		defer func() { _ = unix.Setfsuid(0) }()
 	}
-	if _, _, err := i.Load(); err == nil || !strings.HasSuffix(err.Error(), "run the command as root") {
+	if _, _, err := i.LoadConfig(); err == nil || !strings.HasSuffix(err.Error(), "run the command as root") {
 		t.Error(err)
 	}
 }
 
 func TestChangedNamesTheFlag(t *testing.T) {
 	a, b := complete(t, Config{}, 1), complete(t, Config{}, 2)
-	if got := a.Changed(b); got != "--nodes/--node" {
+	if got := a.ChangedImmutableFlag(b); got != "--nodes/--node" {
 		t.Errorf("got %q", got)
 	}
 	b = a
 	b.Families = []Family{b.Families[0]}
 	b.Families[0].ServiceCIDR = netip.MustParsePrefix("10.112.0.0/12")
-	if got := a.Changed(b); got != "--service-cidr" {
+	if got := a.ChangedImmutableFlag(b); got != "--service-cidr" {
 		t.Errorf("got %q", got)
 	}
 }
@@ -254,10 +255,10 @@ func TestTheLockIsForOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := i.Lock(); !errors.Is(err, ErrRunning) {
+	if _, err := i.Lock(); !errors.Is(err, ErrAlreadyRunning) {
 		t.Errorf("second lock: %v, want ErrRunning", err)
 	}
-	if pid, err := i.Holder(); err != nil || pid != os.Getpid() {
+	if pid, err := i.LockHolder(); err != nil || pid != os.Getpid() {
 		t.Errorf("holder %d, %v", pid, err)
 	}
 	unlock()
@@ -272,7 +273,8 @@ func TestOneContainerAtATimeHasAStateFolder(t *testing.T) {
 	a := Instance{Name: "t", StateDir: filepath.Join(t.TempDir(), "volume/t"), RunDir: t.TempDir()}
 	b := a
 	b.RunDir = t.TempDir()
-	for name, take := range map[string]func(Instance) (func(), error){"Lock": Instance.Lock, "Reserve": Instance.Reserve} {
+	for name, take := range map[string]func(Instance) (func(), error){"Lock": Instance.Lock,
+		"Reserve": Instance.ReserveStateDir} {
 		if err := errors.Join(a.MakeDirs(), b.MakeDirs()); err != nil {
 			t.Fatal(err)
 		}
@@ -318,7 +320,7 @@ func TestAForeignFolderIsNeitherUsedNorRemoved(t *testing.T) {
 	if err := i.MakeDirs(); err == nil || !strings.Contains(err.Error(), "thesis.tex") {
 		t.Errorf("MakeDirs: %v", err)
 	}
-	if err := i.Remove(); err == nil {
+	if err := i.RemoveStateDir(); err == nil {
 		t.Error("removed a folder that is no instance's")
 	}
 }
@@ -338,7 +340,7 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	if err := linked.MakeDirs(); err != nil {
 		t.Errorf("through a link: %v", err)
 	}
-	if err := mistyped.MakeDirs(); !errors.Is(err, ErrRunning) {
+	if err := mistyped.MakeDirs(); !errors.Is(err, ErrAlreadyRunning) {
 		t.Errorf("while it runs: %v", err)
 	}
 	unlock()
@@ -350,17 +352,17 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 func TestRemoveTakesAnInstanceAwayAtAnyPointOfItsLife(t *testing.T) {
 	i := temp(t)
 	for range 2 {
-		if err := i.Remove(); err != nil {
+		if err := i.RemoveStateDir(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := i.MakeDirs(); err != nil {
 		t.Fatal(err)
 	}
-	if err := i.Save(Config{}); err != nil {
+	if err := i.SaveConfig(Config{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := i.Remove(); err != nil {
+	if err := i.RemoveStateDir(); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(i.StateDir); !errors.Is(err, os.ErrNotExist) {
@@ -393,14 +395,14 @@ func TestTheHeartbeatKeyIsMadeOnceAndSecret(t *testing.T) {
 func home(t *testing.T, lbRange string) Config {
 	t.Helper()
 	c := complete(t, Config{
-		Host: true, Nodes: []Node{{Name: "raspi001", Addrs: []netip.Addr{netip.MustParseAddr("192.168.3.1")}}},
+		HostIsNode: true, Nodes: []Node{{Name: "raspi001", Addrs: []netip.Addr{netip.MustParseAddr("192.168.3.1")}}},
 		Families: []Family{{NodeCIDR: netip.MustParsePrefix("192.168.3.0/29")}},
 	}, 1)
 	r, err := model.ParseRange(lbRange)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.LoadBalancer = []model.AddrRange{r}
+	c.LoadBalancerRanges = []model.AddrRange{r}
 	return c
 }
 
@@ -425,18 +427,19 @@ func TestAHostNodeMayGetAnotherAddress(t *testing.T) {
 	before, after := home(t, "192.168.3.4"), home(t, "192.168.3.4")
 	after.Nodes[0].Addrs = []netip.Addr{netip.MustParseAddr("10.0.0.7")}
 	after.Families[0].NodeCIDR = netip.MustParsePrefix("10.0.0.0/24")
-	if flag := before.Changed(after); flag != "" {
+	if flag := before.ChangedImmutableFlag(after); flag != "" {
 		t.Errorf("refused for %s", flag)
 	}
 	after.Nodes[0].Name = "other"
-	if flag := before.Changed(after); flag != "--nodes/--node" {
+	if flag := before.ChangedImmutableFlag(after); flag != "--nodes/--node" {
 		t.Errorf("another name is refused for %q", flag)
 	}
 	i := temp(t)
-	if err := i.Save(before); err != nil {
+	if err := i.SaveConfig(before); err != nil {
 		t.Fatal(err)
 	}
-	if saved, _, err := i.Load(); err != nil || fmt.Sprint(saved.LoadBalancer) != fmt.Sprint(before.LoadBalancer) {
-		t.Errorf("saved %v (%v)", saved.LoadBalancer, err)
+	if saved, _, err := i.LoadConfig(); err != nil ||
+		fmt.Sprint(saved.LoadBalancerRanges) != fmt.Sprint(before.LoadBalancerRanges) {
+		t.Errorf("saved %v (%v)", saved.LoadBalancerRanges, err)
 	}
 }

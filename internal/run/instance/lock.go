@@ -13,11 +13,11 @@ import (
 	"minato/internal/sys/lockfile"
 )
 
-// ErrRunning means that another process has locked the instance.
-var ErrRunning = errors.New("already running")
+// ErrAlreadyRunning means that another process has locked the instance.
+var ErrAlreadyRunning = errors.New("already running")
 
-// Holder returns the process that holds the lock, or held it last.
-func (i Instance) Holder() (pid int, err error) {
+// LockHolder returns the process that holds the lock, or held it last.
+func (i Instance) LockHolder() (pid int, err error) {
 	b, err := os.ReadFile(i.inRun(lockFile))
 	if err != nil {
 		return 0, fmt.Errorf("read the lock: %w", err)
@@ -28,12 +28,12 @@ func (i Instance) Holder() (pid int, err error) {
 	return pid, nil
 }
 
-// Lock locks the instance until the returned function is called or the process ends. It fails with ErrRunning if
+// Lock locks the instance until the returned function is called or the process ends. It fails with ErrAlreadyRunning if
 // another process holds the lock.
 func (i Instance) Lock() (unlock func(), err error) {
 	f, err := lockfile.Lock(i.inRun(lockFile))
 	if errors.Is(err, lockfile.ErrLocked) {
-		return nil, fmt.Errorf("instance %s: %w", i.Name, ErrRunning)
+		return nil, fmt.Errorf("instance %s: %w", i.Name, ErrAlreadyRunning)
 	}
 	if err != nil {
 		return nil, err
@@ -69,9 +69,9 @@ func (i Instance) lockState() (*os.File, error) {
 	return nil, i.sharedError()
 }
 
-// Reserve keeps other containers from the state folder until this process ends or calls release. Lock cannot do that
-// while one process hands the instance to the next.
-func (i Instance) Reserve() (release func(), err error) {
+// ReserveStateDir keeps other containers from the state folder until this process ends or calls release. Lock cannot do
+// that while one process hands the instance to the next.
+func (i Instance) ReserveStateDir() (release func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(i.StateDir), 0o755); err != nil {
 		return nil, fmt.Errorf("make the parent of the state folder: %w", err)
 	}

@@ -20,12 +20,12 @@ func (c Config) NodeNames() (names []string) {
 }
 
 // podRange returns which part of the pod range the i-th node has, from 1 on. Config.Nodes is sorted by it.
-func (c Config) podRange(i int) int { return cmp.Or(c.Nodes[i].PodRange, i+1) }
+func (c Config) podRange(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
 
-// OldestVersion returns the lowest StateVersion that can hold c, so that older programs refuse only what they would
+// MinStateVersion returns the lowest StateVersion that can hold c, so that older programs refuse only what they would
 // misread.
-func (c Config) OldestVersion() int {
-	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.PodRange != 0 }) {
+func (c Config) MinStateVersion() int {
+	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.PodRangeIndex != 0 }) {
 		return 2
 	}
 	return 1
@@ -35,12 +35,12 @@ func (c Config) OldestVersion() int {
 func (c Config) editNodes(edit func([]Node) []Node) Config {
 	nodes := slices.Clone(c.Nodes)
 	for i := range nodes {
-		nodes[i].PodRange = c.podRange(i)
+		nodes[i].PodRangeIndex = c.podRange(i)
 	}
 	c.Nodes, c.NodesChanged = edit(nodes), true
 	for i := range c.Nodes {
-		if c.Nodes[i].PodRange == i+1 {
-			c.Nodes[i].PodRange = 0
+		if c.Nodes[i].PodRangeIndex == i+1 {
+			c.Nodes[i].PodRangeIndex = 0
 		}
 	}
 	return c
@@ -49,7 +49,7 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 // WithNode returns c with one more node. That gets the first free pod range, and the first free name and addresses
 // unless it has its own.
 func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
-	if c.Host {
+	if c.HostIsNode {
 		return c, n, errors.New("with --host, this machine is the only node; more nodes need a cluster without --host")
 	}
 	names := c.NodeNames()
@@ -75,7 +75,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 			return c, n, fmt.Errorf("%s stands for the whole network %s; give node %s another address, as NAME=ADDRESS", a,
 				network, n.Name)
 		}
-		for _, r := range c.LoadBalancer {
+		for _, r := range c.LoadBalancerRanges {
 			if r.Contains(a) {
 				return c, n, fmt.Errorf("%s is in --lb-range %s; give node %s another address, as NAME=ADDRESS", a, r, n.Name)
 			}
@@ -95,8 +95,8 @@ func (c Config) WithoutNode(name string) (Config, error) {
 	return c, nil
 }
 
-// FormerNodes returns the nodes that still have a folder, although c does not have them.
-func (i Instance) FormerNodes(c Config) (former []string, err error) {
+// RemovedNodes returns the nodes that still have a folder, although c does not have them.
+func (i Instance) RemovedNodes(c Config) (former []string, err error) {
 	entries, err := os.ReadDir(i.NodeDir(""))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("list the folders of the nodes: %w", err)

@@ -32,10 +32,10 @@ func TestNodesKeepTheirRangesAndFreedOnesAreUsedAgain(t *testing.T) {
 		} else {
 			c, err = c.WithoutNode(name)
 		}
-		if err := errors.Join(err, i.Save(c)); err != nil {
+		if err := errors.Join(err, i.SaveConfig(c)); err != nil {
 			t.Fatal(err)
 		}
-		if c, _, err = i.Load(); err != nil {
+		if c, _, err = i.LoadConfig(); err != nil {
 			t.Fatal(err)
 		}
 		c = complete(t, c, DefaultNodes) // as every start does
@@ -63,7 +63,7 @@ func TestANodeThatDoesNotFitIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := complete(t, Config{LoadBalancer: []model.AddrRange{balancers}}, 3)
+	c := complete(t, Config{LoadBalancerRanges: []model.AddrRange{balancers}}, 3)
 	small := complete(t, Config{Families: []Family{{PodCIDR: netip.MustParsePrefix("10.244.0.0/22")}}}, 3)
 	for _, r := range []struct {
 		in   Config
@@ -81,7 +81,7 @@ func TestANodeThatDoesNotFitIsRefused(t *testing.T) {
 		{c, at("172.31.0.5"), "is not in --node-cidr"},
 		{c, at("fd00:172:30::20"), "one address of each IP family"},
 		{small, Node{}, "has no /24 for each of 4 nodes"},
-		{Config{Host: true}, Node{}, "this machine is the only node"},
+		{Config{HostIsNode: true}, Node{}, "this machine is the only node"},
 	} {
 		if _, _, err := r.in.WithNode(r.node); err == nil || !strings.Contains(err.Error(), r.want) {
 			t.Errorf("%v: %v, want %q", r.node, err, r.want)
@@ -99,7 +99,7 @@ func TestAFolderWithoutANodeIsThatOfAFormerNode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, err := i.FormerNodes(complete(t, Config{}, 1)); err != nil || !slices.Equal(got, []string{"node2"}) {
+	if got, err := i.RemovedNodes(complete(t, Config{}, 1)); err != nil || !slices.Equal(got, []string{"node2"}) {
 		t.Errorf("%v, %v", got, err)
 	}
 }

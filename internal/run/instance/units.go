@@ -8,8 +8,8 @@ const BootUnit = "minato.service"
 // ShutdownUnit is the systemd service that stops the instance when the machine shuts down.
 func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".service" }
 
-// Scope is the systemd scope of a process in the background. During a replacement, the instance has two of them.
-func Scope(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
+// ScopeUnit is the systemd scope of a process in the background. During a replacement, the instance has two of them.
+func ScopeUnit(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
 
-// ProgramLink points to the program that ShutdownUnit runs. deploy/package/clusters reads it too.
-func ProgramLink(i Instance) string { return i.inRun("minato") }
+// BinarySymlink points to the program that ShutdownUnit runs. deploy/package/clusters reads it too.
+func BinarySymlink(i Instance) string { return i.inRun("minato") }

@@ -55,8 +55,8 @@ func (c Config) checkZone() error {
 // zoneFile has the owners of contested names, see lanzone.Zone.Contested.
 const zoneFile = "lan-zone.json"
 
-// ZoneOwners reads what SaveZoneOwners last wrote; nil if there is nothing.
-func (i Instance) ZoneOwners() (owners map[string]string, err error) {
+// LoadZoneOwners reads what SaveZoneOwners last wrote; nil if there is nothing.
+func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
 	b, err := os.ReadFile(i.inState(zoneFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

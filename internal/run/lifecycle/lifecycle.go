@@ -33,7 +33,7 @@ func New(ctx context.Context, sockets *handover.Set, log *slog.Logger) *Process 
 	p.ctx, p.cancel = context.WithCancelCause(ctx)
 	p.servingCtx, p.endServing = context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(p.ctx, func() {
-		if !sockets.Handed() {
+		if !sockets.HasSuccessor() {
 			p.endServing()
 		}
 	})
@@ -69,8 +69,8 @@ func (p *Process) component(ctx context.Context, name string, f func(context.Con
 // OnClose adds a function that Finish calls.
 func (p *Process) OnClose(f func()) { p.closes = append(p.closes, f) }
 
-// End ends the process.
-func (p *Process) End() { p.cancel(nil) }
+// Stop ends the process.
+func (p *Process) Stop() { p.cancel(nil) }
 
 // Err returns the error of the component that has ended the process, if one has.
 func (p *Process) Err() error {
@@ -80,11 +80,11 @@ func (p *Process) Err() error {
 	return nil
 }
 
-// Finish waits for the end of the components, and then closes everything. Those that serve clients go on if another
+// Shutdown waits for the end of the components, and then closes everything. Those that serve clients go on if another
 // process takes over.
-func (p *Process) Finish() {
+func (p *Process) Shutdown() {
 	p.work.Wait()
-	if !p.sockets.Handed() {
+	if !p.sockets.HasSuccessor() {
 		p.serving.Wait()
 	}
 	for i := len(p.closes) - 1; i >= 0; i-- {
@@ -96,9 +96,9 @@ func (p *Process) Finish() {
 // path to take over, this one gives up everything but its clients. It serves them, with what it knew last, until the
 // next process is ready and released returns.
 func (p *Process) Wait(path string, released func()) error {
-	handed, err := p.sockets.Serve(p.ctx, path, func() {
-		p.End()
-		p.Finish()
+	handed, err := p.sockets.AwaitSuccessor(p.ctx, path, func() {
+		p.Stop()
+		p.Shutdown()
 	}, func() {
 		p.endServing()
 		released()
@@ -112,6 +112,6 @@ func (p *Process) Wait(path string, released func()) error {
 		return nil
 	}
 	<-p.ctx.Done()
-	p.Finish()
+	p.Shutdown()
 	return p.Err()
 }

@@ -92,7 +92,7 @@ func TestClientsAreServedUntilTheNextProcessIsReady(t *testing.T) {
 	var next *handover.Set
 	for deadline := time.Now().Add(time.Minute); next == nil; time.Sleep(time.Millisecond) {
 		var err error
-		if next, err = handover.Take(t.Context(), path); err != nil && time.Now().After(deadline) {
+		if next, err = handover.Inherit(t.Context(), path); err != nil && time.Now().After(deadline) {
 			t.Fatal(err)
 		}
 	}
@@ -100,7 +100,7 @@ func TestClientsAreServedUntilTheNextProcessIsReady(t *testing.T) {
 	if got, want := e.list(), []string{"worker ended", "second closed", "first closed"}; !slices.Equal(got, want) {
 		t.Errorf("before the next process is ready: %q, want %q", got, want)
 	}
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Error(err)
 	}
 	if err := <-ended; err != nil {

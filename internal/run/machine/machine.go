@@ -26,9 +26,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// OnHost sets the name, addresses and network of the node to those of this machine. The node stays on its link; see
-// nodes.Preference. It also returns the routers of the network.
-func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
+// ConfigureHostNode sets the name, addresses and network of the node to those of this machine. The node stays on its
+// link; see nodes.AddrPreference. It also returns the routers of the network.
+func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 	if len(cfg.Nodes) > 1 {
 		return cfg, nil, errors.New("--host allows only one node, this machine")
 	}
@@ -44,7 +44,11 @@ func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 		node.Name = strings.ToLower(name)
 	}
 	families := append([]instance.Family{}, cfg.Families...)
-	next := instance.Node{Name: node.Name, Chosen: node.Chosen, Former: slices.Clone(node.Former)}
+	next := instance.Node{
+		Name:          node.Name,
+		ExplicitAddrs: node.ExplicitAddrs,
+		PreviousAddrs: slices.Clone(node.PreviousAddrs),
+	}
 	var routers []netip.Addr
 	for i, f := range families {
 		p := preference(cfg, node, i)
@@ -53,19 +57,19 @@ func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 			return cfg, nil, err
 		}
 		addr := found.Addr.Addr()
-		if back := slices.IndexFunc(next.Former, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
-			next.Former = slices.Delete(next.Former, back, back+1)
-		} else if addr != p.Addr && p.Link != "" {
-			next.Former = slices.Insert(next.Former, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
+		if back := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr }); back >= 0 {
+			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, back, back+1)
+		} else if addr != p.Addr && p.Interface != "" {
+			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}
-		if found.Guest && found.Link != p.Link {
-			found.Link = ""
+		if found.IsVirtual && found.Interface != p.Interface {
+			found.Interface = ""
 		}
 		families[i].NodeCIDR = found.Addr.Masked()
-		next.Addrs, next.Links = append(next.Addrs, addr), append(next.Links, found.Link)
+		next.Addrs, next.Interfaces = append(next.Addrs, addr), append(next.Interfaces, found.Interface)
 		routers = append(routers, found.Routers...)
 	}
-	next.Former = next.Former[:min(len(next.Former), maxFormer)]
+	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxFormer)]
 	cfg.Nodes, cfg.Families = []instance.Node{next}, families
 	return cfg, routers, nil
 }
@@ -74,32 +78,32 @@ func OnHost(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 const maxFormer = 8
 
 // preference returns where the node was so far in the IP family of an index.
-func preference(cfg instance.Config, node instance.Node, family int) nodes.Preference {
-	p := nodes.Preference{Former: node.Former}
+func preference(cfg instance.Config, node instance.Node, family int) nodes.AddrPreference {
+	p := nodes.AddrPreference{PreviousAddrs: node.PreviousAddrs}
 	for _, a := range node.Addrs {
 		if a.Is6() == cfg.Families[family].IPv6 {
-			p.Addr, p.Chosen = a, slices.Contains(node.Chosen, a)
+			p.Addr, p.Pinned = a, slices.Contains(node.ExplicitAddrs, a)
 		}
 	}
-	if family < len(node.Links) {
-		p.Link = node.Links[family]
+	if family < len(node.Interfaces) {
+		p.Interface = node.Interfaces[family]
 	}
-	for _, r := range cfg.LoadBalancer {
-		p.Served = append(p.Served, r.First)
+	for _, r := range cfg.LoadBalancerRanges {
+		p.LoadBalancerAddrs = append(p.LoadBalancerAddrs, r.First)
 	}
 	return p
 }
 
-// ErrMoved means that the machine has another address, so its node has to start again. Pods continue to run.
-var ErrMoved = errors.New("this machine has another address")
+// ErrAddressChanged means that the machine has another address, so its node has to start again. Pods continue to run.
+var ErrAddressChanged = errors.New("this machine has another address")
 
 // moveTimeout is how long an address may be gone, for example that of a lost wireless link, before another address of
 // the machine replaces it.
 const moveTimeout = 10 * time.Second
 
-// Follow watches the machine's addresses until ctx ends, and tells the board while the node has none. If the node has
-// to take another address, for example from DHCP, it returns ErrMoved.
-func Follow(ctx context.Context, cfg instance.Config, board *status.Board, log *slog.Logger) error {
+// WatchAddresses watches the machine's addresses until ctx ends, and tells the board while the node has none. If the
+// node has to take another address, for example from DHCP, it returns ErrAddressChanged.
+func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Board, log *slog.Logger) error {
 	changed, failed := wake.New(), make(chan error, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -118,32 +122,33 @@ func Follow(ctx context.Context, cfg instance.Config, board *status.Board, log *
 		case <-changed:
 		case <-later.C:
 		}
-		now, _, err := OnHost(cfg)
-		if err == nil && slices.Equal(now.Nodes[0].Addrs, own.Addrs) && slices.Equal(now.Nodes[0].Links, own.Links) {
+		now, _, err := ConfigureHostNode(cfg)
+		if err == nil && slices.Equal(now.Nodes[0].Addrs, own.Addrs) && slices.Equal(now.Nodes[0].Interfaces,
+			own.Interfaces) {
 			gone = time.Time{}
-			board.Observe("machine")
+			board.SetFindings("machine")
 			continue
 		}
 		if err == nil {
-			err = fmt.Errorf("%w: %v instead of %v", ErrMoved, now.Nodes[0].Addrs, own.Addrs)
+			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, now.Nodes[0].Addrs, own.Addrs)
 		}
 		if gone.IsZero() {
 			log.Warn("this machine has lost its address", "address", own.Addrs, "error", err)
 			gone = time.Now()
 			later.Reset(moveTimeout)
-		} else if errors.Is(err, ErrMoved) && time.Since(gone) >= moveTimeout {
+		} else if errors.Is(err, ErrAddressChanged) && time.Since(gone) >= moveTimeout {
 			return err
 		}
-		board.Observe("machine", status.Finding{Part: "network", Broken: true,
+		board.SetFindings("machine", status.Observation{Part: "network", Broken: true,
 			Text: fmt.Sprintf("the node waits for its address %v: %v", own.Addrs, err)})
 	}
 }
 
-// Neighbours finds the other machines on the network that has these addresses of this machine. It calls taken with the
-// addresses of the others.
-func Neighbours(own []netip.Addr, taken func(map[netip.Addr]string), log *slog.Logger) *neighbours.Neighbours {
-	return neighbours.New(neighbours.Config{Taken: taken, Log: log,
-		Ask: func(ctx context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
+// NewNeighbors finds the other machines on the network that has these addresses of this machine. It calls taken with
+// the addresses of the others.
+func NewNeighbors(own []netip.Addr, taken func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
+	return neighbours.New(neighbours.Config{OnChange: taken, Log: log,
+		Probe: func(ctx context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 			return owners(ctx, own, addrs)
 		}})
 }
@@ -165,7 +170,7 @@ func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.M
 		if err != nil {
 			return nil, err
 		}
-		owners, err := lan.Owners(ctx, link, family)
+		owners, err := lan.ProbeOwners(ctx, link, family)
 		if err != nil {
 			return nil, err
 		}
@@ -178,9 +183,11 @@ func owners(ctx context.Context, mine, addrs []netip.Addr) (map[netip.Addr]lan.M
 // when a Service is about to get it.
 const maxProbed = 1024
 
-// Probe reports which addresses of --lb-range belong to other machines, so that no Service gets them. It fails if all
-// do.
-func Probe(ctx context.Context, n *neighbours.Neighbours, ranges []model.AddrRange, p *progress.Progress) error {
+// ProbeAddressConflicts reports which addresses of --lb-range belong to other machines, so that no Service gets them.
+// It fails if all do.
+func ProbeAddressConflicts(
+	ctx context.Context, n *neighbours.Prober, ranges []model.AddrRange, p *progress.Reporter,
+) error {
 	var addrs []netip.Addr
 	for _, r := range ranges {
 		for a := r.First; r.Contains(a) && len(addrs) <= maxProbed; a = a.Next() {
@@ -190,13 +197,13 @@ func Probe(ctx context.Context, n *neighbours.Neighbours, ranges []model.AddrRan
 	if len(addrs) == 0 || len(addrs) > maxProbed {
 		return nil
 	}
-	taken, err := n.Look(ctx, addrs)
+	taken, err := n.Probe(ctx, addrs)
 	if err != nil {
 		return fmt.Errorf("probe the addresses of --lb-range: %w", err)
 	}
-	owners := n.Taken()
+	owners := n.AddrsInUse()
 	for _, a := range taken {
-		p.Say("  %s belongs to %s; no Service gets it", a, owners[a])
+		p.Printf("  %s belongs to %s; no Service gets it", a, owners[a])
 	}
 	if len(taken) == len(addrs) {
 		return errors.New(

@@ -29,8 +29,9 @@ func TestProbeReportsAddressesOfOtherMachinesAndFailsIfNoneIsFree(t *testing.T) 
 			if err != nil {
 				t.Fatal(err)
 			}
-			others := neighbours.New(neighbours.Config{Log: slog.New(slog.DiscardHandler), Taken: func(map[netip.Addr]string) {},
-				Ask: func(_ context.Context, asked []netip.Addr) (map[netip.Addr]lan.MAC, error) {
+			others := neighbours.New(neighbours.Config{Log: slog.New(slog.DiscardHandler),
+				OnChange: func(map[netip.Addr]string) {},
+				Probe: func(_ context.Context, asked []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 					owners := map[netip.Addr]lan.MAC{}
 					for _, a := range asked {
 						if a == router {
@@ -40,7 +41,7 @@ func TestProbeReportsAddressesOfOtherMachinesAndFailsIfNoneIsFree(t *testing.T) 
 					return owners, nil
 				}})
 			var out strings.Builder
-			err = Probe(t.Context(), others, []model.AddrRange{r}, progress.To(&out))
+			err = ProbeAddressConflicts(t.Context(), others, []model.AddrRange{r}, progress.New(&out))
 			if tt.fails == "" && err != nil || tt.fails != "" && (err == nil || !strings.Contains(err.Error(), tt.fails)) {
 				t.Errorf("got %v, want %q", err, tt.fails)
 			}

@@ -28,7 +28,7 @@ func BypassProxy(cfg instance.Config) error {
 	for i, f := range cfg.Families {
 		own = append(own, f.PodCIDR.String(), f.ServiceCIDR.String())
 		nodes := f.NodeCIDR.String()
-		if cfg.Host { // the rest of the network is not the cluster's
+		if cfg.HostIsNode { // the rest of the network is not the cluster's
 			nodes = cfg.Nodes[0].Addrs[i].String()
 		}
 		if !slices.Contains(inherited, nodes) {

@@ -13,12 +13,12 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// Await calls configure until the machine has the network of an existing instance, or ctx ends. Meanwhile it holds the
-// instance's lock, so that `minato down` ends the wait, and answers all commands with the reason.
-func Await(ctx context.Context, inst instance.Instance, uid int, out io.Writer,
+// AwaitNetwork calls configure until the machine has the network of an existing instance, or ctx ends. Meanwhile it
+// holds the instance's lock, so that `minato down` ends the wait, and answers all commands with the reason.
+func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.Writer,
 	configure func() (instance.Config, error)) (instance.Config, error) {
 	cfg, reason := configure()
-	if _, exists, _ := inst.Load(); !exists || !errors.Is(reason, nodes.ErrNoNetwork) {
+	if _, exists, _ := inst.LoadConfig(); !exists || !errors.Is(reason, nodes.ErrNoNetwork) {
 		return cfg, reason
 	}
 	if err := inst.MakeDirs(); err != nil {

@@ -43,16 +43,16 @@ func (s *Server) inspect(_ context.Context, what string, v url.Values, w io.Writ
 		return fmt.Errorf("read the parameters: %w", err)
 	}
 	if what == report.InspectListens {
-		yes, err := p.Node.Netns().Listens(f.Addr, uint8(f.Protocol))
+		yes, err := p.Node.Netns().IsListening(f.Addr, uint8(f.Protocol))
 		return errors.Join(err, out.Encode(yes))
 	}
-	held, err := p.Node.Held(f, client)
+	held, err := p.Node.ReadFrontend(f, client)
 	return errors.Join(err, out.Encode(held))
 }
 
 // parameters reads a frontend, and a client if there is one.
 func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error) {
-	f.Service = explain.ObjectName(v.Get("service"))
+	f.Service = explain.ParseObjectName(v.Get("service"))
 	if v.Get("scope") == model.Inside.String() {
 		f.Scope = model.Inside
 	} else {
@@ -101,7 +101,7 @@ func (p *Process) connections(port string) (all []report.Connection, err error) 
 	if p.Node == nil {
 		return nil, errNotServing
 	}
-	err = p.Node.Netns().Connections(uint16(number), func(local uint16, remote netip.Addr) {
+	err = p.Node.Netns().ForEachConnection(uint16(number), func(local uint16, remote netip.Addr) {
 		all = append(all, report.Connection{LocalPort: local, Remote: remote})
 	})
 	return all, err

@@ -19,25 +19,25 @@ import (
 // machine reads the settings of the node's kernel on which Services depend.
 func (p *Process) machine() (m report.Machine, err error) {
 	m.Proxy = *p.Proxy
-	if m.KubeProxy, err = kubeproxy.Leftovers(p.Node.Netns()); err != nil {
+	if m.KubeProxyRules, err = kubeproxy.FindLeftovers(p.Node.Netns()); err != nil {
 		return m, fmt.Errorf("look for rules of kube-proxy: %w", err)
 	}
-	if m.ClosedChains, err = firewall.Closed(p.Node.Netns()); err != nil {
+	if m.ClosedChains, err = firewall.ListBlockingChains(p.Node.Netns()); err != nil {
 		return m, fmt.Errorf("look for firewalls: %w", err)
 	}
-	for _, a := range p.Node.Announced() {
-		if link := strictSideLink(a.Addr); link != "" && !slices.Contains(m.StrictLinks, link) {
-			m.StrictLinks = append(m.StrictLinks, link)
+	for _, a := range p.Node.AnnouncedAddrs() {
+		if link := strictSideLink(a.Addr); link != "" && !slices.Contains(m.StrictRPFilterInterfaces, link) {
+			m.StrictRPFilterInterfaces = append(m.StrictRPFilterInterfaces, link)
 		}
 	}
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		if value, ok := sysctl(name); ok && value == 0 && self.Addr(i == 1).IsValid() {
-			m.NotForwarded = append(m.NotForwarded, name)
+			m.DisabledForwardingSysctls = append(m.DisabledForwardingSysctls, name)
 		}
 	}
-	m.Tracked, _ = sysctl("net.netfilter.nf_conntrack_count")
-	m.MaxTracked, _ = sysctl("net.netfilter.nf_conntrack_max")
+	m.ConntrackCount, _ = sysctl("net.netfilter.nf_conntrack_count")
+	m.ConntrackMax, _ = sysctl("net.netfilter.nf_conntrack_max")
 	return m, nil
 }
 

@@ -30,20 +30,21 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	r, s, g := p.report(), p.Node.Snapshot(), gauges(out)
-	g.health(r, p.Class)
+	g.health(r, p.IngressClass)
 	g.dns(s)
-	if p.Front != (model.ServiceName{}) && s.Complete {
+	if p.ProxyService != (model.ServiceName{}) && s.Complete {
 		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
-			serving(s.Service(p.Front), model.TCP), "class", p.Class)
+			serving(s.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
 	}
 	g.addresses(r)
-	if r.Leader && (r.Does(report.Controller) || r.Does(report.Proxy) || r.Does(report.LoadBalancer)) {
+	if r.Leader && (r.Serves(report.ComponentController) || r.Serves(report.ComponentProxy) ||
+		r.Serves(report.ComponentLoadBalancer)) {
 		g.agents(s)
 	}
-	if r.Leader && r.Does(report.Ingress) {
+	if r.Leader && r.Serves(report.ComponentIngress) {
 		g.certificates(s)
 	}
-	if m.metalLB && r.Does(report.LoadBalancer) {
+	if m.metalLB && r.Serves(report.ComponentLoadBalancer) {
 		g.metalLB(r, s)
 	}
 }
@@ -75,12 +76,12 @@ func (g gauges) health(r report.Pod, class string) {
 	for part := range faults {
 		g.set("minato_fault", "1 for each part that `minato status` shows as failing.", 1, "part", part)
 	}
-	for _, job := range r.Jobs {
+	for _, job := range r.EnabledComponents {
 		of := ""
-		if job == report.Ingress {
+		if job == report.ComponentIngress {
 			of = class
 		}
-		if job != report.LoadBalancer || !r.Does(report.Controller) { // the controller announces nothing
+		if job != report.ComponentLoadBalancer || !r.Serves(report.ComponentController) { // the controller announces nothing
 			g.set("minato_serving", "1 if the process is ready for a job.", number(!faults[notReady]),
 				"component", job, "class", of)
 		}
@@ -96,7 +97,7 @@ func (g gauges) health(r report.Pod, class string) {
 // dns counts the servers of the cluster's DNS, whichever program they run. RKE2 has another name for their Service.
 func (g gauges) dns(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
-	for other := range s.ServicesIn(model.DNSService.Namespace) {
+	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
 		if svc == nil && slices.ContainsFunc(other.Frontends, func(f model.Frontend) bool { return f.Addr.Port() == 53 }) {
 			svc = other
 		}
@@ -136,7 +137,7 @@ func (g gauges) agents(s *model.Snapshot) {
 
 func (g gauges) addresses(r report.Pod) {
 	for _, a := range r.Addresses {
-		if a.Stranded() {
+		if a.IsCertainlyUnannounced() {
 			g.set("minato_address_unannounced", "1 for each load balancer address that no node can announce.", 1,
 				"address", a.Address.String(), "services", strings.Join(a.Services, ","))
 		}
@@ -162,7 +163,7 @@ func (g gauges) certificates(s *model.Snapshot) {
 		}
 	}
 	add(object{kind: "default"}, s.DefaultCertificate)
-	for _, c := range s.Controllers {
+	for _, c := range s.TakenOverConfigs {
 		add(object{kind: "default"}, c.DefaultCertificate)
 	}
 	for i := range s.Ingresses() {
@@ -174,7 +175,7 @@ func (g gauges) certificates(s *model.Snapshot) {
 	}
 	for gateway := range s.GatewayAPI.Gateways.Values() {
 		listeners := slices.Clone(gateway.Listeners)
-		for _, set := range gateway.Sets {
+		for _, set := range gateway.ListenerSets {
 			listeners = append(listeners, set.Listeners...)
 		}
 		for _, l := range listeners {

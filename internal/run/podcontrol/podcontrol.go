@@ -27,20 +27,20 @@ import (
 
 // Process is what the answers are made of. Any field may be left out, but Board and Leading are needed with Node.
 type Process struct {
-	Jobs     []string
-	Class    string            // of the Ingresses that it serves
-	Front    model.ServiceName // in front of Ingress pods
-	Standby  bool              // see report.Pod
-	Ready    func() error      // says what the process has not read yet
-	Refusals *kube.Refusals
+	Components   []string
+	IngressClass string            // of the Ingresses that it serves
+	ProxyService model.ServiceName // in front of Ingress pods
+	Standby      bool              // see report.Pod
+	CheckReady   func() error      // says what the process has not read yet
+	APIDenials   *kube.APIErrors
 
-	Node       *node.Node // nil while the process does not serve
-	Board      *status.Board
-	Leading    *atomic.Bool
-	Controlled bool                 // see report.Pod
-	Proxy      *model.ProxySettings // nil without this job
-	// Heartbeats reports whether an agent sends heartbeats now.
-	Heartbeats func() bool
+	Node           *node.Node // nil while the process does not serve
+	Board          *status.Board
+	IsLeader       *atomic.Bool
+	UsesController bool                     // see report.Pod
+	Proxy          *model.KubeProxySettings // nil without this job
+	// SendsHeartbeats reports whether an agent sends heartbeats now.
+	SendsHeartbeats func() bool
 }
 
 // Server is the control socket of a pod. It outlives the runs of an agent, so that it can tell why the agent does not
@@ -55,7 +55,7 @@ func Start(log *slog.Logger) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
 	s := &Server{Stop: func() { cancel(); serving.Wait() }}
-	s.Set(Process{})
+	s.SetProcess(Process{})
 	serving.Go(func() {
 		b := controlsocket.Backend{Status: s.status, Show: s.show, Diff: s.diff, Flows: s.flows, Inspect: s.inspect}
 		for first := true; ; first = false {
@@ -70,8 +70,8 @@ func Start(log *slog.Logger) *Server {
 	return s
 }
 
-// Set replaces what the answers are made of.
-func (s *Server) Set(p Process) { s.process.Store(&p) }
+// SetProcess replaces what the answers are made of.
+func (s *Server) SetProcess(p Process) { s.process.Store(&p) }
 
 var errNotServing = errors.New("the agent does not serve its node now; `minato status` says why")
 
@@ -80,7 +80,7 @@ func (s *Server) proxy() (*Process, error) {
 	switch p := s.process.Load(); {
 	case p.Node == nil:
 		return nil, errNotServing
-	case !slices.Contains(p.Jobs, report.Proxy):
+	case !slices.Contains(p.Components, report.ComponentProxy):
 		return nil, errors.New("the pod runs without the component proxy")
 	default:
 		return p, nil
@@ -96,7 +96,7 @@ func (s *Server) show(_ context.Context, view string, q controlsocket.Query, w i
 	if p.Node == nil {
 		return errNotServing
 	}
-	return p.Node.Print(w, view, q)
+	return p.Node.WriteView(w, view, q)
 }
 
 // diff writes a list of sentences.
@@ -118,7 +118,7 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err != nil {
 		return err
 	}
-	only, err := show.Requested(p.Node.Snapshot(), q)
+	only, err := show.ResolveService(p.Node.Snapshot(), q)
 	if err != nil {
 		return err
 	}
@@ -127,11 +127,16 @@ func (s *Server) flows(ctx context.Context, q controlsocket.Query, w io.Writer) 
 			return err
 		}
 	}
-	err = printer.Print(ctx, w, printer.Config{Nodes: []printer.Node{p.Node}, Source: p.Node.Snapshot, Only: only,
-		Output: controlsocket.JSON, Watch: q.Watch})
+	err = printer.Print(ctx, w, printer.Config{
+		Nodes:         []printer.Node{p.Node},
+		Snapshot:      p.Node.Snapshot,
+		ServiceFilter: only,
+		Output:        controlsocket.OutputJSON,
+		Watch:         q.Watch,
+	})
 	if err != nil || q.Watch {
 		return err
 	}
 	return json.NewEncoder(w).Encode(
-		flows.Flow{Event: report.EventEnd, Reason: printer.None(p.Node.Snapshot().Service(only))})
+		flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(p.Node.Snapshot().Service(only))})
 }

@@ -23,12 +23,12 @@ func TestRejectedCredentialsAreAFaultOfAPodThatStaysReady(t *testing.T) {
 		"contexts: [{name: a, context: {cluster: a}}]\ncurrent-context: a", api.URL), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var servers kube.Servers
-	client, err := servers.Client(kubeconfig)
+	var servers kube.APIServers
+	client, err := servers.NewClient(kubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := Process{Refusals: &servers.Refusals}
+	p := Process{APIDenials: &servers.Errors}
 	for _, step := range []struct {
 		status           int64
 		faults, warnings int

@@ -15,16 +15,16 @@ import (
 // sandbox keeps the last version of its pod, because its containers may outlive the object.
 type sandbox struct {
 	model.Sandbox
-	pod *kube.Labelled // nil while it is unknown
+	pod *kube.PolicySubject // nil while it is unknown
 }
 
 // members knows who has each address.
 type members struct {
-	pods, namespaces *kube.Tracker[kube.Labelled] // nil without policies
+	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil without policies
 
 	dns     []netip.Addr
 	proxies map[netip.Addr]string // with the names of their nodes
-	proxy   []netpol.StandIn      // as last given out
+	proxy   []netpol.VirtualPod   // as last given out
 
 	byID   map[string]*sandbox
 	byPod  map[model.ObjectName][]*sandbox
@@ -36,18 +36,18 @@ func newMembers(nodes []kernel.Node) *members {
 	m := &members{byID: map[string]*sandbox{}, byPod: map[model.ObjectName][]*sandbox{},
 		byAddr: map[netip.Addr]*sandbox{}, stale: map[netip.Addr]bool{}, proxies: map[netip.Addr]string{}}
 	for _, f := range nodes[0].Families {
-		m.dns = append(m.dns, f.DNS)
+		m.dns = append(m.dns, f.ClusterDNS)
 	}
 	for _, n := range nodes {
 		for _, f := range n.Families {
-			m.proxies[netpol.ProxyAddr(f.Pods)] = n.Name
+			m.proxies[netpol.ProxySourceAddr(f.PodCIDR)] = n.Name
 		}
 	}
 	return m
 }
 
 // follow sets the trackers. The first changes of new ones have all objects.
-func (m *members) follow(pods, namespaces *kube.Tracker[kube.Labelled]) {
+func (m *members) follow(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
 	m.pods, m.namespaces, m.proxy = pods, namespaces, nil
 }
 
@@ -82,13 +82,13 @@ func (m *members) detach(id string) {
 func (m *members) knows(id string) bool { return m.byID[id].pod != nil }
 
 // changes returns the members that have changed since the last call. Without trackers, it returns only deletions.
-func (m *members) changes(proxy []netpol.StandIn) map[netip.Addr]*policy.Member {
+func (m *members) changes(proxy []netpol.VirtualPod) map[netip.Addr]*policy.Member {
 	all := map[netip.Addr]*policy.Member{}
 	if m.pods != nil {
-		for name := range m.pods.Changes() {
+		for name := range m.pods.TakeChanges() {
 			m.touch(m.byPod[name])
 		}
-		namespaces := m.namespaces.Changes()
+		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
 			for name, sandboxes := range m.byPod {
 				if namespaces[model.ObjectName{Name: name.Namespace}] != nil {
@@ -130,7 +130,7 @@ func (m *members) member(s *sandbox) *policy.Member {
 		return nil
 	}
 	return &policy.Member{Name: s.Pod.String(),
-		Pod: netpol.PodIn(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports)}
+		Pod: netpol.NewPod(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports)}
 }
 
 func (m *members) labelsOf(namespace string) map[string]string {
@@ -141,14 +141,14 @@ func (m *members) labelsOf(namespace string) map[string]string {
 }
 
 func (m *members) addStandIns(all map[netip.Addr]*policy.Member) {
-	pod := func(s netpol.StandIn) *netpol.Pod { return s.Pod(m.labelsOf(s.Namespace)) }
+	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.labelsOf(s.Namespace)) }
 	for _, a := range m.dns {
-		all[a] = &policy.Member{Name: "DNS", Pod: pod(netpol.DNSPod()), StandIn: true}
+		all[a] = &policy.Member{Name: "DNS", Pod: pod(netpol.DNSPod()), IsPlaceholder: true}
 	}
 	for a, node := range m.proxies {
-		all[a] = &policy.Member{Name: "proxy of " + node, Pod: pod(m.proxy[0]), StandIn: true}
+		all[a] = &policy.Member{Name: "proxy of " + node, Pod: pod(m.proxy[0]), IsPlaceholder: true}
 		for _, s := range m.proxy[1:] {
-			all[a].Also = append(all[a].Also, pod(s))
+			all[a].OtherPods = append(all[a].OtherPods, pod(s))
 		}
 	}
 }

@@ -30,8 +30,8 @@ type Config struct {
 	statuswriter.API
 	Mode  netpol.Mode
 	Nodes []kernel.Node
-	// LastWrite returns the version of the last write to a resource of the API.
-	LastWrite func(group, resource string) uint64
+	// LastWriteVersion returns the version of the last write to a resource of the API.
+	LastWriteVersion func(group, resource string) uint64
 	// Sandboxes are those of an earlier process.
 	Sandboxes []model.Sandbox
 }
@@ -50,7 +50,7 @@ type Enforcer struct {
 
 	mu        sync.Mutex
 	known     map[model.ObjectName]*model.NetworkPolicy // as they are written
-	entrances netpol.Entrances
+	entrances netpol.ProxyListeners
 	pending   map[model.ObjectName]*model.NetworkPolicy // changes that the Applier has not got yet
 	members   *members
 	unwatch   context.CancelFunc // of pods and namespaces; nil while they are not watched
@@ -136,10 +136,10 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		e.failure = err
 		e.applied.Notify()
 	}()
-	if err := e.policies.Await(ctx, e.cfg.LastWrite); err != nil {
+	if err := e.policies.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
-	changed := e.policies.Changes()
+	changed := e.policies.TakeChanges()
 	if e.cfg.Mode == netpol.Off {
 		return e.Update(policy.Changes{})
 	}
@@ -161,7 +161,7 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		e.members.follow(nil, nil)
 	}
 	c := policy.Changes{Policies: e.pending,
-		Members: e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().Controllers))}
+		Members: e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs))}
 	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
 	return e.Update(c)
 }
@@ -169,7 +169,7 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 // expand gives the pending policies their rules for the proxy. If its addresses have changed, the policies with such
 // rules are pending too.
 func (e *Enforcer) expand() {
-	now := netpol.NewEntrances(netpol.ProxyOf(e.cfg.Source.Current()), e.members.labelsOf)
+	now := netpol.NewProxyListeners(netpol.ProxyPodsWithListeners(e.cfg.Source.Current()), e.members.labelsOf)
 	if !reflect.DeepEqual(now, e.entrances) {
 		for name, p := range e.known {
 			if !reflect.DeepEqual(now.Expand(*p), e.entrances.Expand(*p)) {
@@ -195,13 +195,13 @@ func (e *Enforcer) awaitMembers(ctx context.Context) error {
 		e.unwatch = stop
 		e.members.follow(pods, namespaces)
 	}
-	if err := e.members.pods.Await(ctx, e.cfg.LastWrite); err != nil {
+	if err := e.members.pods.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
-	if err := e.members.namespaces.Await(ctx, e.cfg.LastWrite); err != nil {
+	if err := e.members.namespaces.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
-	for !e.cfg.Source.Current().IngressesKnown { // only at the start; the classes decide what the proxy stands for
+	for !e.cfg.Source.Current().IngressesSynced { // only at the start; the classes decide what the proxy stands for
 		if err := wake.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for the classes of Ingresses: %w", err)
 		}
@@ -237,11 +237,11 @@ func (e *Enforcer) tend(ctx context.Context) {
 			return
 		case <-e.applied:
 		case <-due:
-			due, err = nil, e.Tend()
+			due, err = nil, e.Reconcile()
 			e.changed.Notify() // to try again, and to see new classes of Ingresses
 		}
 		began := time.Now()
-		if failure := e.EndForbidden(); err == nil {
+		if failure := e.ResetDeniedConnections(); err == nil {
 			err = failure
 		}
 		if quiet := r.report(ctx, err); !quiet && due == nil {

@@ -20,9 +20,9 @@ import (
 const part = "network policies"
 
 // Engine returns what explain needs to know.
-func (e *Enforcer) Engine() *netpol.Engine {
-	engine := &netpol.Engine{Mode: e.cfg.Mode, Proxy: netpol.ProxyOf(e.cfg.Source.Current())}
-	for name := range e.Closed() {
+func (e *Enforcer) Engine() *netpol.EngineState {
+	engine := &netpol.EngineState{Mode: e.cfg.Mode, Proxy: netpol.ProxyPodsWithListeners(e.cfg.Source.Current())}
+	for name := range e.QuarantinedPolicies() {
 		engine.Closed = append(engine.Closed, name.String())
 	}
 	slices.Sort(engine.Closed)
@@ -60,11 +60,11 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 	if ctx.Err() != nil {
 		return true
 	}
-	var found []status.Finding
+	var found []status.Observation
 	if err == nil {
 		r.logged = ""
 	} else {
-		found = append(found, status.Finding{Part: part, Broken: true, Text: "cannot apply the changes: " + err.Error() +
+		found = append(found, status.Observation{Part: part, Broken: true, Text: "cannot apply the changes: " + err.Error() +
 			"; to do without NetworkPolicies, run `minato up --replace --network-policy off`"})
 		if r.logged != err.Error() {
 			r.logged = err.Error()
@@ -72,18 +72,18 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 		}
 	}
 	if text := r.Warning(); text != "" {
-		found = append(found, status.Finding{Part: part, Text: text})
+		found = append(found, status.Observation{Part: part, Text: text})
 	}
-	r.cfg.Board.Observe(part, append(found, r.closed()...)...)
+	r.cfg.Board.SetFindings(part, append(found, r.closed()...)...)
 	r.reported.Notify()
 	return err == nil && r.policies.Len() == 0
 }
 
 // closed records the Events of the policies that grant nothing.
-func (r *reporter) closed() (found []status.Finding) {
-	problems := events.ByObject{}
+func (r *reporter) closed() (found []status.Observation) {
+	problems := events.ProblemsByObject{}
 	var texts []string
-	for name, reason := range r.Closed() {
+	for name, reason := range r.QuarantinedPolicies() {
 		if p := r.policies.Get(name); p != nil {
 			text := "isolates its pods, but grants nothing, because " + reason + "; make it smaller"
 			problems.Add(model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy", Name: name, UID: p.UID},
@@ -93,15 +93,15 @@ func (r *reporter) closed() (found []status.Finding) {
 	}
 	r.events.Replace(part, 0, problems)
 	slices.Sort(texts)
-	for _, text := range plural.Few(texts, 3) {
-		found = append(found, status.Finding{Part: part, Text: text})
+	for _, text := range plural.Truncate(texts, 3) {
+		found = append(found, status.Observation{Part: part, Text: text})
 	}
 	return found
 }
 
 // announce keeps the annotation of the DNS Service up to date, until ctx ends. A webhook may delay that write.
 func (e *Enforcer) announce(ctx context.Context) {
-	var announced *netpol.Engine
+	var announced *netpol.EngineState
 	var at *model.Service // it changes if the Service is made anew
 	for again := (<-chan time.Time)(nil); ; {
 		select {
@@ -110,7 +110,7 @@ func (e *Enforcer) announce(ctx context.Context) {
 		case <-e.reported:
 		case <-again:
 		}
-		var engine *netpol.Engine
+		var engine *netpol.EngineState
 		if e.policies.Len() > 0 {
 			engine = e.Engine()
 		}
@@ -118,7 +118,7 @@ func (e *Enforcer) announce(ctx context.Context) {
 		if at != nil && reflect.DeepEqual(engine, announced) && (now == at || engine == nil) {
 			continue
 		}
-		if now != nil && e.cfg.AnnounceEngine(ctx, engine) == nil {
+		if now != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
 			announced, at = engine, now
 		} else {
 			again = time.After(5 * time.Second)
@@ -135,7 +135,7 @@ func (e *Enforcer) Collector(node string) prometheus.Collector {
 		"First packets of connections that NetworkPolicies have denied. In the mode audit, they have passed.",
 		[]string{"direction"}, nil)
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
-		closed := len(e.Closed())
+		closed := len(e.QuarantinedPolicies())
 		for state, n := range map[string]int{string(e.cfg.Mode): max(e.policies.Len()-closed, 0), "closed": closed} {
 			out <- prometheus.MustNewConstMetric(policies, prometheus.GaugeValue, float64(n), state)
 		}

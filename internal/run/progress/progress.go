@@ -18,24 +18,24 @@ const patience = time.Second
 // stepLimit ends a step that hangs. Waits that know their cause have shorter limits of their own.
 const stepLimit = 15 * time.Minute
 
-// Progress writes lines of text. Its methods are safe for concurrent use.
-type Progress struct {
+// Reporter writes lines of text. Its methods are safe for concurrent use.
+type Reporter struct {
 	mu    sync.Mutex
 	w     io.Writer
 	start time.Time
 	limit time.Duration // of a step
 }
 
-// To makes a Progress that writes to w; nil: it writes nothing.
-func To(w io.Writer) *Progress {
+// New makes a Progress that writes to w; nil: it writes nothing.
+func New(w io.Writer) *Reporter {
 	if w == nil {
 		w = io.Discard
 	}
-	return &Progress{w: w, start: time.Now(), limit: stepLimit}
+	return &Reporter{w: w, start: time.Now(), limit: stepLimit}
 }
 
-// Say writes a line.
-func (p *Progress) Say(format string, a ...any) {
+// Printf writes a line.
+func (p *Reporter) Printf(format string, a ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	fmt.Fprintf(p.w, format+"\n", a...) // the command continues if nobody reads this any more
@@ -43,25 +43,25 @@ func (p *Progress) Say(format string, a ...any) {
 
 // Step runs f, and says how long it took. If f takes long, it says so earlier. If f hangs, Step returns an
 // error and leaves f running, so the caller must end the command.
-func (p *Progress) Step(name string, f func() error) error {
+func (p *Reporter) Step(name string, f func() error) error {
 	start := time.Now()
-	slow := time.AfterFunc(patience, func() { p.Say("  waiting for %s ...", name) })
-	err := Limit(name, p.limit, f)
+	slow := time.AfterFunc(patience, func() { p.Printf("  waiting for %s ...", name) })
+	err := RunWithTimeout(name, p.limit, f)
 	slow.Stop()
 	if err == nil {
-		p.Done(name, start)
+		p.ReportDuration(name, start)
 	}
 	return err
 }
 
-// Done says how long a step has taken.
-func (p *Progress) Done(name string, start time.Time) {
-	p.Say("  %-28s %s", name, time.Since(start).Round(time.Millisecond))
+// ReportDuration says how long a step has taken.
+func (p *Reporter) ReportDuration(name string, start time.Time) {
+	p.Printf("  %-28s %s", name, time.Since(start).Round(time.Millisecond))
 }
 
-// Limit runs f without a word. If f hangs, Limit returns an error and leaves f running, so the caller must end the
-// command. The time in which this process works does not count.
-func Limit(name string, limit time.Duration, f func() error) error {
+// RunWithTimeout runs f without a word. If f hangs, Limit returns an error and leaves f running, so the caller must end
+// the command. The time in which this process works does not count.
+func RunWithTimeout(name string, limit time.Duration, f func() error) error {
 	ctx, cancel := busy.WithTimeout(context.Background(), limit, os.Getpid())
 	defer cancel()
 	done := make(chan error, 1)
@@ -74,5 +74,5 @@ func Limit(name string, limit time.Duration, f func() error) error {
 	}
 }
 
-// Took returns the time since the start.
-func (p *Progress) Took() time.Duration { return time.Since(p.start).Round(10 * time.Millisecond) }
+// Elapsed returns the time since the start.
+func (p *Reporter) Elapsed() time.Duration { return time.Since(p.start).Round(10 * time.Millisecond) }

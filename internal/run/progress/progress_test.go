@@ -7,7 +7,7 @@ import (
 )
 
 func TestStepThatHangsEndsWithItsName(t *testing.T) {
-	p := To(nil)
+	p := New(nil)
 	p.limit = time.Millisecond
 	err := p.Step("volumes", func() error { <-t.Context().Done(); return nil })
 	if err == nil || !strings.Contains(err.Error(), "waiting for volumes") {

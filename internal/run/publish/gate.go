@@ -13,14 +13,14 @@ import (
 // Gate stands between the API and what it offers of the instance, because the API starts first. It holds back
 // connections until the start has finished, so that a replacement of the process delays them and does not refuse them.
 type Gate struct {
-	services tunnel.Services
+	services tunnel.ServiceDialer
 	answers  atomic.Pointer[http.ServeMux]
 	open     chan struct{}
 	ended    <-chan struct{}
 }
 
 // NewGate returns a closed Gate. If it is still closed when ctx ends, it refuses.
-func NewGate(ctx context.Context, services tunnel.Services) *Gate {
+func NewGate(ctx context.Context, services tunnel.ServiceDialer) *Gate {
 	return &Gate{services: services, open: make(chan struct{}), ended: ctx.Done()}
 }
 
@@ -41,7 +41,7 @@ func (g *Gate) await(ctx context.Context) error {
 	}
 }
 
-// Ports implements tunnel.Services.
+// Ports implements tunnel.ServiceDialer.
 func (g *Gate) Ports(t tunnel.Target) ([]tunnel.Port, error) {
 	if err := g.await(context.Background()); err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func (g *Gate) Ports(t tunnel.Target) ([]tunnel.Port, error) {
 	return g.services.Ports(t)
 }
 
-// Dial implements tunnel.Services.
+// Dial implements tunnel.ServiceDialer.
 func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 	if err := g.await(ctx); err != nil {
 		return nil, err
@@ -57,8 +57,8 @@ func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 	return g.services.Dial(ctx, t)
 }
 
-// Answer sets the answers that the API gives in place of the control socket.
-func (g *Gate) Answer(answers *http.ServeMux) { g.answers.Store(answers) }
+// SetHandler sets the answers that the API gives in place of the control socket.
+func (g *Gate) SetHandler(answers *http.ServeMux) { g.answers.Store(answers) }
 
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if answers := g.answers.Load(); answers != nil {

@@ -29,8 +29,8 @@ type Ports struct {
 	Board   *status.Board
 	Log     *slog.Logger
 
-	API     []net.Listener // set by Open
-	ingress []net.Listener
+	APIListeners []net.Listener // set by Open
+	ingress      []net.Listener
 }
 
 // Open opens the sockets. It comes before the network, so that a taken port changes nothing.
@@ -39,7 +39,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 	if !cfg.Publish {
 		return nil
 	}
-	addrs, err := netns.OwnAddrs()
+	addrs, err := netns.HostAddrs()
 	if err != nil {
 		return fmt.Errorf("find this machine's addresses for --publish: %w", err)
 	}
@@ -52,7 +52,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 		})
 	}
 	for _, a := range slices.Compact(addrs) {
-		if !a.Is4() || model.Within(cluster, a) {
+		if !a.Is4() || model.PrefixesContain(cluster, a) {
 			continue
 		}
 		if !a.IsLoopback() { // the API is there in any case
@@ -61,9 +61,9 @@ func (p *Ports) Open(cfg instance.Config) error {
 				return fmt.Errorf("publish the API: %w; choose a free --api-port", err)
 			}
 			p.Process.OnClose(func() { l.Close() })
-			p.API = append(p.API, l)
+			p.APIListeners = append(p.APIListeners, l)
 		}
-		for _, port := range []uint16{route.UsualPorts.HTTP, route.UsualPorts.HTTPS} {
+		for _, port := range []uint16{route.DefaultPorts.HTTP, route.DefaultPorts.HTTPS} {
 			l, err := listen("localhost/published/", a, port)
 			if err != nil {
 				return fmt.Errorf("publish port %d: %w; stop the program that has it, or use --publish=false", port, err)
@@ -86,7 +86,7 @@ type forOutside struct {
 func (l forOutside) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
-		if err != nil || !model.Within(l.cluster, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
+		if err != nil || !model.PrefixesContain(l.cluster, c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()) {
 			return c, err
 		}
 		c.Close()
@@ -94,7 +94,7 @@ func (l forOutside) Accept() (net.Conn, error) {
 }
 
 // Forward connects the ports for HTTP and HTTPS to the Ingress front.
-func (p *Ports) Forward(lan tunnel.Services) {
+func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	if len(p.ingress) == 0 {
 		return
 	}
@@ -106,27 +106,30 @@ func (p *Ports) Forward(lan tunnel.Services) {
 	}
 	var failing atomic.Bool
 	report := func(err error) {
-		var found []status.Finding
+		var found []status.Observation
 		if err != nil {
-			found = append(found, status.Finding{Part: "host",
+			found = append(found, status.Observation{Part: "host",
 				Text: "the last connection to a published port reached no Ingress: " + err.Error()})
 		}
 		if failing.Swap(err != nil) != (err != nil) {
-			p.Board.Observe("published ports", found...)
+			p.Board.SetFindings("published ports", found...)
 		}
 	}
 	p.Process.Serve("published ports", func(ctx context.Context) error {
-		if alone := p.Sockets.Alone(); alone != nil { // until then, this process may not know the front
+		if alone := p.Sockets.PredecessorDone(); alone != nil { // until then, this process may not know the front
 			select {
 			case <-alone:
 			case <-ctx.Done():
 			}
 		}
-		forwarder := portforward.New(portforward.Config{Failed: failed, HalfClosed: portforward.UntrustedHalfClosed})
+		forwarder := portforward.New(portforward.Config{
+			OnError:          failed,
+			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
+		})
 		for _, l := range p.ingress {
 			front := tunnel.Target{Namespace: model.IngressService.Namespace, Service: model.IngressService.Name,
 				Port: l.Addr().(*net.TCPAddr).AddrPort().Port(), Protocol: "tcp"}
-			forwarder.TCP(l, func(ctx context.Context) (net.Conn, error) {
+			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
 				c, err := lan.Dial(ctx, front)
 				if errors.Is(err, tunnel.ErrNoService) {
 					failed(l.Addr(), errors.New("the cluster has no Ingress; create one"))
@@ -138,7 +141,7 @@ func (p *Ports) Forward(lan tunnel.Services) {
 			})
 		}
 		<-ctx.Done()
-		forwarder.Finish(p.Sockets.Handed())
+		forwarder.Shutdown(p.Sockets.HasSuccessor())
 		return nil
 	})
 }

@@ -17,8 +17,8 @@ import (
 )
 
 // stopPods stops the containers of all pods at once, with their hooks. It fails only if it cannot begin.
-func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, p *progress.Progress) error {
-	cfg, _, err := inst.Load()
+func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, p *progress.Reporter) error {
+	cfg, _, err := inst.LoadConfig()
 	if err != nil {
 		return err
 	}
@@ -29,39 +29,44 @@ func stopPods(ctx context.Context, inst instance.Instance, limit time.Duration, 
 	defer runtime.Close(ctx)
 	var pods []kubelet.RunningPod
 	for _, n := range cfg.Nodes {
-		node := complete(kubelet.Shutdown{NodeName: n.Name, Address: n.Addrs[0], Runtime: runtime, Limit: limit}, inst, p)
-		if !cfg.Host {
-			node.Netns = netns.At(nodes.NetnsPath(inst.Name, n.Name))
+		node := complete(kubelet.Shutdown{
+			NodeName:       n.Name,
+			Address:        n.Addrs[0],
+			Runtime:        runtime,
+			MaxGracePeriod: limit,
+		}, inst, p)
+		if !cfg.HostIsNode {
+			node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, n.Name))
 		}
-		running, err := node.Pods(ctx)
+		running, err := node.RunningPods(ctx)
 		if err != nil {
 			return err
 		}
 		pods = append(pods, running...)
 	}
 	if len(pods) > 0 {
-		p.Say("  stopping %s, with up to %v of grace (`minato down --grace` shortens it)", plural.Of(len(pods), "pod"),
+		p.Printf("  stopping %s, with up to %v of grace (`minato down --grace` shortens it)", plural.Count(len(pods), "pod"),
 			longestGrace(pods))
 		stopWithProgress(ctx, pods, p)
 	}
 	return nil
 }
 
-// StopPodsOfFormerNode stops the containers that a drain has left. Their HTTP hooks fail, because the node's network
+// StopRemovedNodePods stops the containers that a drain has left. Their HTTP hooks fail, because the node's network
 // namespace is gone.
-func StopPodsOfFormerNode(ctx context.Context, inst instance.Instance, node kubelet.Shutdown,
-	p *progress.Progress) error {
-	node.Netns = netns.At(nodes.NetnsPath(inst.Name, node.NodeName))
-	pods, err := complete(node, inst, p).Pods(ctx)
+func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubelet.Shutdown,
+	p *progress.Reporter) error {
+	node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, node.NodeName))
+	pods, err := complete(node, inst, p).RunningPods(ctx)
 	if len(pods) > 0 {
 		stopWithProgress(ctx, pods, p)
 	}
 	return err
 }
 
-func complete(node kubelet.Shutdown, inst instance.Instance, p *progress.Progress) kubelet.Shutdown {
+func complete(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
 	node.StateDir = inst.NodeDir(node.NodeName)
-	node.Warn = func(pod, message string) { p.Say("  warning: pod %s: %s", pod, message) }
+	node.Warn = func(pod, message string) { p.Printf("  warning: pod %s: %s", pod, message) }
 	return node
 }
 
@@ -71,13 +76,13 @@ const (
 	reportedPods   = 3
 )
 
-func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Progress) {
+func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Reporter) {
 	slices.SortFunc(pods, func(a, b kubelet.RunningPod) int { return strings.Compare(a.Name, b.Name) })
 	start, stopped := time.Now(), make(chan kubelet.RunningPod)
 	for _, pod := range pods {
 		go func() { // the loop below waits for it
 			if err := pod.Stop(ctx); err != nil && ctx.Err() == nil {
-				p.Say("  warning: pod %s: %v", pod.Name, err)
+				p.Printf("  warning: pod %s: %v", pod.Name, err)
 			}
 			stopped <- pod
 		}()
@@ -88,11 +93,11 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 			i := slices.Index(pods, pod)
 			pods = slices.Delete(pods, i, i+1)
 		case <-report:
-			p.Say("  %s ...", describeWait(pods, time.Since(start)))
+			p.Printf("  %s ...", describeWait(pods, time.Since(start)))
 		}
 	}
 	if ctx.Err() == nil {
-		p.Done("pods", start)
+		p.ReportDuration("pods", start)
 	}
 }
 
@@ -101,13 +106,13 @@ func describeWait(pods []kubelet.RunningPod, waited time.Duration) string {
 	for _, pod := range pods[:min(len(pods), reportedPods)] {
 		names = append(names, pod.Name)
 	}
-	return fmt.Sprintf("waiting for %s: %s (%v of grace left)", plural.Of(len(pods), "pod"), strings.Join(names, ", "),
+	return fmt.Sprintf("waiting for %s: %s (%v of grace left)", plural.Count(len(pods), "pod"), strings.Join(names, ", "),
 		max(0, longestGrace(pods)-waited).Round(time.Second))
 }
 
 func longestGrace(pods []kubelet.RunningPod) (longest time.Duration) {
 	for _, pod := range pods {
-		longest = max(longest, pod.Grace)
+		longest = max(longest, pod.GracePeriod)
 	}
 	return longest
 }

@@ -18,14 +18,14 @@ import (
 	"minato/internal/sys/logfile"
 )
 
-// MakeRoom frees disk space until least bytes are available, if no process runs the instance. It removes all
+// FreeDiskSpace frees disk space until least bytes are available, if no process runs the instance. It removes all
 // containers, and then the emptyDir volumes of pods, the largest first. Pods start again with the instance.
-func MakeRoom(ctx context.Context, inst instance.Instance, least uint64, out io.Writer) error {
-	cfg, exists, err := inst.Load()
+func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, out io.Writer) error {
+	cfg, exists, err := inst.LoadConfig()
 	if err != nil || !exists {
 		return err
 	}
-	disk, err := garbage.DiskOf(inst.StateDir)
+	disk, err := garbage.StatDisk(inst.StateDir)
 	if err != nil || disk.Available >= least {
 		return err
 	}
@@ -33,51 +33,52 @@ func MakeRoom(ctx context.Context, inst instance.Instance, least uint64, out io.
 		return fmt.Errorf("make the run folder: %w", err)
 	}
 	unlock, err := inst.Lock()
-	if errors.Is(err, instance.ErrRunning) {
+	if errors.Is(err, instance.ErrAlreadyRunning) {
 		return nil // it evicts pods itself
 	}
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	p := progress.To(out)
-	p.Say("the disk of %s is full (%d MiB free): removing what the pods have written", inst.StateDir, disk.Available>>20)
+	p := progress.New(out)
+	p.Printf("the disk of %s is full (%d MiB free): removing what the pods have written",
+		inst.StateDir, disk.Available>>20)
 	runtimeLog := containerd.Config{Dir: inst.ContainerdDir()}.LogFile()
 	if err := errors.Join(logfile.Trim(inst.LogFile()), logfile.Trim(runtimeLog)); err != nil {
-		p.Say("  shortening the logs failed: %v", err)
+		p.Printf("  shortening the logs failed: %v", err)
 	}
-	if disk, err = garbage.DiskOf(inst.StateDir); err != nil {
+	if disk, err = garbage.StatDisk(inst.StateDir); err != nil {
 		return err
 	} else if disk.Available >= least {
-		p.Say("  shortened the logs of minato and containerd, which was enough")
+		p.Printf("  shortened the logs of minato and containerd, which was enough")
 		return nil
 	}
-	if err := Remove(ctx, inst, p); err != nil {
+	if err := RemoveRuntimeState(ctx, inst, p); err != nil {
 		return err
 	}
 	before := disk.Available
-	if disk, err = garbage.DiskOf(inst.StateDir); err != nil {
+	if disk, err = garbage.StatDisk(inst.StateDir); err != nil {
 		return err
 	}
-	p.Say("  removed all containers: %d MiB", (max(disk.Available, before)-before)>>20)
-	var leftovers []kubelet.Leftover
+	p.Printf("  removed all containers: %d MiB", (max(disk.Available, before)-before)>>20)
+	var leftovers []kubelet.EmptyDirUsage
 	for _, n := range cfg.Nodes {
 		dir := inst.NodeDir(n.Name)
-		of, err := kubelet.Leftovers(dir, filepath.Join(dir, "logs"))
+		of, err := kubelet.ListEmptyDirUsage(dir, filepath.Join(dir, "logs"))
 		if err != nil {
 			return fmt.Errorf("look for volumes of pods: %w", err)
 		}
 		leftovers = append(leftovers, of...)
 	}
-	slices.SortFunc(leftovers, func(a, b kubelet.Leftover) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	slices.SortFunc(leftovers, func(a, b kubelet.EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range leftovers {
-		if disk, err = garbage.DiskOf(inst.StateDir); err != nil || disk.Available >= least {
+		if disk, err = garbage.StatDisk(inst.StateDir); err != nil || disk.Available >= least {
 			return err
 		}
-		if err := l.Remove(); err != nil {
+		if err := l.RemoveVolumes(); err != nil {
 			return fmt.Errorf("remove the volumes of pod %s: %w", l.Pod, err)
 		}
-		p.Say("  removed the emptyDir volumes of pod %s: %d MiB", l.Pod, l.Bytes>>20)
+		p.Printf("  removed the emptyDir volumes of pod %s: %d MiB", l.Pod, l.Bytes>>20)
 	}
 	return nil
 }

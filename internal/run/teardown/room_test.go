@@ -26,13 +26,13 @@ func TestOnAFullDiskTheVolumesOfPodsGoAndNothingElse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if !c.kept {
-				need.Privileges(t) // the network is removed first
+				need.RequirePrivileges(t) // the network is removed first
 			}
 			dir := t.TempDir()
 			inst := instance.Instance{Name: "room", StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run")}
 			cfg, err := instance.Config{}.Complete(2)
 			static := filepath.Join(inst.NodeDir("node1"), "manifests")
-			if err := errors.Join(err, inst.MakeDirs(), inst.Save(cfg), os.MkdirAll(static, 0o700),
+			if err := errors.Join(err, inst.MakeDirs(), inst.SaveConfig(cfg), os.MkdirAll(static, 0o700),
 				os.WriteFile(filepath.Join(static, "web.yaml"), nil, 0o600)); err != nil {
 				t.Fatal(err)
 			}
@@ -54,7 +54,7 @@ func TestOnAFullDiskTheVolumesOfPodsGoAndNothingElse(t *testing.T) {
 				defer unlock()
 			}
 			var out bytes.Buffer
-			if err := MakeRoom(t.Context(), inst, c.least, &out); err != nil {
+			if err := FreeDiskSpace(t.Context(), inst, c.least, &out); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(file); (err == nil) != c.kept {

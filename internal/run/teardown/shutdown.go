@@ -15,9 +15,9 @@ import (
 // cleanupTime is how long a shutdown of the machine waits for Down, in addition to the grace of the pods.
 const cleanupTime = 2 * time.Minute
 
-// AtShutdown makes systemd run `minato down` when the machine shuts down, whether or not this process still runs then.
-// The caller holds the lock.
-func AtShutdown(ctx context.Context, inst instance.Instance, grace time.Duration) error {
+// InstallShutdownUnit makes systemd run `minato down` when the machine shuts down, whether or not this process still
+// runs then. The caller holds the lock.
+func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time.Duration) error {
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
@@ -25,13 +25,13 @@ func AtShutdown(ctx context.Context, inst instance.Instance, grace time.Duration
 	if err := removeShutdownUnit(ctx, inst); err != nil {
 		return err
 	}
-	if err := os.Symlink(program, instance.ProgramLink(inst)); err != nil {
+	if err := os.Symlink(program, instance.BinarySymlink(inst)); err != nil {
 		return err
 	}
 	return systemd.ShutdownUnit{
 		Name: instance.ShutdownUnit(inst), Description: "pods of the minato instance " + inst.Name,
-		Script: shutdownScript(inst, grace), Timeout: grace + cleanupTime, Paths: []string{inst.StateDir, program},
-		Processes: append(containerd.Processes(containerdConfig(inst)), os.Getpid()),
+		Script: shutdownScript(inst, grace), Timeout: grace + cleanupTime, RequiredMounts: []string{inst.StateDir, program},
+		PIDs: append(containerd.PIDs(containerdConfig(inst)), os.Getpid()),
 	}.Start(ctx)
 }
 
@@ -39,12 +39,12 @@ func AtShutdown(ctx context.Context, inst instance.Instance, grace time.Duration
 // it without running its script.
 func shutdownScript(inst instance.Instance, grace time.Duration) string {
 	return fmt.Sprintf("test ! -L %[1]s || exec %[1]s down --name %s --grace %v",
-		instance.ProgramLink(inst), inst.Name, grace)
+		instance.BinarySymlink(inst), inst.Name, grace)
 }
 
-// removeShutdownUnit undoes AtShutdown, and leaves the instance as it is.
+// removeShutdownUnit undoes InstallShutdownUnit, and leaves the instance as it is.
 func removeShutdownUnit(ctx context.Context, inst instance.Instance) error {
-	if err := os.Remove(instance.ProgramLink(inst)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(instance.BinarySymlink(inst)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if !systemd.Available() {

@@ -24,7 +24,7 @@ func TestTheShutdownUnitStopsTheInstanceOnlyWhileTheLinkExists(t *testing.T) {
 	if err := os.WriteFile(program, []byte("#!/bin/sh\necho \"$@\"\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(program, instance.ProgramLink(inst)); err != nil {
+	if err := os.Symlink(program, instance.BinarySymlink(inst)); err != nil {
 		t.Fatal(err)
 	}
 	expect("down --name lab --grace 1m30s\n")

@@ -30,28 +30,28 @@ import (
 // stopPatience is how long a process may take to end after it was asked to.
 const stopPatience = 20 * time.Second
 
-// FullGrace is the limit that leaves every pod its own grace period.
-const FullGrace time.Duration = math.MaxInt64
+// UnlimitedGracePeriod is the limit that leaves every pod its own grace period.
+const UnlimitedGracePeriod time.Duration = math.MaxInt64
 
 // Down stops the instance: its pods, its process if one runs, containerd and network. State and loaded images stay.
 // Pods get their hooks and their grace period, up to grace; with 0, they get a second and no hooks.
 func Down(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer) error {
-	return DownFromInside(ctx, inst, grace, out, func() {})
+	return DownInProcess(ctx, inst, grace, out, func() {})
 }
 
-// DownFromInside is Down for the process that runs the instance. It calls end when the instance has to end and release
+// DownInProcess is Down for the process that runs the instance. It calls end when the instance has to end and release
 // its lock.
-func DownFromInside(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, end func()) error {
-	ctx, p := containerd.Quiet(ctx), progress.To(out)
-	graceful := grace > 0 && len(containerd.Processes(containerdConfig(inst))) > 0
+func DownInProcess(ctx context.Context, inst instance.Instance, grace time.Duration, out io.Writer, end func()) error {
+	ctx, p := containerd.WithoutLogging(ctx), progress.New(out)
+	graceful := grace > 0 && len(containerd.PIDs(containerdConfig(inst))) > 0
 	if graceful {
 		// The process serves DNS and the API while the pods stop. If it cannot hold its kubelets, because it is starting,
 		// hangs or is too old, it has to end first.
-		if release, err := controlsocket.NewClient(inst.ControlSocket()).Hold(ctx, stopPatience); err == nil {
+		if release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopPatience); err == nil {
 			defer release()
 			_ = stopPods(ctx, inst, grace, p) // the second pass reports an error that lasts
 		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
-			p.Say("  warning: minato is too slow or too old to serve while the pods stop, so they stop without DNS and the API")
+			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, so they stop without DNS and the API")
 		}
 	}
 	if err := ctx.Err(); err != nil {
@@ -64,35 +64,35 @@ func DownFromInside(ctx context.Context, inst instance.Instance, grace time.Dura
 	}
 	defer unlock()
 	if graceful { // containers may still run after the first pass, if containerd or the process died during it
-		if err = containerd.Revive(ctx, containerdConfig(inst)); err == nil {
+		if err = containerd.RestartIfCrashed(ctx, containerdConfig(inst)); err == nil {
 			err = stopPods(ctx, inst, grace, p)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		} else if err != nil {
-			p.Say("  warning: the pods cannot be stopped gracefully: %v", err)
+			p.Printf("  warning: the pods cannot be stopped gracefully: %v", err)
 		}
 	}
-	return Remove(ctx, inst, p)
+	return RemoveRuntimeState(ctx, inst, p)
 }
 
 // Delete is Down without grace, and also removes the state, the run folder and the context in the user's kubeconfig.
 // First it says which persistent volumes it removes.
 func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io.Writer) error {
-	p := progress.To(out)
+	p := progress.New(out)
 	if err := announceVolumes(inst, p); err != nil {
 		return err
 	}
-	cfg, _, err := inst.Load()
+	cfg, _, err := inst.LoadConfig()
 	if err != nil {
-		p.Say("continuing without the configuration: %v", err)
+		p.Printf("continuing without the configuration: %v", err)
 	}
 	unlock, err := stopWithoutRestart(ctx, inst, p)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if err := Remove(ctx, inst, p); err != nil {
+	if err := RemoveRuntimeState(ctx, inst, p); err != nil {
 		return err
 	}
 	return p.Step("state", func() error {
@@ -103,24 +103,24 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 		}
 		var keep []string
 		if keepImages {
-			keep = []string{inst.ImagesDir(), containerdConfig(inst).Root()}
+			keep = []string{inst.ImagesDir(), containerdConfig(inst).RootDir()}
 		}
-		return errors.Join(inst.Remove(keep...), os.RemoveAll(inst.RunDir), removeIfEmpty(filepath.Dir(inst.RunDir)),
+		return errors.Join(inst.RemoveStateDir(keep...), os.RemoveAll(inst.RunDir), removeIfEmpty(filepath.Dir(inst.RunDir)),
 			removeIfEmpty(filepath.Dir(inst.StateDir)))
 	})
 }
 
-func announceVolumes(inst instance.Instance, p *progress.Progress) error {
+func announceVolumes(inst instance.Instance, p *progress.Reporter) error {
 	entries, err := os.ReadDir(inst.VolumesDir())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("list the persistent volumes: %w", err)
 	}
 	for _, e := range entries {
-		bytes, _, err := volumes.Usage(filepath.Join(inst.VolumesDir(), e.Name()))
+		bytes, _, err := volumes.DiskUsage(filepath.Join(inst.VolumesDir(), e.Name()))
 		if err != nil {
 			return fmt.Errorf("measure a persistent volume: %w", err)
 		}
-		p.Say("deleting the data of claim %s: %d MiB", folders.Claims([]string{e.Name()})[0], bytes>>20)
+		p.Printf("deleting the data of claim %s: %d MiB", folders.ClaimNames([]string{e.Name()})[0], bytes>>20)
 	}
 	return nil
 }
@@ -140,25 +140,25 @@ const restartWarning = "  warning: systemd may start the cluster again: %v"
 
 // stopWithoutRestart is StopProcess, and also stops a unit that is about to start the instance. Such a unit holds no
 // lock: it has failed and will try again, or it still waits for the network.
-func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Progress) (unlock func(), err error) {
+func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
 	if unlock, err = StopProcess(ctx, inst, p); err == nil && inst.Name == instance.DefaultName && systemd.Available() {
 		if err := systemd.StopServiceWithArgs(ctx, instance.BootUnit, "up"); err != nil {
-			p.Say(restartWarning, err)
+			p.Printf(restartWarning, err)
 		}
 	}
 	return unlock, err
 }
 
 // StopProcess ends the process that runs the instance, if there is one, and takes the instance's lock.
-func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progress) (unlock func(), err error) {
+func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
 	if err := os.MkdirAll(inst.RunDir, 0o755); err != nil {
 		return nil, fmt.Errorf("make the run folder: %w", err)
 	}
 	unlock, err = inst.Lock()
-	if !errors.Is(err, instance.ErrRunning) {
+	if !errors.Is(err, instance.ErrAlreadyRunning) {
 		return unlock, err
 	}
-	pid, pidErr := inst.Holder()
+	pid, pidErr := inst.LockHolder()
 	if pidErr != nil {
 		return nil, pidErr
 	}
@@ -168,7 +168,7 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 		}
 		deadline := time.Now().Add(stopPatience)
 		for {
-			if unlock, err = inst.Lock(); !errors.Is(err, instance.ErrRunning) {
+			if unlock, err = inst.Lock(); !errors.Is(err, instance.ErrAlreadyRunning) {
 				return err
 			}
 			if time.Now().After(deadline) {
@@ -189,19 +189,19 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Progre
 
 // terminate sends SIGTERM, through systemd if that runs the process. Otherwise systemd would start the cluster again
 // after an error or a kill. It sends only one signal, because a second one ends minato without its cleanup.
-func terminate(ctx context.Context, pid int, p *progress.Progress) error {
+func terminate(ctx context.Context, pid int, p *progress.Reporter) error {
 	if systemd.Available() {
-		if stopping, err := systemd.StopServiceOf(ctx, pid); stopping {
+		if stopping, err := systemd.StopServiceByPID(ctx, pid); stopping {
 			return nil
 		} else if err != nil {
-			p.Say(restartWarning, err)
+			p.Printf(restartWarning, err)
 		}
 	}
 	return unix.Kill(pid, unix.SIGTERM)
 }
 
-// PodsRun reports whether the last start of the instance has left pods or a containerd.
-func PodsRun(name string) bool {
+// HasRunningPods reports whether the last start of the instance has left pods or a containerd.
+func HasRunningPods(name string) bool {
 	last, err := instance.New(name, "")
 	return err == nil && containerd.InUse(containerdConfig(last))
 }
@@ -211,10 +211,10 @@ func containerdConfig(inst instance.Instance) containerd.Config {
 		Log: slog.New(slog.DiscardHandler)}
 }
 
-// Remove removes everything that runs, and every trace in the kernel. The caller holds the lock.
-func Remove(ctx context.Context, inst instance.Instance, p *progress.Progress) error {
+// RemoveRuntimeState removes everything that runs, and every trace in the kernel. The caller holds the lock.
+func RemoveRuntimeState(ctx context.Context, inst instance.Instance, p *progress.Reporter) error {
 	if err := removeShutdownUnit(ctx, inst); err != nil {
-		p.Say("  warning: the unit %s may stay until the next reboot: %v", instance.ShutdownUnit(inst), err)
+		p.Printf("  warning: the unit %s may stay until the next reboot: %v", instance.ShutdownUnit(inst), err)
 	}
 	log := slog.New(slog.DiscardHandler)
 	return errors.Join(
@@ -223,12 +223,12 @@ func Remove(ctx context.Context, inst instance.Instance, p *progress.Progress) e
 			notices, err := nodes.Delete(ctx, nodes.Config{Name: inst.Name, StateDir: inst.StateDir, Log: log})
 			for _, n := range notices {
 				if n.Command == "" {
-					p.Say("  note: %s", n.Problem)
+					p.Printf("  note: %s", n.Problem)
 				} else {
-					p.Say("  note: %s, run as root: %s", n.Problem, n.Command)
+					p.Printf("  note: %s, run as root: %s", n.Problem, n.Command)
 				}
 			}
 			return err
 		}),
-		p.Step("volumes", func() error { return mounts.RemoveBelow(inst.StateDir) }))
+		p.Step("volumes", func() error { return mounts.UnmountBelow(inst.StateDir) }))
 }

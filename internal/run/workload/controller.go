@@ -13,42 +13,48 @@ import (
 	"minato/internal/statuswriter/shared"
 )
 
-// Controller configures the pod that works for the whole cluster in the place of the agents, so that nodes need no
-// rights for that. It runs in the network of its node, because it may be needed before there is a pod network.
-type Controller struct {
+// ControllerConfig configures the pod that works for the whole cluster in the place of the agents, so that nodes need
+// no rights for that. It runs in the network of its node, because it may be needed before there is a pod network.
+type ControllerConfig struct {
 	NodeName       string
 	Dir            shared.Dir
-	HeartbeatKey   []byte                       // see shared.Keeper
+	HeartbeatKey   []byte                       // see shared.Writer
 	Pools          *source.LoadBalancerDefaults // nil without the component loadbalancer
-	CRDs           string                       // a manifest with those that it creates if they are missing
+	CRDManifest    string                       // a manifest with those that it creates if they are missing
 	MetalLBMetrics bool
 }
 
 // addController returns the jobs of the controller, and the kinds that it reads.
-func (w *workload) addController(c *node.Config) ([]string, kube.Kinds) {
-	pools, jobs := w.Controller.Pools, []string{report.Controller}
+func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
+	pools, jobs := w.Controller.Pools, []string{report.ComponentController}
 	w.builder.Update(func(b *source.Batch) {
-		b.Policy.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
+		b.Restrictions.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
 		if pools != nil {
-			b.LoadBalancing, jobs = *pools, append(jobs, report.LoadBalancer)
+			b.LoadBalancing, jobs = *pools, append(jobs, report.ComponentLoadBalancer)
 		}
 	})
-	c.Ready = func() error {
+	c.CheckReady = func() error {
 		if pools != nil && w.builder.Current().LoadBalancing == nil {
 			return errors.New("the configuration of load balancers has not been read")
 		}
 		return nil
 	}
-	w.allocator = allocator.Allocator{API: w.api, Builder: w.builder, Heard: c.Source, NodeName: w.Controller.NodeName,
-		Pools: pools}
+	w.allocator = allocator.Allocator{
+		API:             w.api,
+		Builder:         w.builder,
+		HeartbeatSource: c.Source,
+		NodeName:        w.Controller.NodeName,
+		Pools:           pools,
+	}
 	w.arrivals = func() uint64 { return 0 }
-	w.Run("shared values", (&shared.Keeper{API: w.api, Namespace: w.AgentNamespace, Key: w.Controller.HeartbeatKey}).Run)
-	if crds := w.Controller.CRDs; crds != "" {
+	w.Run("shared values",
+		(&shared.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)
+	if crds := w.Controller.CRDManifest; crds != "" {
 		w.Run("CRDs", func(ctx context.Context) error {
 			w.api.CreateCRDs(ctx, crds)
 			<-ctx.Done()
 			return nil
 		})
 	}
-	return jobs, kube.Kinds{LoadBalancing: pools != nil}
+	return jobs, kube.WatchOptions{LoadBalancing: pools != nil}
 }

@@ -15,7 +15,7 @@ import (
 
 // A pod has a grace period of 45 s. It takes new clients for up to longestDrain, and then finishes their requests.
 const (
-	longestDrain = corefile.MostLameduck
+	longestDrain = corefile.MaxLameduck
 	lastRequests = 12 * time.Second
 
 	// proxyTime is how long the nodes' proxies get to learn that the pod is no longer ready; the default lameduck of
@@ -31,7 +31,7 @@ const (
 // drain returns when nobody sends new clients to the pod any more, or after longestDrain.
 func (w *workload) drain() {
 	of := w.builder.Current()
-	e := findEndpoints(of, w.Addrs)
+	e := findEndpoints(of, w.PodAddrs)
 	if !e.listed && w.arrivals() == 0 { // it has never been in use
 		return
 	}
@@ -40,7 +40,7 @@ func (w *workload) drain() {
 	d := drainer{began: began, ready: began, busy: began, least: w.pod.Lameduck()}
 	for !d.update(time.Now(), e, w.arrivals()) {
 		if s := w.builder.Current(); s != of {
-			of, e = s, findEndpoints(s, w.Addrs)
+			of, e = s, findEndpoints(s, w.PodAddrs)
 		}
 		w.pod.SetUnready(e.turnUnready())
 		if wake.Sleep(w.Context(), 100*time.Millisecond) != nil {
@@ -97,8 +97,8 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 // forHTTP3 reports whether a UDP port of the pod is one for HTTP/3. Those flows must last until the proxy has finished
 // their requests, and has told the clients to leave.
 func forHTTP3(s *model.Snapshot, port uint16) bool {
-	return port == statuswriter.FrontPorts.HTTPS ||
-		model.IsTargetPort(int(port)) && !model.HasUDPStream(s.Controllers, port)
+	return port == statuswriter.ProxyServiceTargetPorts.HTTPS ||
+		model.IsGatewayTargetPort(int(port)) && !model.HasUDPStream(s.TakenOverConfigs, port)
 }
 
 // drainer decides when a pod has drained.

@@ -67,9 +67,9 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 		if c.balanced {
 			svc.Type, svc.ExternalTrafficPolicy = model.TypeLoadBalancer, model.Local
 		}
-		e := findEndpoints(model.Empty().With(func(e *model.Edit) {
+		e := findEndpoints(model.EmptySnapshot().Edit(func(e *model.Editor) {
 			e.SetService(svc)
-			e.SetControllers([]*model.Controller{{Streams: []model.Stream{{Port: 28015, Protocol: model.UDP}}}})
+			e.SetTakenOverConfigs([]*model.ProxyConfig{{Streams: []model.Stream{{Port: 28015, Protocol: model.UDP}}}})
 		}), []netip.Addr{self})
 		if !e.listed || e.turnUnready() != c.unready || e.local != c.local {
 			t.Errorf("%s: %+v, unready: %t", name, e, e.turnUnready())

@@ -45,36 +45,36 @@ import (
 
 // Config is what a pod works with. One of DNS, Ingress and Controller is set.
 type Config struct {
-	Kubeconfig   string       // empty: the service account of the pod
-	APIServers   []string     // hosts with ports; none: the Service default/kubernetes
-	Name         string       // of the pod
-	Addrs        []netip.Addr // of the pod; none: those of its network namespace
-	Domain       string       // of the cluster
-	MetricsAddrs []netip.Addr // see node.NewPod
-	Log          *slog.Logger
+	Kubeconfig    string       // empty: the service account of the pod
+	APIServers    []string     // hosts with ports; none: the Service default/kubernetes
+	PodName       string       // of the pod
+	PodAddrs      []netip.Addr // of the pod; none: those of its network namespace
+	ClusterDomain string       // of the cluster
+	MetricsAddrs  []netip.Addr // see node.NewPod
+	Log           *slog.Logger
 
 	AgentNamespace      string // has the Lease in which the agents list silent nodes
-	KeepDeadConnections bool   // see model.NewDrains
+	KeepDeadConnections bool   // see model.NewTimers
 
-	DNS        *DNS
-	Ingress    *Ingress
-	Controller *Controller
+	DNS        *DNSConfig
+	Ingress    *IngressConfig
+	Controller *ControllerConfig
 }
 
-// DNS configures a DNS pod.
-type DNS struct {
-	Clients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
-	File    string         // keeps the names for the next container of the pod; empty: they are not kept
-	Claims  bool           // see statuswriter.API.ClaimQueries
+// DNSConfig configures a DNS pod.
+type DNSConfig struct {
+	AllowedClients []netip.Prefix // whose queries are answered, beside those of nodes and pods; none: everybody's
+	NamesFile      string         // keeps the names for the next container of the pod; empty: they are not kept
+	ClaimQueries   bool           // see statuswriter.API.ClaimQueries
 
 	WatchPods bool // for "pods verified"
 }
 
-// Ingress configures an Ingress pod.
-type Ingress struct {
-	Class         string
-	Gateways      bool   // it also serves the GatewayClass of that name
-	BalancerClass string // see gateway.Config
+// IngressConfig configures an Ingress pod.
+type IngressConfig struct {
+	Class             string
+	EnableGatewayAPI  bool   // it also serves the GatewayClass of that name
+	LoadBalancerClass string // see gateway.Config
 	statuswriter.IngressPods
 	model.IngressPolicy
 	route.Settings
@@ -97,12 +97,12 @@ type workload struct {
 
 // Run serves until ctx ends, and then drains.
 func Run(ctx context.Context, cfg Config) error {
-	kube.LogTo(cfg.Log)
+	kube.SetClientLogger(cfg.Log)
 	sockets := handover.New()
 	w := &workload{Config: cfg, builder: source.NewBuilder(), targets: wake.New(),
 		Process: lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log)}
-	defer w.Finish()
-	defer w.End()
+	defer w.Shutdown()
+	defer w.Stop()
 	if err := w.start(ctx, sockets); err != nil {
 		return err
 	}
@@ -120,37 +120,37 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	if err != nil {
 		return err
 	}
-	servers := &kube.Servers{Log: w.Log}
-	if servers.Know(w.APIServers); w.Controller != nil {
-		servers.More = w.Controller.Dir.Servers
+	servers := &kube.APIServers{Log: w.Log}
+	if servers.SetKnown(w.APIServers); w.Controller != nil {
+		servers.ExtraServers = w.Controller.Dir.ReadAPIServers
 	}
-	client, err := servers.Client(w.Kubeconfig)
+	client, err := servers.NewClient(w.Kubeconfig)
 	if err != nil {
 		return err
 	}
-	events, stop := statuswriter.RecordTo(client)
+	events, stop := statuswriter.StartEventRecorder(client)
 	w.OnClose(stop)
 	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
 	limits := connlimit.New(w.Log, node.BaseMemory)
-	sockets.Guard(limits.Listener)
+	sockets.WrapListeners(limits.Listener)
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
 	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board, Sockets: sockets,
 		Log: w.Log, MetricsAddrs: w.MetricsAddrs, KeepDeadConnections: w.KeepDeadConnections,
-		Metrics: []prometheus.Collector{limits, control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)}}
-	var kinds kube.Kinds
-	process := podcontrol.Process{Board: w.api.Board, Refusals: &servers.Refusals, Leading: &w.leading}
+		Collectors: []prometheus.Collector{limits, control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)}}
+	var kinds kube.WatchOptions
+	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.leading}
 	switch {
 	case w.Controller != nil:
-		process.Jobs, kinds = w.addController(&c)
+		process.Components, kinds = w.addController(&c)
 	case w.DNS != nil:
-		process.Jobs, kinds = []string{report.DNS}, kube.Kinds{DNS: true, NoNodes: len(w.DNS.Clients) == 0}
+		process.Components, kinds = []string{report.ComponentDNS}, kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
 		err = w.addDNS(&c)
 	default:
-		process.Jobs, process.Class, process.Front = []string{report.Ingress}, w.Ingress.Class, w.Ingress.Service
-		kinds = kube.Kinds{Ingresses: true, Gateways: w.Ingress.Gateways, NoNodes: !w.Ingress.HostPorts}
+		process.Components, process.IngressClass, process.ProxyService = []string{report.ComponentIngress}, w.Ingress.Class, w.Ingress.Service
+		kinds = kube.WatchOptions{Ingresses: true, Gateways: w.Ingress.EnableGatewayAPI, SkipNodes: !w.Ingress.UseHostPorts}
 		w.addIngress(&c, limits)
-		w.Run("free memory", heap.ReturnWhenIdle) // reading thousands of routes leaves as much garbage as they need
+		w.Run("free memory", heap.ReleaseWhenIdle) // reading thousands of routes leaves as much garbage as they need
 	}
 	if err == nil {
 		w.pod, err = node.NewPod(c)
@@ -160,28 +160,28 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 	w.Run("source", func(ctx context.Context) error {
 		if kinds.LoadBalancing {
-			api := kube.APIAddrs{Client: client, Builder: w.builder, More: w.APIServers, Log: w.Log,
-				FirstLookup: kube.LongLookup}
+			api := kube.APIAddrResolver{Client: client, Builder: w.builder, ExtraHosts: w.APIServers, Log: w.Log,
+				FirstLookupTimeout: kube.LongLookupTimeout}
 			return api.Run(ctx, kinds)
 		}
 		return kube.Run(ctx, client, w.builder, kinds)
 	})
 	w.pod.Start(w.Run, w.Serve)
 	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
-	process.Node, process.Ready = w.pod.Node(), w.pod.Ready
-	control.Set(process)
+	process.Node, process.CheckReady = w.pod.Node(), w.pod.Ready
+	control.SetProcess(process)
 	w.startLeader(ctx)
-	w.Log.Info("minato-agent runs", "pod", w.Name, "addresses", addrs, "lease", w.lease())
+	w.Log.Info("minato-agent runs", "pod", w.PodName, "addresses", addrs, "lease", w.lease())
 	return nil
 }
 
 // followSilentNodes returns the source from which the pod serves: it leaves out the endpoints on nodes that the agents
 // no longer hear.
 func (w *workload) followSilentNodes() apply.Source {
-	view := source.NewView(w.builder, "")
+	view := source.NewNodeView(w.builder, "")
 	w.Run("peers", view.Run)
 	w.Run("silent nodes", func(ctx context.Context) error {
-		silent.Follow(ctx, silent.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
+		silent.Watch(ctx, silent.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
 		return nil
 	})
 	return view
@@ -192,27 +192,27 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	if w.Controller != nil { // it has no clients
 		return nil, nil
 	}
-	own, err := netns.OwnAddrs()
+	own, err := netns.HostAddrs()
 	if err != nil {
 		return nil, fmt.Errorf("read the addresses of the pod: %w", err)
 	}
-	if len(w.Addrs) == 0 {
-		w.Addrs = slices.DeleteFunc(slices.Clone(own), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
+	if len(w.PodAddrs) == 0 {
+		w.PodAddrs = slices.DeleteFunc(slices.Clone(own), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	}
-	if len(w.Addrs) == 0 {
+	if len(w.PodAddrs) == 0 {
 		return nil, errors.New("the pod has no address; set the variable POD_IPS from status.podIPs")
 	}
-	for _, a := range w.Addrs {
+	for _, a := range w.PodAddrs {
 		if !slices.Contains(own, a) {
 			return nil, fmt.Errorf("the variable POD_IPS has %s, but no link of the pod has this address", a)
 		}
 		awaitAddr(a)
 	}
 	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	if slices.Contains(own, loopback) && !slices.Contains(w.Addrs, loopback) {
-		return append(slices.Clip(w.Addrs), loopback), nil
+	if slices.Contains(own, loopback) && !slices.Contains(w.PodAddrs, loopback) {
+		return append(slices.Clip(w.PodAddrs), loopback), nil
 	}
-	return w.Addrs, nil
+	return w.PodAddrs, nil
 }
 
 // awaitAddr waits a few seconds until sockets can use an address. A new IPv6 address is first checked for duplicates.
@@ -226,19 +226,19 @@ func awaitAddr(a netip.Addr) {
 }
 
 func (w *workload) addDNS(c *node.Config) (err error) {
-	cfg := node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, Pod: true, Port: 53,
-		Zone: dns.Zone{Domain: w.Domain, Service: model.DNSService}, Clients: w.DNS.Clients, File: w.DNS.File}
+	cfg := node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, InPod: true, Port: 53,
+		Zone: dns.Zone{Domain: w.ClusterDomain, Service: model.DNSService}, AllowedClients: w.DNS.AllowedClients, StateFile: w.DNS.NamesFile}
 	if w.DNS.WatchPods {
-		pods := new(kube.PodAddrs)
-		cfg.PodExists, cfg.PodsKnown = pods.Has, pods.Synced
+		pods := new(kube.PodIPWatcher)
+		cfg.PodExists, cfg.PodsSynced = pods.Has, pods.Synced
 		w.Run("pod addresses", func(ctx context.Context) error {
 			pods.Run(ctx, w.api.Client)
 			return nil
 		})
 	}
 	w.dns, err = node.NewDNS(cfg)
-	if c.DNS, w.arrivals = w.dns, w.dns.Arrivals; w.DNS.Claims {
-		c.Ready = w.claimQueries()
+	if c.DNS, w.arrivals = w.dns, w.dns.RequestCount; w.DNS.ClaimQueries {
+		c.CheckReady = w.claimQueries()
 	}
 	return err
 }
@@ -249,7 +249,7 @@ func (w *workload) claimQueries() (ready func() error) {
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
 	w.Run("label", func(ctx context.Context) error {
 		for ctx.Err() == nil {
-			err := w.api.ClaimQueries(ctx, w.Name)
+			err := w.api.EnsureDNSPodLabel(ctx, w.PodName)
 			if last.Store(&err); err == nil {
 				<-ctx.Done()
 			}
@@ -263,18 +263,18 @@ func (w *workload) claimQueries() (ready func() error) {
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	i := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
-		b.Policy.IngressPolicy, b.Policy.IngressClass, b.Policy.TrustsProxies = i.IngressPolicy, i.Class, i.TrustsProxies()
-		b.Policy.GatewayClass, b.Policy.ProxyProtocol = i.Class, len(i.ProxyProtocol) > 0
+		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = i.IngressPolicy, i.Class, i.TrustsProxies()
+		b.Restrictions.GatewayClass, b.Restrictions.ProxyProtocol = i.Class, len(i.ProxyProtocol) > 0
 	})
-	c.Ingress = &node.Ingress{Settings: i.Settings, Domain: w.Domain, FrontPorts: statuswriter.FrontPorts,
-		Grace: lastRequests, Pod: &proxy.Pod{Service: i.Service}, OnChange: w.targets.Notify, Budget: limits.Budget,
-		Failed: w.api.RecordFailure}
-	if i.HostPorts {
-		c.Ingress.Pod.RangesOf = i.Service
+	c.Ingress = &node.IngressConfig{Settings: i.Settings, ClusterDomain: w.ClusterDomain, ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
+		GracePeriod: lastRequests, Pod: &proxy.PodConfig{ProxyService: i.Service}, OnListenChange: w.targets.Notify, Budget: limits.Budget,
+		OnFailure: w.api.RecordRequestFailure}
+	if i.UseHostPorts {
+		c.Ingress.Pod.SourceRangesService = i.Service
 	}
 	accepted := new(atomic.Uint64)
 	w.arrivals = accepted.Load
-	c.Sockets.Guard(func(name string, l net.Listener) net.Listener {
+	c.Sockets.WrapListeners(func(name string, l net.Listener) net.Listener {
 		if strings.HasPrefix(name, "ingress/") { // and not a probe
 			l = countingListener{l, accepted}
 		}

@@ -51,7 +51,7 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 	if name == "" {
 		return nil
 	}
-	owners, err := z.Instance.ZoneOwners()
+	owners, err := z.Instance.LoadZoneOwners()
 	if err != nil {
 		z.Log.Warn("cannot read the owners of names in the LAN zone; the oldest objects get them", "error", err)
 	}
@@ -62,7 +62,7 @@ func (z *Server) Start(p *lifecycle.Process, waitLimit time.Duration) error {
 	z.serving = map[netip.Addr]func(){}
 	known, tried := make(chan struct{}), make(chan struct{})
 	await := func(done chan struct{}) error {
-		return progress.Limit("the names of --lan-zone", waitLimit, func() error {
+		return progress.RunWithTimeout("the names of --lan-zone", waitLimit, func() error {
 			select {
 			case <-done:
 				return nil
@@ -86,10 +86,10 @@ func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) e
 	changed, unsubscribe := z.Source.Subscribe()
 	defer unsubscribe()
 	for {
-		if s := z.Source.Current(); s.Complete && s.IngressesKnown && s.GatewayAPI.Known {
+		if s := z.Source.Current(); s.Complete && s.IngressesSynced && s.GatewayAPI.Synced {
 			before := zone
-			if zone = zone.Next(s); zone.ContestedDiffers(before) {
-				z.recordContested(zone.Contested())
+			if zone = zone.Next(s); zone.ContestedOwnersChanged(before) {
+				z.recordContested(zone.ContestedOwners())
 			}
 			z.zone.Store(zone)
 			known()
@@ -108,13 +108,13 @@ func (z *Server) recordContested(owners map[string]string) {
 	if err := z.Instance.SaveZoneOwners(owners); err != nil {
 		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
 	}
-	var found []status.Finding
+	var found []status.Observation
 	if len(owners) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(owners)))
-		found = append(found, status.Finding{Part: "dns", Text: fmt.Sprintf("several namespaces ask for the name %s, "+
+		found = append(found, status.Observation{Part: "dns", Text: fmt.Sprintf("several namespaces ask for the name %s, "+
 			"and DNS answers for namespace %s; choose another name in the others", name, owners[name])})
 	}
-	z.Board.Observe("names of the LAN zone", found...)
+	z.Board.SetFindings("names of the LAN zone", found...)
 }
 
 // serve keeps a server at each address of the zone, and calls tried after each attempt.
@@ -124,7 +124,7 @@ func (z *Server) serve(ctx context.Context, tried func()) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	moved := wake.New()
-	if z.Settings.LANAccess && !z.Settings.Host { // a Host node starts again when it moves
+	if z.Settings.LANAccess && !z.Settings.HostIsNode { // a Host node starts again when it moves
 		watching.Go(func() { fail(nodes.WatchMachine(ctx, moved.Notify)) })
 	}
 	for ctx.Err() == nil {
@@ -133,7 +133,7 @@ func (z *Server) serve(ctx context.Context, tried func()) error {
 		if len(problems) > 0 {
 			retry = time.After(retryInterval)
 		}
-		z.Board.Observe("LAN zone", problems...)
+		z.Board.SetFindings("LAN zone", problems...)
 		tried()
 		select {
 		case <-ctx.Done():
@@ -151,7 +151,7 @@ func (z *Server) serve(ctx context.Context, tried func()) error {
 }
 
 // listen starts the servers that are missing, and stops those at addresses that the machine has lost.
-func (z *Server) listen(ctx context.Context, fail func(error)) (problems []status.Finding) {
+func (z *Server) listen(ctx context.Context, fail func(error)) (problems []status.Observation) {
 	name, port := z.Settings.Zone()
 	addrs := z.addrs()
 	for a, stop := range z.serving {
@@ -160,19 +160,25 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 			delete(z.serving, a)
 		}
 	}
-	answer := server.Authority(func(q directive.Question) *directive.Reply { return z.zone.Load().Answer(q) })
+	answer := server.Authority(func(q directive.Query) *directive.Reply { return z.zone.Load().Answer(q) })
 	for _, a := range addrs {
 		if z.serving[a] != nil {
 			continue
 		}
-		socks, err := listen.Open(ctx, listen.Config{Addrs: []netip.Addr{a}, Port: port, Own: true, Sockets: 1,
-			Handover: z.Sockets, Log: z.Log})
-		if errors.Is(err, listen.ErrPortTaken) {
+		socks, err := listen.Open(ctx, listen.Config{
+			Addrs:             []netip.Addr{a},
+			Port:              port,
+			AddrsExist:        true,
+			UDPSocketsPerAddr: 1,
+			Handover:          z.Sockets,
+			Log:               z.Log,
+		})
+		if errors.Is(err, listen.ErrPortInUse) {
 			err = fmt.Errorf("another program has the port; stop it, or choose a free port, as in `minato up --replace "+
 				"--lan-zone %s:%d`, and let your resolver forward the zone to that port", name, max(port+1, 5300))
 		}
 		if err != nil {
-			problems = append(problems, status.Finding{Part: "dns", Broken: true,
+			problems = append(problems, status.Observation{Part: "dns", Broken: true,
 				Text: fmt.Sprintf("the zone %s is not served at %s: %v", name, netip.AddrPortFrom(a, port), err)})
 			continue
 		}
@@ -191,7 +197,7 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 
 // addrs returns the addresses at which clients reach this machine.
 func (z *Server) addrs() []netip.Addr {
-	if z.Settings.Host {
+	if z.Settings.HostIsNode {
 		return z.Settings.Nodes[0].Addrs
 	}
 	all := z.Settings.HostAddrs()
@@ -200,7 +206,7 @@ func (z *Server) addrs() []netip.Addr {
 	}
 	for _, f := range z.Settings.Families {
 		// An error means that the machine is offline in this family. WatchMachine says when that changes.
-		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.Preference{}); err == nil {
+		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.AddrPreference{}); err == nil {
 			all = append(all, lan.Addr.Addr())
 		}
 	}

@@ -53,7 +53,7 @@ var (
 
 var table = []definition{
 	{model.DrainAnnotation, durationType, onService},
-	{model.DirectAnnotation, boolType, onService},
+	{model.DSRAnnotation, boolType, onService},
 	{model.LastAddressAnnotation, boolType, onService},
 	{model.LastResortAnnotation, boolType, onService},
 	{model.ServeUnprotectedAnnotation, boolType, onGatewayAPI},
@@ -75,15 +75,15 @@ func (v Values) Duration(key string) (time.Duration, bool) {
 	return duration, ok
 }
 
-// Read returns the valid annotations of an object of a kind. It reports those with a misspelled key, with an invalid
+// Parse returns the valid annotations of an object of a kind. It reports those with a misspelled key, with an invalid
 // value, or on the wrong kind. Other unknown keys may be internal, or belong to a later release.
-func Read(kind string, annotations map[string]string) (values Values, ignored []model.Finding) {
+func Parse(kind string, annotations map[string]string) (values Values, ignored []model.Finding) {
 	for key, text := range annotations {
 		if !mayBeOurs(key) {
 			continue
 		}
 		if why := values.add(kind, key, strings.TrimSpace(text)); why.Text != "" {
-			ignored = append(ignored, Ignored(key, why))
+			ignored = append(ignored, IgnoredFinding(key, why))
 		}
 	}
 
@@ -91,8 +91,8 @@ func Read(kind string, annotations map[string]string) (values Values, ignored []
 	return values, ignored
 }
 
-// Ignored returns the finding that an annotation has no effect. why has the reason.
-func Ignored(key string, why model.Finding) model.Finding {
+// IgnoredFinding returns the finding that an annotation has no effect. why has the reason.
+func IgnoredFinding(key string, why model.Finding) model.Finding {
 	why.Text = "annotation " + key + " is ignored: " + why.Text
 	return why.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
 }
@@ -100,14 +100,14 @@ func Ignored(key string, why model.Finding) model.Finding {
 // mayBeOurs spares the annotations of other tools the search for typos.
 func mayBeOurs(key string) bool {
 	prefix, _, _ := strings.Cut(key, "/")
-	return strings.HasPrefix(key, "minato") || typo.Similar(prefix, domain)
+	return strings.HasPrefix(key, "minato") || typo.IsSimilar(prefix, domain)
 }
 
 // add stores one annotation, or returns why it cannot be used.
 func (v *Values) add(kind, key, text string) model.Finding {
-	if key == model.PinOption || isMisspelled(key, model.PinOption) {
+	if key == model.PinCertificateOption || isMisspelled(key, model.PinCertificateOption) {
 		return model.SettingIgnored.Findingf("it is an option, not an annotation").
-			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinOption)
+			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinCertificateOption)
 	}
 
 	for _, known := range table {
@@ -117,7 +117,7 @@ func (v *Values) add(kind, key, text string) model.Finding {
 		case key != known.key:
 			continue
 		case known.on.kinds != nil && !slices.Contains(known.on.kinds, kind):
-			return model.SettingIgnored.With("it has no effect on this "+kind, known.on.advice)
+			return model.SettingIgnored.Finding("it has no effect on this "+kind, known.on.advice)
 		}
 		return v.parse(known, text)
 	}
@@ -130,7 +130,7 @@ var otherDomain = regexp.MustCompile(`^minato(\.[a-z]+)?/`)
 // isMisspelled reports whether a key is probably meant to be a known one.
 func isMisspelled(key, known string) bool {
 	corrected := otherDomain.ReplaceAllLiteralString(key, domain+"/")
-	return key != known && (corrected == known || typo.Similar(corrected, known))
+	return key != known && (corrected == known || typo.IsSimilar(corrected, known))
 }
 
 func (v *Values) parse(known definition, text string) model.Finding {

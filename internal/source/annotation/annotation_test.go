@@ -16,7 +16,7 @@ func kindFor(known definition) string {
 
 func expectOneFinding(t *testing.T, kind, key, value, want string) {
 	t.Helper()
-	values, ignored := Read(kind, map[string]string{key: value})
+	values, ignored := Parse(kind, map[string]string{key: value})
 	if len(values.enabled)+len(values.durations) > 0 {
 		t.Errorf("%s=%q on a %s is used", key, value, kind)
 	}
@@ -29,7 +29,7 @@ func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
 	valid := map[valueType]string{textType: "NoEndpoints", boolType: "true", durationType: "5s"}
 	for _, known := range table {
 		kind, value := kindFor(known), valid[known.valueType]
-		if _, ignored := Read(kind, map[string]string{known.key: value}); len(ignored) > 0 {
+		if _, ignored := Parse(kind, map[string]string{known.key: value}); len(ignored) > 0 {
 			t.Errorf("%s=%s: %v", known.key, value, ignored)
 		}
 
@@ -59,7 +59,7 @@ func TestEveryBooleanAcceptsTheSameSpellings(t *testing.T) {
 			continue
 		}
 		for text, want := range map[string]bool{"true": true, "True": true, "TRUE\r\n": true, "1": true, "False": false} {
-			values, ignored := Read(kindFor(known), map[string]string{known.key: text})
+			values, ignored := Parse(kindFor(known), map[string]string{known.key: text})
 			if values.Enabled(known.key) != want || len(ignored) > 0 {
 				t.Errorf("%s=%q: got %t and %v", known.key, text, values.Enabled(known.key), ignored)
 			}
@@ -68,12 +68,12 @@ func TestEveryBooleanAcceptsTheSameSpellings(t *testing.T) {
 }
 
 func TestAnOptionIsReportedAsAnAnnotation(t *testing.T) {
-	expectOneFinding(t, model.KindBackendTLSPolicy, model.PinOption, "true", "spec.options")
+	expectOneFinding(t, model.KindBackendTLSPolicy, model.PinCertificateOption, "true", "spec.options")
 }
 
 func TestOtherAnnotationsAreLeftAlone(t *testing.T) {
-	_, ignored := Read("Service", map[string]string{
-		model.MachineAnnotation: "[]", "minato.io/gateway-labels": "", "example.com/drain-timeout": "soon",
+	_, ignored := Parse("Service", map[string]string{
+		model.HostAddressesAnnotation: "[]", "minato.io/gateway-labels": "", "example.com/drain-timeout": "soon",
 	})
 	if len(ignored) > 0 {
 		t.Error(ignored)

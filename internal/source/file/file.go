@@ -85,22 +85,22 @@ func Load(b *source.Builder, paths ...string) (*Objects, error) {
 			return nil, err
 		}
 	}
-	o.Fill(b)
+	o.Populate(b)
 	return &o, nil
 }
 
-// Fill replaces everything that b knows with the objects, in one batch. It may be called again. It panics if a
+// Populate replaces everything that b knows with the objects, in one batch. It may be called again. It panics if a
 // converter does, so that no test overlooks an object that is set aside.
-func (o *Objects) Fill(b *source.Builder) {
+func (o *Objects) Populate(b *source.Builder) {
 	b.Update(func(b *source.Batch) {
-		for i, in := range source.Inputs(source.AllJobs, b.Policy, b.LoadBalancing) {
+		for i, in := range source.Inputs(source.AllComponents, b.Restrictions, b.LoadBalancing) {
 			var all []source.Converted
 			for _, e := range o.entries {
 				if e.kind == in.Name { // the converters themselves ignore what their queries do not select
 					all = append(all, e.convert(row{i, in.Query}, in))
 				}
 			}
-			in.TakeAll(b, all)
+			in.StoreAll(b, all)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func (o *Objects) document(doc []byte) (object string, err error) {
 	case "v1 List", "v1 ServiceList", "v1 NodeList", "v1 NamespaceList", "discovery.k8s.io/v1 EndpointSliceList":
 		return o.list(doc)
 	}
-	if in, ok := source.InputOf(m.GroupVersionKind()); ok && !in.Is(source.PodKind) {
+	if in, ok := source.LookupInput(m.GroupVersionKind()); ok && !in.IsOneOf(source.PodKind) {
 		return object, o.add(doc, in)
 	}
 	o.Skipped = append(o.Skipped, object)
@@ -181,22 +181,23 @@ func (o *Objects) list(doc []byte) (object string, err error) {
 
 // add decodes one object strictly.
 func (o *Objects) add(doc []byte, in source.Input) error {
-	object := in.New()
+	object := in.NewObject()
 	unknown, err := strictjson.UnmarshalStrict(doc, object)
 	if err := errors.Join(append(unknown, err)...); err != nil {
 		return err
 	}
-	if in.Namespaced() && object.GetNamespace() == "" {
+	if in.IsNamespaced() && object.GetNamespace() == "" {
 		object.SetNamespace(metav1.NamespaceDefault)
 	}
-	if err = source.CheckSize(object); in.Custom() {
+	if err = source.CheckSize(object); in.IsCustomResource() {
 		err = in.Convert(object).Err()
 	}
 	if err != nil {
 		return err
 	}
 	setDefaults(object)
-	if in.Is(source.ServiceKind, source.IngressKind) || in.Custom() && in.Namespaced() && in.ForGateways() {
+	if in.IsOneOf(source.ServiceKind, source.IngressKind) ||
+		in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI() {
 		o.implyNamespace(object.GetNamespace())
 	}
 	o.entries = append(o.entries, &entry{kind: in.Name, object: object})

@@ -75,15 +75,16 @@ func TestLoadReplacesWhatWasThere(t *testing.T) {
 	if _, err := file.Load(b, first); err != nil {
 		t.Fatal(err)
 	}
-	if s := b.Current(); !s.Complete || s.Len() != 1 || !s.HasNamespace("shop") {
-		t.Fatalf("complete %t, %d Services", s.Complete, s.Len())
+	if s := b.Current(); !s.Complete || s.ServiceCount() != 1 || !s.HasNamespace("shop") {
+		t.Fatalf("complete %t, %d Services", s.Complete, s.ServiceCount())
 	}
 	if _, err := file.Load(b, write("b.yaml", service)); err != nil {
 		t.Fatal(err)
 	}
 	s := b.Current()
-	if s.Len() != 1 || s.Service(model.ServiceName{Namespace: "default", Name: "web"}) == nil || s.HasNamespace("shop") {
-		t.Errorf("%d Services after the second file", s.Len())
+	if s.ServiceCount() != 1 || s.Service(model.ServiceName{Namespace: "default", Name: "web"}) == nil ||
+		s.HasNamespace("shop") {
+		t.Errorf("%d Services after the second file", s.ServiceCount())
 	}
 	if _, err := file.Load(b, filepath.Join(dir, "none.yaml")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing file gave %v", err)

@@ -41,12 +41,12 @@ func readAnnotations(u *unstructured.Unstructured, protects func(key, value stri
 	own := u.GetAnnotations()
 	forService, _, _ := unstructured.NestedStringMap(u.Object, "spec", "infrastructure", "annotations")
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	values, ignored := annotation.Read(u.GetKind(), own)
+	values, ignored := annotation.Parse(u.GetKind(), own)
 	a := annotated{
 		anyway: values.Enabled(model.ServeUnprotectedAnnotation),
 		ranges: strings.TrimSpace(cmp.Or(forService[ranges], own[ranges])),
 	}
-	_, ignoredForService := annotation.Read("Service", forService)
+	_, ignoredForService := annotation.Parse("Service", forService)
 	if len(ignored)+len(ignoredForService) > 0 {
 		a.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
 	}

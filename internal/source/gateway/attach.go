@@ -32,22 +32,22 @@ func (j *join) commitRoute(exists bool) {
 
 func (j *join) count(listeners []model.ListenerRef, step int) {
 	for _, l := range listeners {
-		if n, _ := j.out.Attached.Get(l); n+step == 0 {
-			j.out.Attached = j.out.Attached.Delete(l)
+		if n, _ := j.out.AttachedRoutes.Get(l); n+step == 0 {
+			j.out.AttachedRoutes = j.out.AttachedRoutes.Delete(l)
 		} else {
-			j.out.Attached = j.out.Attached.Set(l, n+step)
+			j.out.AttachedRoutes = j.out.AttachedRoutes.Set(l, n+step)
 		}
 	}
 }
 
 // joinRoute returns the route with the groups that it belongs to.
 func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
-	r := &model.Route{Object: j.spec.Object, Hostnames: j.route.hostnames, Rules: j.route.rules,
+	r := &model.Route{ObjectMeta: j.spec.ObjectMeta, Hostnames: j.route.hostnames, Rules: j.route.rules,
 		Parents: make([]model.RouteParent, len(j.route.parents))}
 	refusals, b := make([]*problem, len(r.Parents)), backends{join: j}
 	for i, ref := range j.route.parents {
 		p, of := &r.Parents[i], j.parentOf(ref)
-		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unserved == "", Unserved: of.unserved}
+		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unserved == "", UnservedReason: of.unserved}
 		if !p.Served {
 			continue
 		}
@@ -62,12 +62,12 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 			}
 		}
 	}
-	if !r.Served() {
+	if !r.IsServed() {
 		return r, nil
 	}
 	found := ptr.Deref(j.route.findings, findings{})
 	b.unresolved = slices.Clip(found.unresolved)
-	j.foreign = j.AdoptAll &&
+	j.foreign = j.TakeOverAll &&
 		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return ours(j.out.Gateway(p.Gateway)) })
 	r.Rules = b.resolve(r.Rules)
 	if j.closeRules(r.Rules, &found); reflect.DeepEqual(r.Rules, j.route.rules) {

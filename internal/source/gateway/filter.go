@@ -39,13 +39,15 @@ func (r *ruleReader) filters(api []v1.HTTPRouteFilter, p *model.RoutePolicy,
 			p.RequestHeaders = r.headers(f.RequestHeaderModifier)
 		case f.Type == v1.HTTPRouteFilterResponseHeaderModifier && f.ResponseHeaderModifier != nil:
 			p.ResponseHeaders = r.headers(f.ResponseHeaderModifier)
-			if slices.ContainsFunc(f.ResponseHeaderModifier.Remove, func(h string) bool { return strings.EqualFold(h, "Date") }) {
+			if slices.ContainsFunc(f.ResponseHeaderModifier.Remove, func(h string) bool {
+				return strings.EqualFold(h, "Date")
+			}) {
 				r.ignored = append(r.ignored, "the removal of header Date, which every response has")
 			}
 		case f.Type == v1.HTTPRouteFilterRequestRedirect && f.RequestRedirect != nil:
 			p.Redirect = r.redirect(f.RequestRedirect, matches)
 		case f.Type == v1.HTTPRouteFilterURLRewrite && f.URLRewrite != nil:
-			p.Host, p.NewPath = literal(text(f.URLRewrite.Hostname, "")), r.pathChange(f.URLRewrite.Path, matches)
+			p.Host, p.PathModifier = literal(text(f.URLRewrite.Hostname, "")), r.pathChange(f.URLRewrite.Path, matches)
 		case f.Type == v1.HTTPRouteFilterExternalAuth && f.ExternalAuth != nil:
 			p.Access = r.externalAuth(f.ExternalAuth, seen[v1.HTTPRouteFilterRequestHeaderModifier])
 		case f.Type == v1.HTTPRouteFilterCORS && f.CORS != nil:
@@ -84,11 +86,11 @@ func (r *ruleReader) takeHost(p *model.RoutePolicy) {
 	})
 }
 
-func literal(s string) model.Text {
+func literal(s string) model.Template {
 	if s == "" {
 		return nil
 	}
-	return model.Text{{Literal: s}}
+	return model.Template{{Literal: s}}
 }
 
 func validName(name string) bool { return httpguts.ValidHeaderFieldName(name) }
@@ -134,8 +136,8 @@ func (r *ruleReader) redirect(api *v1.HTTPRequestRedirectFilter, matches []model
 	return out
 }
 
-func (r *ruleReader) pathChange(api *v1.HTTPPathModifier, matches []model.RouteMatch) *model.PathChange {
-	var change model.PathChange
+func (r *ruleReader) pathChange(api *v1.HTTPPathModifier, matches []model.RouteMatch) *model.PathModifier {
+	var change model.PathModifier
 	switch {
 	case api == nil:
 		return nil
@@ -146,7 +148,7 @@ func (r *ruleReader) pathChange(api *v1.HTTPPathModifier, matches []model.RouteM
 	case slices.ContainsFunc(matches, func(m model.RouteMatch) bool { return m.Type != model.PathPrefix }):
 		r.unsupported("ReplacePrefixMatch needs matches of the type PathPrefix")
 	default:
-		change = model.PathChange{Prefix: true, Value: *api.ReplacePrefixMatch}
+		change = model.PathModifier{Prefix: true, Value: *api.ReplacePrefixMatch}
 	}
 	r.validPath("/" + strings.TrimPrefix(change.Value, "/"))
 	return &change
@@ -164,7 +166,7 @@ func (r *ruleReader) mirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirror {
 	return m
 }
 
-func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *model.Access {
+func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *model.AccessControl {
 	if api.ExternalAuthProtocol != v1.HTTPRouteExternalAuthHTTPProtocol {
 		r.unsupported("the filter ExternalAuth supports only the protocol HTTP, not %q", api.ExternalAuthProtocol)
 	}
@@ -173,7 +175,7 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 		http.Path = "/" + http.Path
 	}
 	// As in Envoy, a final slash stays. Authelia takes what follows it for the client's path.
-	f := &model.AuthFilter{Prefix: http.Path, Late: late,
+	f := &model.AuthFilter{Prefix: http.Path, AfterHeaderFilter: late,
 		Headers: append([]string{"Authorization"}, http.AllowedRequestHeaders...),
 		MaxBody: int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize)}
 	r.validPath(cmp.Or(f.Prefix, "/"))
@@ -183,12 +185,16 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 		}
 	}
 	r.auth = new(r.backend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil))
-	return &model.Access{External: &model.ExternalAuth{Filter: f, Headers: http.AllowedResponseHeaders, Cookies: true}}
+	return &model.AccessControl{External: &model.ExternalAuth{
+		Filter:          f,
+		ResponseHeaders: http.AllowedResponseHeaders,
+		AlwaysSetCookie: true,
+	}}
 }
 
 func cors(api *v1.HTTPCORSFilter) *model.CORS {
-	c := &model.CORS{Standard: true, Methods: joined(api.AllowMethods), Headers: joined(api.AllowHeaders),
-		Expose: joined(api.ExposeHeaders), MaxAge: cmp.Or(int(api.MaxAge), 5),
+	c := &model.CORS{GatewaySemantics: true, Methods: joined(api.AllowMethods), Headers: joined(api.AllowHeaders),
+		ExposeHeaders: joined(api.ExposeHeaders), MaxAge: cmp.Or(int(api.MaxAge), 5),
 		Credentials: ptr.Deref(api.AllowCredentials, false)}
 	for _, origin := range api.AllowOrigins {
 		c.Origins = append(c.Origins, strings.ToLower(string(origin)))

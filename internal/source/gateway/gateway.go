@@ -18,8 +18,8 @@ func (j *join) commitClass(exists bool) {
 	if exists {
 		gateways := named(gatewaysOf, "", j.Ref.Name)
 		j.read(gateways)
-		c = &model.GatewayClass{Object: j.spec.Object, Controller: string(j.class.ControllerName),
-			Used: len(j.graph.members[gateways]) > 0}
+		c = &model.GatewayClass{ObjectMeta: j.spec.ObjectMeta, Controller: string(j.class.ControllerName),
+			InUse: len(j.graph.members[gateways]) > 0}
 		c.Served = c.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
 		if c.Served {
 			c.Conditions = j.classConditions()
@@ -27,7 +27,7 @@ func (j *join) commitClass(exists bool) {
 	}
 	var changed bool
 	if j.out.Classes, changed = put(j.out.Classes, j.Ref.Name, c); changed {
-		j.graph.Touch(j.Ref)
+		j.graph.Invalidate(j.Ref)
 	}
 }
 
@@ -43,7 +43,7 @@ type parent struct {
 func (j *join) setParent(v *vertex, p *parent) {
 	if !reflect.DeepEqual(v.parent, p) {
 		v.parent = p
-		j.graph.Touch(v.Ref)
+		j.graph.Invalidate(v.Ref)
 	}
 }
 
@@ -83,7 +83,7 @@ func keepListeners(g, old *model.Gateway) {
 		before[l.Ref] = l
 	}
 	lists := [][]*model.Listener{g.Listeners}
-	for _, s := range g.Sets {
+	for _, s := range g.ListenerSets {
 		lists = append(lists, s.Listeners)
 	}
 	for _, list := range lists {
@@ -96,7 +96,7 @@ func keepListeners(g, old *model.Gateway) {
 }
 
 func (j *join) joinGateway() *model.Gateway {
-	g := &model.Gateway{Object: j.spec.Object, Class: string(j.gateway.GatewayClassName)}
+	g := &model.Gateway{ObjectMeta: j.spec.ObjectMeta, Class: string(j.gateway.GatewayClassName)}
 	sets := j.all(model.ObjectRef{Kind: setsOf, ObjectName: j.Ref.ObjectName})
 	groups := []model.ObjectRef{named(gatewaysOf, "", g.Class)}
 	j.read(named(model.KindGatewayClass, "", g.Class))
@@ -104,14 +104,14 @@ func (j *join) joinGateway() *model.Gateway {
 	if class != nil {
 		g.Controller, g.Served = class.Controller, class.Served
 	}
-	if g.Served = g.Served || j.AdoptAll; !g.Served {
+	if g.Served = g.Served || j.TakeOverAll; !g.Served {
 		for _, v := range append(sets, j.vertex) {
 			j.setParent(v, &parent{gateway: j.Ref.ObjectName, unserved: unserved(g)})
 		}
 		j.graph.assign(j.vertex, groups...)
 		return g
 	}
-	j.foreign = j.AdoptAll && !ours(g)
+	j.foreign = j.TakeOverAll && !ours(g)
 	refusal := j.readSettings(g, class)
 	own := j.listenersOf(j.vertex, j.gateway.Listeners)
 	all := append([]*listeners{own}, j.listenersOfSets(sets)...)
@@ -127,11 +127,11 @@ func (j *join) joinGateway() *model.Gateway {
 	}
 	g.Listeners = own.models()
 	for _, l := range all[1:] {
-		g.Sets = append(g.Sets, l.listenerSet(refusal))
+		g.ListenerSets = append(g.ListenerSets, l.listenerSet(refusal))
 	}
 	if g.Parameters != nil {
 		for _, l := range g.AllListeners() {
-			l.Handshake = g.Parameters.TLS.Handshake
+			l.TLSOptions = g.Parameters.TLS.TLSOptions
 		}
 	}
 	j.graph.assign(j.vertex, append(groups, j.joinPorts(g)...)...)
@@ -142,7 +142,8 @@ func (j *join) joinGateway() *model.Gateway {
 
 // ours reports whether a Gateway is meant for minato. Files often lack the class. g may be nil.
 func ours(g *model.Gateway) bool {
-	return g != nil && (g.Controller == model.GatewayController || g.Controller == "" && g.Class == model.DefaultGatewayClass)
+	return g != nil && (g.Controller == model.GatewayController ||
+		g.Controller == "" && g.Class == model.DefaultGatewayClass)
 }
 
 // unserved says why this process does not serve a Gateway.
@@ -177,11 +178,11 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 	if !j.foreign {
 		all = append(all, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
-	if g.Internal() && len(g.Addresses) > 0 {
+	if g.IsInternal() && len(g.Addresses) > 0 {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "the parameter %s gives it only a ClusterIP, but "+
-			"spec.addresses asks for a load balancer IP; remove one of the two", model.InternalKey))
+			"spec.addresses asks for a load balancer IP; remove one of the two", model.InternalParameter))
 	}
-	if class != nil && class.Served && !class.Conditions.Is(model.Accepted) {
+	if class != nil && class.Served && !class.Conditions.IsTrue(model.Accepted) {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
 	}
 	if j.foreign || len(all) == 0 {
@@ -227,7 +228,7 @@ func (j *join) gatewayConditions(g *model.Gateway, own *listeners, refusal *prob
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
-	if g.Internal() && len(g.SourceRanges) > 0 {
+	if g.IsInternal() && len(g.SourceRanges) > 0 {
 		ignored = append(ignored, "the source ranges, because they do not apply to a ClusterIP")
 	}
 	settings := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
@@ -286,7 +287,7 @@ func (ls *listeners) listenerSet(refusal *problem) *model.ListenerSet {
 		some := slices.ContainsFunc(ls.all, func(l *listener) bool { return l.Valid })
 		accepted = s.condition(model.Accepted, some, string(v1.ListenerSetReasonListenersNotValid), invalid)
 	}
-	set := &model.ListenerSet{Object: s.Object, Listeners: ls.models(), Conditions: model.Conditions{accepted}}
+	set := &model.ListenerSet{ObjectMeta: s.ObjectMeta, Listeners: ls.models(), Conditions: model.Conditions{accepted}}
 	if !accepted.True {
 		set.Conditions = append(set.Conditions, s.condition(model.Programmed, false, accepted.Reason, accepted.Message))
 	}

@@ -13,7 +13,7 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// The kinds outside of the Gateway API that joins look at. Graph.Touch must be told about their changes.
+// The kinds outside of the Gateway API that joins look at. Graph.Invalidate must be told about their changes.
 const (
 	KindService   = "Service"
 	KindEndpoints = "Endpoints" // all EndpointSlices of a Service
@@ -25,18 +25,18 @@ const (
 
 // Cluster gives a Graph the objects outside of the Gateway API, and says which classes it serves.
 type Cluster struct {
-	Service     func(model.ServiceName) *model.Service          // nil if there is none; it needs no endpoints
-	Leads       func(front model.ServiceName, port uint16) bool // whether it has an endpoint with the port
-	Certificate func(secret model.ObjectName) (c *model.Certificate, problem string)
-	CAs         func(configMap model.ObjectName) (der [][]byte, problem string)
-	Labels      func(namespace string) map[string]string
-	Parameters  func(configMap model.ObjectName) (_ nginx.ParameterMap, read bool)
-	HasStream   func(udpPort uint16) bool // whether udp-services has it; a pod listens at that very port
+	Service          func(model.ServiceName) *model.Service          // nil if there is none; it needs no endpoints
+	HasProxyEndpoint func(front model.ServiceName, port uint16) bool // whether it has an endpoint with the port
+	Certificate      func(secret model.ObjectName) (c *model.Certificate, problem string)
+	CAs              func(configMap model.ObjectName) (der [][]byte, problem string)
+	NamespaceLabels  func(namespace string) map[string]string
+	Parameters       func(configMap model.ObjectName) (_ nginx.ParameterMap, read bool)
+	HasUDPStream     func(udpPort uint16) bool // whether udp-services has it; a pod listens at that very port
 
 	Class string // the only one of minato's classes that is served; empty: all are
-	// AdoptAll serves every Gateway, and takes missing certificates and CAs for valid. It is for reading clusters and
+	// TakeOverAll serves every Gateway, and takes missing certificates and CAs for valid. It is for reading clusters and
 	// files, whose Secrets are not known.
-	AdoptAll bool
+	TakeOverAll bool
 }
 
 // Graph joins the objects of the Gateway API. NewGraph makes one.
@@ -45,12 +45,12 @@ type Graph struct {
 	readers sets[model.ObjectRef, *vertex] // by what their last joins have looked at, which need not exist
 	members sets[model.ObjectRef, *vertex] // of each group
 	stale   [phases]map[*vertex]struct{}
-	unread  []string // see SetUnread
+	unread  []string // see SetUnreadableKinds
 	shared  sharedParts
 
-	statuses   map[model.ObjectRef]*model.Reported // changed since the last Commit; nil: deleted
-	configMaps map[model.ObjectName]struct{}       // whose readers have changed since then
-	failures   map[*vertex]*guard.Panic
+	statuses   map[model.ObjectRef]*model.ReportedStatus // changed since the last Commit; nil: deleted
+	configMaps map[model.ObjectName]struct{}             // whose readers have changed since then
+	failures   map[*vertex]*guard.PanicError
 }
 
 // vertex is an object with what its last join has found.
@@ -92,8 +92,8 @@ const (
 // NewGraph returns a Graph without objects.
 func NewGraph() *Graph {
 	return &Graph{objects: map[model.ObjectRef]*vertex{}, readers: sets[model.ObjectRef, *vertex]{},
-		members: sets[model.ObjectRef, *vertex]{}, statuses: map[model.ObjectRef]*model.Reported{},
-		configMaps: map[model.ObjectName]struct{}{}, failures: map[*vertex]*guard.Panic{}}
+		members: sets[model.ObjectRef, *vertex]{}, statuses: map[model.ObjectRef]*model.ReportedStatus{},
+		configMaps: map[model.ObjectName]struct{}{}, failures: map[*vertex]*guard.PanicError{}}
 }
 
 // Set puts an object in place of the one with its name; nil deletes that one.
@@ -128,7 +128,7 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	}
 	if v.set != nil || v.grant != nil || v.vendor != nil { // they have no join of their own
 		v.parent = nil // a ListenerSet may name another Gateway now
-		if g.Touch(ref); v.deleted {
+		if g.Invalidate(ref); v.deleted {
 			delete(g.objects, ref)
 		}
 		return
@@ -161,15 +161,15 @@ func named(kind, namespace, name string) model.ObjectRef {
 	return model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Namespace: namespace, Name: name}}
 }
 
-// Touch records that an object has changed, come or gone.
-func (g *Graph) Touch(ref model.ObjectRef) {
+// Invalidate records that an object has changed, come or gone.
+func (g *Graph) Invalidate(ref model.ObjectRef) {
 	for v := range g.readers[ref] {
 		g.markStale(v)
 	}
 	// Few objects have protectors, so the thousands of others do not record that they have looked for some.
 	if kind, ok := strings.CutPrefix(ref.Kind, protectorsOf); ok {
 		if ref.Kind = kind; kind == KindService {
-			g.Touch(ref)
+			g.Invalidate(ref)
 		} else if v := g.objects[ref]; v != nil && (v.route != nil || v.gateway != nil) {
 			g.markStale(v)
 		}
@@ -178,7 +178,7 @@ func (g *Graph) Touch(ref model.ObjectRef) {
 
 func (g *Graph) touchAll(refs []model.ObjectRef) {
 	for _, ref := range refs {
-		g.Touch(ref)
+		g.Invalidate(ref)
 	}
 }
 
@@ -203,13 +203,13 @@ func (g *Graph) assign(v *vertex, groups ...model.ObjectRef) {
 	for _, group := range v.groups {
 		if !slices.Contains(groups, group) {
 			g.members.remove(group, v)
-			g.Touch(group)
+			g.Invalidate(group)
 		}
 	}
 	for _, group := range groups {
 		if !slices.Contains(v.groups, group) {
 			g.members.add(group, v)
-			g.Touch(group)
+			g.Invalidate(group)
 		}
 	}
 	v.groups = groups
@@ -238,7 +238,7 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		}
 	}
 	if len(g.statuses)+len(g.configMaps) > 0 { // new maps, because Go maps never shrink
-		g.statuses, g.configMaps = map[model.ObjectRef]*model.Reported{}, map[model.ObjectName]struct{}{}
+		g.statuses, g.configMaps = map[model.ObjectRef]*model.ReportedStatus{}, map[model.ObjectName]struct{}{}
 	}
 }
 
@@ -263,16 +263,16 @@ func (g *Graph) rejoin(j *join) {
 }
 
 // Failures calls yield for each object whose join has panicked.
-func (g *Graph) Failures(yield func(*model.Object, *guard.Panic) bool) {
+func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) {
 	for v, failure := range g.failures {
-		if !yield(&v.spec.Object, failure) {
+		if !yield(&v.spec.ObjectMeta, failure) {
 			return
 		}
 	}
 }
 
 // put sets a value, unless an equal one is there, so that unchanged objects keep their pointers. nil deletes it.
-func put[K comparable, V any](m model.Ordered[K, *V], key K, v *V) (_ model.Ordered[K, *V], changed bool) {
+func put[K comparable, V any](m model.OrderedMap[K, *V], key K, v *V) (_ model.OrderedMap[K, *V], changed bool) {
 	switch old, _ := m.Get(key); {
 	case reflect.DeepEqual(old, v):
 		return m, false
@@ -308,7 +308,7 @@ type join struct {
 	graph *Graph
 	out   *model.GatewayAPI
 
-	foreign bool // with AdoptAll: the object is for another controller, which may know settings that minato refuses
+	foreign bool // with TakeOverAll: the object is for another controller, which may know settings that minato refuses
 }
 
 // run writes the object into the snapshot, or removes it.
@@ -352,6 +352,6 @@ func (j *join) lookup(ref model.ObjectRef) *vertex {
 func (j *join) all(group model.ObjectRef) []*vertex {
 	j.read(group)
 	return slices.SortedFunc(maps.Keys(j.graph.members[group]), func(a, b *vertex) int {
-		return a.CompareAge(&b.spec.Object)
+		return a.CompareAge(&b.spec.ObjectMeta)
 	})
 }

@@ -65,18 +65,18 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 			"protocol %s is not supported; choose HTTP, HTTPS, TLS, TCP or UDP", l.Protocol)
 	}
 	if len(api.Kinds) == 0 {
-		l.Kinds = possible
+		l.RouteKinds = possible
 	}
 	for _, k := range api.Kinds {
 		switch group, kind := text(k.Group, model.GatewayGroup), string(k.Kind); {
 		case group != model.GatewayGroup || !slices.Contains(possible, kind):
 			l.unresolved.add(problemf(v1.ListenerReasonInvalidRouteKinds, "protocol %s cannot take routes of the kind %s",
 				l.Protocol, qualified(group, kind)))
-		case !slices.Contains(l.Kinds, kind):
-			l.Kinds = append(l.Kinds, kind)
+		case !slices.Contains(l.RouteKinds, kind):
+			l.RouteKinds = append(l.RouteKinds, kind)
 		}
 	}
-	l.incomplete = len(l.Kinds) == 0
+	l.incomplete = len(l.RouteKinds) == 0
 }
 
 func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
@@ -126,7 +126,7 @@ func (j *join) readClients(l *listener) {
 	}
 	der, usable, unresolved := j.authorities(api.Validation.CACertificateRefs,
 		string(v1.ListenerReasonInvalidCACertificateKind))
-	l.Clients = &model.ClientValidation{CAs: der, Optional: insecure(api)}
+	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: insecure(api)}
 	l.unresolved = append(l.unresolved, unresolved...)
 	if !usable {
 		l.refusal = problemf(v1.ListenerReasonNoValidCACertificate, "no CA for client certificates is valid: %s", unresolved)
@@ -159,7 +159,7 @@ func (ls *listeners) finish(refusal *problem) {
 			conflicted, reason = s.condition(conflicted.Type, true, p.reason, p.message), p.reason
 		}
 		l.Conditions = model.Conditions{accepted, s.resolved(l.unresolved), conflicted}
-		l.Uncertified = l.incomplete && len(l.Kinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
+		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
 		why := l.why()
 		if why == "" && refusal != nil {
 			why = "its Gateway is not accepted"
@@ -209,7 +209,7 @@ type admission struct {
 
 func (ls *listeners) admissions() (all []admission) {
 	for _, l := range ls.all {
-		all = append(all, admission{l.Ref, l.Port, l.Protocol, l.Hostname, l.Kinds, l.namespaces, l.Passthrough})
+		all = append(all, admission{l.Ref, l.Port, l.Protocol, l.Hostname, l.RouteKinds, l.namespaces, l.Passthrough})
 	}
 	return all
 }

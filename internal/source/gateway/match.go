@@ -139,7 +139,7 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 // the header or the argument, and is empty for a path.
 func (r *ruleReader) compile(name, expression string) *regexp.Regexp {
 	if r.regexSize <= regexsize.Max {
-		r.regexSize += regexsize.Of(expression)
+		r.regexSize += regexsize.Estimate(expression)
 	}
 	if r.regexSize > regexsize.Max {
 		r.unsupported("the regular expressions of the route have more than %d steps together", regexsize.Max)

@@ -41,16 +41,16 @@ func Kinds() []Kind {
 	}
 }
 
-// AllKinds lists Kinds and VendorKinds.
-func AllKinds() []Kind { return append(Kinds(), VendorKinds()...) }
+// AllKinds lists Kinds and ThirdPartyKinds.
+func AllKinds() []Kind { return append(Kinds(), ThirdPartyKinds()...) }
 
-// In returns the resource of the kind in one version.
-func (k Kind) In(version string) schema.GroupVersionResource {
+// GroupVersionResource returns the resource of the kind in one version.
+func (k Kind) GroupVersionResource(version string) schema.GroupVersionResource {
 	return schema.GroupVersionResource{Group: k.Group, Version: version, Resource: k.Resource}
 }
 
-// Reads reports whether Read takes objects with this apiVersion and kind.
-func Reads(apiVersion, kind string) bool {
+// IsSupportedKind reports whether Read takes objects with this apiVersion and kind.
+func IsSupportedKind(apiVersion, kind string) bool {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	return slices.ContainsFunc(AllKinds(), func(k Kind) bool {
 		return k.Group == group && k.Name == kind && slices.Contains(k.Versions, version)
@@ -60,12 +60,12 @@ func Reads(apiVersion, kind string) bool {
 // Object is an object of any of AllKinds, before it is joined with others.
 type Object struct {
 	*spec
-	reported *model.Reported // nil for a ReferenceGrant, and for the policy of a vendor
+	reported *model.ReportedStatus // nil for a ReferenceGrant, and for the policy of a vendor
 }
 
 // spec has everything of an object but its status. One of the pointers is set.
 type spec struct {
-	model.Object
+	model.ObjectMeta
 	// Unknown names the fields that v1.6 does not have, as an error text; empty if there are none.
 	Unknown   string
 	labels    string              // as a text, which equal ones share
@@ -81,21 +81,21 @@ type spec struct {
 	vendor  *vendorPolicy
 }
 
-// Read converts an object. It fills in the defaults of the CRDs, because files lack them.
+// Convert converts an object. It fills in the defaults of the CRDs, because files lack them.
 // protects reports whether an annotation asks some controller to keep requests out.
-func Read(u *unstructured.Unstructured, protects func(key, value string) bool) (*Object, error) {
+func Convert(u *unstructured.Unstructured, protects func(key, value string) bool) (*Object, error) {
 	ref := model.ObjectRef{Kind: shared(u.GetKind()), ObjectName: model.ObjectName{Name: u.GetName()}}
 	if ref.Kind != model.KindGatewayClass {
 		ref.Namespace = shared(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
 	}
-	s := &spec{Object: model.Object{Ref: ref, UID: string(u.GetUID()), Created: u.GetCreationTimestamp().UTC(),
+	s := &spec{ObjectMeta: model.ObjectMeta{Ref: ref, UID: string(u.GetUID()), Created: u.GetCreationTimestamp().UTC(),
 		Generation: u.GetGeneration()}}
 	if s.vendor = readVendorPolicy(u, ref); s.vendor != nil {
 		return &Object{spec: s}, nil
 	}
 	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
 	if s.annotated != nil {
-		s.Ignored = s.annotated.ignored
+		s.IgnoredAnnotations = s.annotated.ignored
 	}
 
 	var err error
@@ -164,8 +164,8 @@ func (s *spec) accepted(ignored ...string) model.Condition {
 		ignored = append(slices.Clip(ignored), s.Unknown)
 	}
 	message := "accepted by minato" + withoutEffect(ignored)
-	if s.Ignored != nil && len(s.Ignored.Metadata) > 0 {
-		message += "; " + strings.Join(s.Ignored.Metadata.Texts(), "; ")
+	if s.IgnoredAnnotations != nil && len(s.IgnoredAnnotations.Metadata) > 0 {
+		message += "; " + strings.Join(s.IgnoredAnnotations.Metadata.Texts(), "; ")
 	}
 	return s.condition(model.Accepted, true, model.Accepted, message)
 }

@@ -63,13 +63,13 @@ func versions(t *testing.T) (all [][]string) {
 // planText describes the ports of a plan with their rules, and its pools.
 func planText(p *route.Plan) string {
 	var lines []string
-	for number := uint16(model.FirstTargetPort); number < model.FirstTargetPort+4; number++ {
+	for number := uint16(model.FirstGatewayTargetPort); number < model.FirstGatewayTargetPort+4; number++ {
 		port := p.Port(number)
 		if port == nil {
 			continue
 		}
 		for l := range port.Listeners.All() {
-			line := fmt.Sprint(port.Number, port.Owner, port.Public, port.TLS, l.Of.Ref, len(l.Of.Certificates))
+			line := fmt.Sprint(port.Number, port.Owner, port.Public, port.TLS, l.Spec.Ref, len(l.Spec.Certificates))
 			for h := range l.Hosts.All() { // the routes of this world have no hostnames, so there is one at most
 				line += fmt.Sprint(h.AllRules())
 			}
@@ -77,7 +77,7 @@ func planText(p *route.Plan) string {
 		}
 	}
 	for _, pool := range p.Pools() {
-		lines = append(lines, fmt.Sprint(pool.Name, pool.Name.Upstream, pool.Name.Upstream.Client != nil))
+		lines = append(lines, fmt.Sprint(pool.Name, pool.Name.Upstream, pool.Name.Upstream.ClientCertificate != nil))
 	}
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
@@ -86,7 +86,7 @@ func planText(p *route.Plan) string {
 func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 	world, served := versions(t), 0
 	for seed := range need.Rounds(uint64(4)) {
-		random, b, plan := rand.New(rand.NewPCG(seed, 0)), source.NewBuilder(), route.New(model.Empty())
+		random, b, plan := rand.New(rand.NewPCG(seed, 0)), source.NewBuilder(), route.New(model.EmptySnapshot())
 		documents := make([]string, len(world))
 		for step := range 150 {
 			for range 1 + random.IntN(3) {

@@ -19,15 +19,15 @@ type parameters struct {
 	invalid problems // references that name no ConfigMap
 }
 
-// Impossible reports whether no ConfigMap or Secret can have a name.
-func Impossible(n model.ObjectName) bool {
+// IsInvalidName reports whether no ConfigMap or Secret can have a name.
+func IsInvalidName(n model.ObjectName) bool {
 	return n.Name == "" || // the usual case, for which the validation would format its errors
 		len(validation.IsDNS1123Label(n.Namespace))+len(validation.IsDNS1123Subdomain(n.Name)) > 0
 }
 
 // add looks up the target of a parametersRef, and returns it for further settings; nil if it cannot be a ConfigMap.
 func (p *parameters) add(j *join, to model.ObjectRef) *nginx.ParameterMap {
-	if to.Kind != KindConfigMap || Impossible(to.ObjectName) {
+	if to.Kind != KindConfigMap || IsInvalidName(to.ObjectName) {
 		p.invalid.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
 			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, to))
 		return nil
@@ -48,14 +48,14 @@ func (j *join) classParameters(class *vertex) (p parameters) {
 }
 
 // read returns the settings, or nil without any ConfigMap, and why their owner is refused.
-func (p *parameters) read() (*model.Controller, problems) {
+func (p *parameters) read() (*model.ProxyConfig, problems) {
 	if len(p.maps) == 0 {
 		return nil, p.invalid
 	}
-	c, all := nginx.ReadParameters(p.maps...), p.invalid
-	if len(c.Unprotected) > 0 {
+	c, all := nginx.ParseParameters(p.maps...), p.invalid
+	if len(c.FailClosedSettings) > 0 {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "its parameters cannot be used: %s",
-			strings.Join(c.Unprotected, ", ")))
+			strings.Join(c.FailClosedSettings, ", ")))
 	}
 	return c, all
 }
@@ -75,7 +75,7 @@ func (j *join) classConditions() model.Conditions {
 }
 
 // reportKeys adds the keys that do not work as they are written to the message of a condition. c may be nil.
-func (j *join) reportKeys(to model.Condition, c *model.Controller) model.Condition {
+func (j *join) reportKeys(to model.Condition, c *model.ProxyConfig) model.Condition {
 	if c == nil {
 		return to
 	}
@@ -91,9 +91,12 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 	if api != nil {
 		to := named(qualified(string(api.Group), string(api.Kind)), j.Ref.Namespace, api.Name)
 		if m := p.add(j, to); m != nil && tenant {
-			if m.Tenant = true; j.takesOthers() {
-				m.Barred = append(m.Barred, nginx.Barred{Keys: nginx.TrustKeys, Why: "the Gateway is open to other " +
-					"namespaces, whose backends rely on the client's address; set it in the parameters of the GatewayClass"})
+			if m.TenantOwned = true; j.takesOthers() {
+				m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
+					Keys: nginx.TrustedProxyKeys,
+					Reason: "the Gateway is open to other " +
+						"namespaces, whose backends rely on the client's address; set it in the parameters of the GatewayClass",
+				})
 			}
 		}
 	}
@@ -101,13 +104,13 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 	// A Gateway that serves must not stop for the moment between a new parametersRef and its ConfigMap. But its owner's
 	// trust in proxies ends as soon as it takes the routes of others.
 	old := j.out.Gateway(j.Ref.ObjectName)
-	if !p.unread || old == nil || old.UID != g.UID || old.Class != g.Class || !old.Conditions.Is(model.Accepted) {
+	if !p.unread || old == nil || old.UID != g.UID || old.Class != g.Class || !old.Conditions.IsTrue(model.Accepted) {
 		return refused
 	}
-	ofClass := g.Parameters.Edge
+	ofClass := g.Parameters.TrustedProxies
 	if g.Parameters = old.Parameters; g.Parameters != nil && tenant && j.takesOthers() {
 		g.Parameters = new(*old.Parameters)
-		g.Parameters.Edge = ofClass
+		g.Parameters.TrustedProxies = ofClass
 	}
 	return p.invalid
 }

@@ -91,7 +91,7 @@ func TestWhoMaySetWhichParameter(t *testing.T) {
 			g := gatewayIn(fill(t, source.NewBuilder(), c.class, gateway(c.namespace+"/edge", c.spec, ownParameters),
 				configMap(c.namespace+"/p", c.own)), c.namespace)
 			accepted, _ := g.Conditions.Get(model.Accepted)
-			if got := strings.Join(g.Parameters.Keys(), " "); got != c.keys {
+			if got := strings.Join(g.Parameters.ParameterKeys(), " "); got != c.keys {
 				t.Errorf("the keys in force are %q, want %q", got, c.keys)
 			}
 			if !accepted.True || !strings.Contains(accepted.Message, c.message) ||
@@ -137,7 +137,7 @@ func TestParametersThatWouldProtectLessRefuseOnlyTheirGateway(t *testing.T) {
 		if text := textOf(s); strings.Contains(text, "usual ones") {
 			t.Errorf("%s: the Gateway is refused, but is told of a fallback:\n%s", data, text)
 		}
-		if other := gatewayIn(s, "b"); !other.Conditions.Is(model.Accepted) {
+		if other := gatewayIn(s, "b"); !other.Conditions.IsTrue(model.Accepted) {
 			t.Errorf("%s: the Gateway of another namespace has %v", data, other.Conditions)
 		}
 	}
@@ -167,7 +167,7 @@ func TestHTTP3GivesWayAndSaysSo(t *testing.T) {
 		{https, "ssl-protocols: TLSv1.2", "needs TLSv1.3", false},
 	} {
 		b := source.NewBuilder()
-		b.Update(func(b *source.Batch) { b.Policy.ProxyProtocol = c.flag })
+		b.Update(func(b *source.Batch) { b.Restrictions.ProxyProtocol = c.flag })
 		s := fill(t, b, class, secret(t, "cert"), gateway("edge", c.listeners, ownParameters),
 			configMap("p", "use-http3: 'true', "+c.data))
 		accepted, _ := gatewayIn(s, "default").Conditions.Get(model.Accepted)
@@ -181,8 +181,8 @@ func TestHTTP3GivesWayAndSaysSo(t *testing.T) {
 func TestEmptyParametersSwitchNothingOn(t *testing.T) {
 	got := *gatewayIn(fill(t, source.NewBuilder(), classWith(""), gateway("a/edge", http, ownParameters),
 		configMap("a/p", "")), "a").Parameters
-	got.Maps = nil
-	if want := (model.Controller{Parameters: new(model.Parameters), Placement: got.Placement}); !reflect.DeepEqual(got,
+	got.ReferencedConfigMaps = nil
+	if want := (model.ProxyConfig{Parameters: new(model.Parameters), Placement: got.Placement}); !reflect.DeepEqual(got,
 		want) {
 		t.Errorf("got %+v", got)
 	}
@@ -190,10 +190,11 @@ func TestEmptyParametersSwitchNothingOn(t *testing.T) {
 
 func TestTheFlagsDecideWhichProxiesAreTrusted(t *testing.T) {
 	b := source.NewBuilder()
-	b.Update(func(b *source.Batch) { b.Policy.TrustsProxies = true })
+	b.Update(func(b *source.Batch) { b.Restrictions.TrustsProxies = true })
 	g := gatewayIn(fill(t, b, classWith(trust), gateway("a/edge", http, ownParameters), configMap("a/p", trust)), "a")
-	if c, _ := g.Conditions.Get(model.Accepted); g.Parameters.Edge.RealIP || !strings.Contains(c.Message, "--trusted-") {
-		t.Errorf("got %+v and %v", g.Parameters.Edge, c)
+	if c, _ := g.Conditions.Get(model.Accepted); g.Parameters.TrustedProxies.UseRealIP ||
+		!strings.Contains(c.Message, "--trusted-") {
+		t.Errorf("got %+v and %v", g.Parameters.TrustedProxies, c)
 	}
 }
 
@@ -204,7 +205,7 @@ func TestChangedParametersTouchOnlyTheirGateway(t *testing.T) {
 			gateway("b/edge", http, ownParameters), configMap("b/p", "keep-alive: '9'"))
 	}
 	before, after := with(""), with("keep-alive: '5'")
-	if gatewayIn(before, "b") != gatewayIn(after, "b") || len(gatewayIn(after, "a").Parameters.Keys()) != 1 {
+	if gatewayIn(before, "b") != gatewayIn(after, "b") || len(gatewayIn(after, "a").Parameters.ParameterKeys()) != 1 {
 		t.Errorf("before:\n%s\nafter:\n%s", textOf(before), textOf(after))
 	}
 }
@@ -216,7 +217,7 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 		for _, text := range []string{class, gateway("a/edge", listener, parameters)} {
 			u := new(unstructured.Unstructured)
 			err := yaml.Unmarshal([]byte(text), &u.Object)
-			o, errRead := source.ReadGateway(u)
+			o, errRead := source.ConvertGatewayObject(u)
 			if objects = append(objects, o); err != nil || errRead != nil {
 				t.Fatal(err, errRead)
 			}
@@ -228,7 +229,7 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 			b.Namespaces.Replace(nil)
 			b.Secrets.Replace(nil)
 			b.GatewayAPI.Replace(objects)
-			b.CAs.Set(source.CAs(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "p"},
+			b.CAs.Set(source.ConvertCAConfigMap(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "p"},
 				Data: map[string]string{"enable-real-ip": "true", "proxy-real-ip-cidr": "0.0.0.0/0", "hsts": "true"}}))
 		})
 		return gatewayIn(b.Current(), "a")
@@ -236,8 +237,8 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 	update(http, ownParameters)
 	for _, listener := range []string{http, openToAll} {
 		g := update(listener, strings.Replace(ownParameters, "name: p", "name: unread", 1))
-		if !g.Conditions.Is(model.Accepted) || g.Parameters.Headers.HSTS == "" ||
-			g.Parameters.Edge.RealIP != (listener == http) {
+		if !g.Conditions.IsTrue(model.Accepted) || g.Parameters.Headers.HSTS == "" ||
+			g.Parameters.TrustedProxies.UseRealIP != (listener == http) {
 			t.Errorf("%s: got %v and %+v", listener, g.Conditions, g.Parameters)
 		}
 	}
@@ -246,7 +247,7 @@ func TestWhileNewParametersAreUnreadTheOldOnesStayButNotTheirTrust(t *testing.T)
 func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
 	b := source.NewBuilder()
 	b.Update(func(b *source.Batch) {
-		b.Policy.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none",
+		b.Restrictions.IngressPolicy = model.IngressPolicy{TakeOverClass: "nginx", TakeOverConfigMap: "none",
 			TakeOverFlags: "--udp-services-configmap=edge/udp"}
 	})
 	uid := gatewayIn(fill(t, source.NewBuilder(), class, gateway("edge", https)), "default").UID
@@ -254,7 +255,7 @@ func TestHTTP3GivesWayToUDPServicesAtItsTargetPort(t *testing.T) {
 		front("edge", uid, "{port: 443, targetPort: 28015}"))
 	for _, port := range []string{"53", "28015", "54"} {
 		b.Update(func(b *source.Batch) {
-			b.Headers.Set(source.Headers(&corev1.ConfigMap{
+			b.Headers.Set(source.ConvertHeadersConfigMap(&corev1.ConfigMap{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "edge", Name: "udp"}, Data: map[string]string{port: "game/server:1"}}))
 		})
 		g := gatewayIn(b.Current(), "default")

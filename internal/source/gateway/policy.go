@@ -31,24 +31,24 @@ func (s *spec) targets() (all []model.PolicyTarget) {
 }
 
 func (j *join) commitPolicy(exists bool) {
-	var p *model.BackendPolicy
+	var p *model.BackendTLSPolicy
 	result := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
 		p, result = j.joinPolicy()
 	}
 	if !reflect.DeepEqual(j.trust, result) { // pools are told apart by the pointer to the trust
 		j.trust = result
-		j.graph.Touch(j.Ref)
+		j.graph.Invalidate(j.Ref)
 	}
-	j.out.Policies, _ = put(j.out.Policies, j.Ref.ObjectName, p)
+	j.out.BackendTLSPolicies, _ = put(j.out.BackendTLSPolicies, j.Ref.ObjectName, p)
 }
 
-func (j *join) joinPolicy() (*model.BackendPolicy, *backendTLS) {
-	p := &model.BackendPolicy{Object: j.spec.Object, Targets: j.targets(), Ancestors: j.ancestors()}
+func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
+	p := &model.BackendTLSPolicy{ObjectMeta: j.spec.ObjectMeta, Targets: j.targets(), Ancestors: j.ancestors()}
 	if len(p.Ancestors) == 0 { // so the ConfigMaps of other controllers are not read
 		return p, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
-	j.foreign = j.AdoptAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
+	j.foreign = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
 		return ours(j.out.Gateway(n))
 	})
 	api, trust := j.policy.Validation, &model.BackendTrust{Policy: j.Ref.ObjectName}
@@ -89,18 +89,18 @@ func (j *join) joinPolicy() (*model.BackendPolicy, *backendTLS) {
 
 func (j *join) readOptions() (pinned bool, invalid *problem) {
 	others := maps.Clone(j.policy.Options)
-	value, given := others[model.PinOption]
-	delete(others, model.PinOption)
+	value, given := others[model.PinCertificateOption]
+	delete(others, model.PinCertificateOption)
 	switch api := j.policy.Validation; {
 	case len(others) > 0:
 		invalid = problemf(v1.PolicyReasonInvalid, "minato does not know the options %s; remove them",
 			joined(slices.Sorted(maps.Keys(others))))
 	case given && value != "true" && value != "false":
-		invalid = problemf(v1.PolicyReasonInvalid, `the option %s is %q; write "true" or "false"`, model.PinOption,
+		invalid = problemf(v1.PolicyReasonInvalid, `the option %s is %q; write "true" or "false"`, model.PinCertificateOption,
 			value)
 	case value == "true" && (len(api.CACertificateRefs) == 0 || len(api.SubjectAltNames) > 0):
 		invalid = problemf(v1.PolicyReasonInvalid, "the option %s needs the backend's own certificate in "+
-			"caCertificateRefs, and no subjectAltNames", model.PinOption)
+			"caCertificateRefs, and no subjectAltNames", model.PinCertificateOption)
 	}
 	return value == "true", invalid
 }

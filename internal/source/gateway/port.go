@@ -13,13 +13,13 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	seen := map[socket]bool{}
 	for _, l := range g.AllListeners() {
 		at := socket{l.Port, l.Protocol.Transport()}
-		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.Proxied()}
-		if seen[at] || !l.Valid && (!l.Uncertified || j.target(p) == 0) {
+		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.IsProxied()}
+		if seen[at] || !l.Valid && (!l.MissingCertificate || j.target(p) == 0) {
 			continue
 		}
 		seen[at] = true
 		if p.Proxied {
-			p.Target = j.target(p)
+			p.TargetPort = j.target(p)
 		} else {
 			p.Route, p.Shares = j.shares(l.Ref)
 		}
@@ -30,15 +30,15 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	})
 	uses := map[uint16]int{}
 	for _, p := range g.Ports {
-		uses[p.Target]++
+		uses[p.TargetPort]++
 	}
 	for i, p := range g.Ports {
-		if p.Target == 0 {
+		if p.TargetPort == 0 {
 			continue
 		}
-		claim := named(claimsOf, "", strconv.Itoa(int(p.Target)))
-		if claimed = append(claimed, claim); uses[p.Target] > 1 || !j.wins(claim, p.Target) {
-			g.Ports[i].Target = 0
+		claim := named(claimsOf, "", strconv.Itoa(int(p.TargetPort)))
+		if claimed = append(claimed, claim); uses[p.TargetPort] > 1 || !j.wins(claim, p.TargetPort) {
+			g.Ports[i].TargetPort = 0
 		}
 	}
 	return claimed
@@ -46,12 +46,12 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 
 // offerHTTP3 gives HTTP/3 to the ports with HTTPS, if the parameters ask for it. Other users of UDP keep theirs.
 func offerHTTP3(j *join, g *model.Gateway) {
-	if !g.Parameters.WantsHTTP3() {
+	if !g.Parameters.HTTP3Enabled() {
 		return
 	}
 	secure, taken := map[uint16]bool{}, map[uint16]bool{}
 	for _, l := range g.AllListeners() {
-		secure[l.Port] = secure[l.Port] || l.Protocol == model.ListenHTTPS && (l.Valid || l.Uncertified)
+		secure[l.Port] = secure[l.Port] || l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate)
 		taken[l.Port] = taken[l.Port] || l.Protocol == model.ListenUDP && l.Valid
 	}
 	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
@@ -65,7 +65,7 @@ func offerHTTP3(j *join, g *model.Gateway) {
 		case !p.Proxied || !secure[p.Number]:
 		case taken[p.Number]:
 			ignore("a UDP listener has that port")
-		case j.HasStream(p.Target):
+		case j.HasUDPStream(p.TargetPort):
 			ignore("udp-services has its targetPort; change that in the Gateway's Service")
 		default:
 			g.Ports[i].HTTP3 = true
@@ -77,9 +77,9 @@ func offerHTTP3(j *join, g *model.Gateway) {
 // contested port stays with the only Service whose endpoints have it: minato writes those. Otherwise nobody gets it.
 func (j *join) wins(claim model.ObjectRef, port uint16) bool {
 	leads := func(v *vertex) bool {
-		front := model.FrontOf(v.Ref.ObjectName)
+		front := model.GatewayService(v.Ref.ObjectName)
 		j.read(model.ObjectRef{Kind: KindEndpoints, ObjectName: front})
-		return j.Leads(front, port)
+		return j.HasProxyEndpoint(front, port)
 	}
 	rivals := slices.DeleteFunc(j.all(claim), func(v *vertex) bool { return v == j.vertex })
 	return len(rivals) == 0 || leads(j.vertex) && !slices.ContainsFunc(rivals, leads)
@@ -87,13 +87,13 @@ func (j *join) wins(claim model.ObjectRef, port uint16) bool {
 
 // target returns the targetPort that the Service in front has for a port; 0 if it has no valid one.
 func (j *join) target(p model.GatewayPort) uint16 {
-	front := j.service(model.FrontOf(j.Ref.ObjectName))
+	front := j.service(model.GatewayService(j.Ref.ObjectName))
 	if front == nil || front.GatewayUID != j.UID {
 		return 0
 	}
 	for _, have := range front.Ports {
 		target, _ := strconv.Atoi(have.TargetPort)
-		if have.Port == p.Number && have.Protocol == p.Protocol && model.IsTargetPort(target) {
+		if have.Port == p.Number && have.Protocol == p.Protocol && model.IsGatewayTargetPort(target) {
 			return uint16(target)
 		}
 	}

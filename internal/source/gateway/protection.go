@@ -49,8 +49,8 @@ func (b *backends) protectionOf(svc *model.Service) protection {
 	if b.foreign {
 		return p
 	}
-	if svc.KongPlugins {
-		p.add("", "the annotation "+model.KongPlugins+" of Service "+svc.Name.String())
+	if svc.HasKongPlugins {
+		p.add("", "the annotation "+model.KongPluginsAnnotation+" of Service "+svc.Name.String())
 	}
 	b.addNaming(&p, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
 	for _, v := range b.selecting(svc.Name.Namespace) {
@@ -66,7 +66,7 @@ func (b *backends) protectionOf(svc *model.Service) protection {
 // addNaming adds the policies that name an object.
 func (j *join) addNaming(p *protection, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: protectorsOf + ref.Kind, ObjectName: ref.ObjectName}
-	if ref.Kind == model.KindListenerSet { // for the other kinds, see Graph.Touch
+	if ref.Kind == model.KindListenerSet { // for the other kinds, see Graph.Invalidate
 		j.read(group)
 	}
 	for v := range j.graph.members[group] {
@@ -124,7 +124,8 @@ func (p *protection) closes(section string) *problem {
 		return nil
 	}
 	return problemf(v1.RouteReasonUnsupportedValue, "it is closed, because minato cannot enforce %s; remove that, or "+
-		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "), p.owner.Ref, model.ServeUnprotectedAnnotation)
+		"give %s the annotation %s=true to do without it", strings.Join(titles, " and "),
+		p.owner.Ref, model.ServeUnprotectedAnnotation)
 }
 
 // ignored lists what the owner does without.
@@ -162,11 +163,11 @@ func (j *join) closeRules(rules []model.RouteRule, found *findings) {
 	}
 }
 
-// SetUnread names the VendorKinds that the cluster has, but that minato may not read.
-func (g *Graph) SetUnread(kinds []string) {
+// SetUnreadableKinds names the ThirdPartyKinds that the cluster has, but that minato may not read.
+func (g *Graph) SetUnreadableKinds(kinds []string) {
 	if !slices.Equal(kinds, g.unread) {
 		g.unread = kinds
-		g.Touch(model.ObjectRef{Kind: unreadKinds})
+		g.Invalidate(model.ObjectRef{Kind: unreadKinds})
 	}
 }
 

@@ -166,9 +166,9 @@ func TestFieldsOfANewerAPIThatRestrictClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.Update(func(b *source.Batch) { // as from a watch, because files may not have unknown fields
-			for _, in := range source.Inputs(source.AllJobs, b.Policy, b.LoadBalancing) {
+			for _, in := range source.Inputs(source.AllComponents, b.Restrictions, b.LoadBalancing) {
 				if in.Name == newer.GetKind() {
-					in.TakeAll(b, []source.Converted{in.Convert(newer)})
+					in.StoreAll(b, []source.Converted{in.Convert(newer)})
 				}
 			}
 		})
@@ -183,7 +183,7 @@ func TestTheManifestsLetProxiesReadAllPolicies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, k := range model.VendorKinds() {
+	for _, k := range model.ThirdPartyKinds() {
 		if !regexp.MustCompile(`\[` + k.Group + `], resources: .*\b` + k.Resource + `\b.*\[list, watch]`).Match(rights) {
 			t.Errorf("there is no rule for %s.%s", k.Resource, k.Group)
 		}

@@ -42,7 +42,7 @@ func (j *join) granted(group string, from, to model.ObjectRef) bool {
 	return false
 }
 
-// certificate looks up a Secret. invalid is the reason for all problems but a missing grant. With AdoptAll, both
+// certificate looks up a Secret. invalid is the reason for all problems but a missing grant. With TakeOverAll, both
 // results may be nil.
 func (j *join) certificate(from model.ObjectRef, api v1.SecretObjectReference,
 	invalid string) (*model.Certificate, *problem) {
@@ -56,7 +56,7 @@ func (j *join) certificate(from model.ObjectRef, api v1.SecretObjectReference,
 	}
 	j.read(to)
 	c, why := j.Certificate(to.ObjectName)
-	if c == nil && !j.AdoptAll {
+	if c == nil && !j.TakeOverAll {
 		return nil, problemf(invalid, "%s cannot be used: %s", to, why)
 	}
 	return c, nil
@@ -87,7 +87,7 @@ func (j *join) authority(to model.ObjectRef, wrongKind string) ([][]byte, *probl
 	}
 	j.read(to)
 	der, why := j.CAs(to.ObjectName)
-	if len(der) == 0 && !j.AdoptAll {
+	if len(der) == 0 && !j.TakeOverAll {
 		return nil, problemf(invalid, "%s cannot be used: %s", to, why)
 	}
 	return der, nil
@@ -111,7 +111,7 @@ func (j *join) admits(n namespaces, namespace string) bool {
 		j.read(named(KindNamespace, "", namespace))
 		selector, err := metav1.LabelSelectorAsSelector(n.selector)
 		// The API gives every namespace this label, but files lack it.
-		have := labels.Merge(j.Labels(namespace), labels.Set{"kubernetes.io/metadata.name": namespace})
+		have := labels.Merge(j.NamespaceLabels(namespace), labels.Set{"kubernetes.io/metadata.name": namespace})
 		return err == nil && selector.Matches(have)
 	}
 	return false

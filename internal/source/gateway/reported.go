@@ -21,24 +21,24 @@ type anyStatus struct {
 }
 
 // readStatus reads the status of an object. One that does not fit the types counts as far as it could be read.
-func readStatus(u *unstructured.Unstructured, namespace string) *model.Reported {
+func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedStatus {
 	var s anyStatus
 	if status, ok := u.Object["status"].(map[string]any); ok {
 		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &s)
 	}
-	r := &model.Reported{APIVersion: shared(u.GetAPIVersion()), Conditions: conditions(s.Conditions),
-		AttachedSets: int(ptr.Deref(s.AttachedListenerSets, 0)),
-		Finalizer:    slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist)}
+	r := &model.ReportedStatus{APIVersion: shared(u.GetAPIVersion()), Conditions: conditions(s.Conditions),
+		AttachedListenerSets: int(ptr.Deref(s.AttachedListenerSets, 0)),
+		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist)}
 	for _, a := range s.Ancestors {
 		s.Parents = append(s.Parents,
 			v1.RouteParentStatus{ParentRef: a.AncestorRef, ControllerName: a.ControllerName, Conditions: a.Conditions})
 	}
 	for _, p := range s.Parents {
-		r.Parents = append(r.Parents, model.ReportedParent{Ref: ParentRef(p.ParentRef, namespace),
+		r.Parents = append(r.Parents, model.ReportedParent{Ref: ConvertParentRef(p.ParentRef, namespace),
 			Controller: shared(p.ControllerName), Conditions: conditions(p.Conditions)})
 	}
 	for _, l := range s.Listeners {
-		out := model.ReportedListener{Name: string(l.Name), Attached: int(l.AttachedRoutes),
+		out := model.ReportedListener{Name: string(l.Name), AttachedRoutes: int(l.AttachedRoutes),
 			Conditions: conditions(l.Conditions)}
 		for _, k := range l.SupportedKinds {
 			out.Kinds = append(out.Kinds, shared(k.Kind))
@@ -63,8 +63,8 @@ func conditions(all []metav1.Condition) model.Conditions {
 	return out
 }
 
-// ParentRef fills in the defaults of a reference that an object in a namespace has.
-func ParentRef(p v1.ParentReference, namespace string) model.ParentRef {
+// ConvertParentRef fills in the defaults of a reference that an object in a namespace has.
+func ConvertParentRef(p v1.ParentReference, namespace string) model.ParentRef {
 	name := model.ObjectName{Namespace: shared(text(p.Namespace, namespace)), Name: shared(p.Name)}
 	return model.ParentRef{Group: shared(text(p.Group, model.GatewayGroup)),
 		ObjectRef: model.ObjectRef{Kind: shared(text(p.Kind, model.KindGateway)), ObjectName: name},

@@ -82,7 +82,7 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 		r.ignored = append(r.ignored, "useDefaultGateways, because routes attach only by parentRefs")
 	}
 	for _, p := range common.ParentRefs {
-		out.parents = append(out.parents, ParentRef(p, r.route.Namespace))
+		out.parents = append(out.parents, ConvertParentRef(p, r.route.Namespace))
 	}
 	for _, h := range hostnames {
 		out.hostnames = append(out.hostnames, string(h))
@@ -142,10 +142,10 @@ const (
 )
 
 // streamPolicy is shared by the rules for streams that have no settings.
-var streamPolicy = &model.RoutePolicy{Upstream: model.Upstream{Read: streamSilence, Send: streamSilence}}
+var streamPolicy = &model.RoutePolicy{Upstream: model.Upstream{ReadTimeout: streamSilence, SendTimeout: streamSilence}}
 
 func (r *ruleReader) httpRule(api v1.HTTPRouteRule) model.RouteRule {
-	rule := model.RouteRule{Name: text(api.Name, ""), Policy: model.DefaultPolicy}
+	rule := model.RouteRule{Name: text(api.Name, ""), Policy: model.DefaultRoutePolicy}
 	if len(api.Matches) == 0 {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
@@ -225,7 +225,7 @@ func (r *ruleReader) timeouts(api *v1.HTTPRouteTimeouts, p *model.RoutePolicy) {
 	}
 	p.Timeout, p.AttemptTimeout = r.duration(api.Request), r.duration(api.BackendRequest)
 	if silence := cmp.Or(p.AttemptTimeout, p.Timeout, noLimit); silence > usualSilence {
-		p.Upstream.Read, p.Upstream.Send = silence, silence
+		p.Upstream.ReadTimeout, p.Upstream.SendTimeout = silence, silence
 	}
 }
 
@@ -239,11 +239,11 @@ func (r *ruleReader) duration(api *v1.Duration) time.Duration {
 	return d
 }
 
-func (r *ruleReader) retry(api *v1.HTTPRouteRetry) *model.Retry {
+func (r *ruleReader) retry(api *v1.HTTPRouteRetry) *model.RetryPolicy {
 	if api == nil {
 		return nil
 	}
-	retry := &model.Retry{Attempts: max(0, ptr.Deref(api.Attempts, 1)), Backoff: r.duration(api.Backoff)}
+	retry := &model.RetryPolicy{Attempts: max(0, ptr.Deref(api.Attempts, 1)), Backoff: r.duration(api.Backoff)}
 	for _, code := range api.Codes {
 		retry.Codes = append(retry.Codes, int(code))
 	}
@@ -251,13 +251,13 @@ func (r *ruleReader) retry(api *v1.HTTPRouteRetry) *model.Retry {
 	return retry
 }
 
-func (r *ruleReader) session(api *v1.SessionPersistence) *model.Affinity {
+func (r *ruleReader) session(api *v1.SessionPersistence) *model.CookieAffinity {
 	if api == nil {
 		return nil
 	}
 	// Each rule needs a cookie of its own, or their sessions would replace each other.
 	own := fmt.Sprintf("minato-session-%08x", crc32.ChecksumIEEE(fmt.Append(nil, r.route, r.index)))
-	a := &model.Affinity{Cookie: text(api.SessionName, own), Path: "/", FollowFailure: true}
+	a := &model.CookieAffinity{Cookie: text(api.SessionName, own), Path: "/", ChangeOnFailure: true}
 	permanent := text(ptr.Deref(api.CookieConfig, v1.CookieConfig{}).LifetimeType, "") == "Permanent"
 	switch kind := text(api.Type, "Cookie"); {
 	case kind != "Cookie":

@@ -30,7 +30,7 @@ func (r *recent[T]) share(v T) T {
 
 // sharedParts are the parts of routes that a Graph keeps only once.
 type sharedParts struct {
-	statuses   recent[*model.Reported]
+	statuses   recent[*model.ReportedStatus]
 	parents    recent[[]model.ParentRef]
 	attached   recent[[]model.RouteParent]
 	conditions recent[model.Conditions]

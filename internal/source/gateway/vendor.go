@@ -12,9 +12,9 @@ import (
 	"minato/internal/model"
 )
 
-// VendorKinds lists the policies of other vendors that close what they protect.
-func VendorKinds() (all []Kind) {
-	for _, k := range model.VendorKinds() {
+// ThirdPartyKinds lists the policies of other vendors that close what they protect.
+func ThirdPartyKinds() (all []Kind) {
+	for _, k := range model.ThirdPartyKinds() {
 		all = append(all, Kind{k.Group, k.Name, k.Resource, k.Versions})
 	}
 	return all
@@ -51,11 +51,11 @@ type vendorSpec struct {
 // readVendorPolicy returns nil if the object has another kind. If its targets cannot be read, it protects all Gateways
 // and routes of its namespace.
 func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendorPolicy {
-	i := slices.IndexFunc(model.VendorKinds(), func(k model.VendorKind) bool { return k.Name == ref.Kind })
+	i := slices.IndexFunc(model.ThirdPartyKinds(), func(k model.ThirdPartyKind) bool { return k.Name == ref.Kind })
 	if i < 0 {
 		return nil
 	}
-	k := model.VendorKinds()[i]
+	k := model.ThirdPartyKinds()[i]
 	p := &vendorPolicy{group: k.Group, title: ref.String()}
 	if used := slices.DeleteFunc(strings.Fields(k.Fields), func(f string) bool { return !isOn(u, f) }); len(used) > 0 {
 		p.title += " (" + strings.Join(used, ", ") + ")"
@@ -99,8 +99,8 @@ func isOn(u *unstructured.Unstructured, field string) bool {
 	return value != nil && value != false && value != ""
 }
 
-// Protects reports whether the object is the policy of another vendor, and closes its targets.
-func (o *Object) Protects() bool { return o.vendor != nil && len(o.vendor.targets) > 0 }
+// RestrictsAccess reports whether the object is the policy of another vendor, and closes its targets.
+func (o *Object) RestrictsAccess() bool { return o.vendor != nil && len(o.vendor.targets) > 0 }
 
 func (p *vendorPolicy) groups(namespace string) []model.ObjectRef {
 	all := []model.ObjectRef{}

@@ -45,7 +45,7 @@ func TestTLSOptionsAreJudgedByTheControllerOfTheGateway(t *testing.T) {
 	edge := gateway("edge", strings.Replace(https, "tls: {", "tls: {options: {x.test/mode: mutual}, ", 1))
 	for class, valid := range map[string]bool{"minato": false, "other": true} {
 		b := source.NewBuilder()
-		b.Update(func(b *source.Batch) { b.Policy.AdoptAll = true })
+		b.Update(func(b *source.Batch) { b.Restrictions.TakeOverAll = true })
 		s := fill(t, b, strings.Replace(edge, "Name: minato", "Name: "+class, 1))
 		if l := s.GatewayAPI.Gateway(model.ObjectName{Namespace: "default", Name: "edge"}).Listeners[0]; l.Valid != valid {
 			t.Errorf("class %s: %v", class, l.Conditions)

@@ -49,7 +49,7 @@ func gateway(name, listeners string, more ...string) string {
 func front(gateway, uid, ports string) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s, ownerReferences: [{apiVersion: x/v1, "+
 		"kind: Gateway, name: x, uid: %s, controller: true}]}, spec: {clusterIP: None, ports: [%s]}}",
-		model.FrontOf(model.ObjectName{Name: gateway}).Name, uid, ports)
+		model.GatewayService(model.ObjectName{Name: gateway}).Name, uid, ports)
 }
 
 func grant(name, fromKind, fromNamespace, to string) string {
@@ -91,10 +91,10 @@ func fill(t testing.TB, b *source.Builder, documents ...string) *model.Snapshot 
 	if err := o.Parse("test", []byte(strings.Join(documents, "\n---\n"))); err != nil {
 		t.Fatal(err)
 	}
-	o.Fill(b)
+	o.Populate(b)
 	s := b.Current()
-	if len(s.SetAside) > 0 {
-		t.Fatal(s.SetAside)
+	if len(s.Quarantined) > 0 {
+		t.Fatal(s.Quarantined)
 	}
 	return s
 }

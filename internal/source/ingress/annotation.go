@@ -42,12 +42,15 @@ const (
 var demands = []demand{
 	{names: "canary", kind: demandCanary},
 	{names: "use-regex path-regex", kind: demandRegex, only: true},
-	{names: "*cors-* limit-* *rate-limit* ratelimit* *access-log* *lb-method ssl-policy *health*check*", kind: demandNothing},
+	{
+		names: "*cors-* limit-* *rate-limit* ratelimit* *access-log* *lb-method ssl-policy *health*check*",
+		kind:  demandNothing,
+	},
 	{names: "auth-tls-secret", kind: demandHosts, named: true},
 	{names: "auth-proxy-set-headers", kind: demandPaths, named: true},
 	{names: "auth-tls-*", kind: demandHosts},
-	{names: "server-snippet server-snippets", kind: demandHosts, open: nginx.Harmless},
-	{names: "*-snippet *-snippets", kind: demandPaths, open: nginx.Harmless},
+	{names: "server-snippet server-snippets", kind: demandHosts, open: nginx.IsHarmlessSnippet},
+	{names: "*-snippet *-snippets", kind: demandPaths, open: nginx.IsHarmlessSnippet},
 	{names: "allowlist-source-range whitelist-source-range inbound-cidrs", kind: demandPaths, open: isEverybody},
 	{names: "auth-* enable-global-auth *-source-range satisfy enable-modsecurity enable-owasp-core-rules",
 		kind: demandPaths},
@@ -93,7 +96,7 @@ func MatchesAny(patterns, name string) bool {
 // isOff reports whether a value turns a feature off.
 func isOff(value string) bool {
 	value = strings.TrimSpace(value)
-	return value == "" || nginx.TurnsOff(value)
+	return value == "" || nginx.IsOff(value)
 }
 
 func list(value string) []string {
@@ -127,11 +130,11 @@ func demandsOf(out *model.Ingress, annotations map[string]string, known map[stri
 		case demandCanary:
 			out.Canary = &model.Canary{}
 		case demandRegex:
-			out.Regex = true
+			out.UseRegex = true
 			ignored = append(ignored, key)
 		case demandPaths, demandHosts:
 			p.Annotations = append(p.Annotations, key)
-			p.Hosts = p.Hosts || kind == demandHosts
+			p.CoversHosts = p.CoversHosts || kind == demandHosts
 		default:
 			if foreign {
 				ignored = append(ignored, key)
@@ -155,18 +158,20 @@ const nginxProtects = "auth-tls-secret auth-type auth-url enable-modsecurity *-s
 // ignoredByNginx returns the annotations that ask for something, but that the ingress-nginx of a class has never read.
 // It adds them to known. Without the flag --annotations-prefix, and without an annotation that has the usual prefix,
 // another prefix may have been in use.
-func ignoredByNginx(annotations map[string]string, known map[string]bool, class *nginx.Global) (ignored []string) {
-	if class == nil || class.Foreign {
+func ignoredByNginx(
+	annotations map[string]string, known map[string]bool, class *nginx.GlobalConfig,
+) (ignored []string) {
+	if class == nil || class.MaybeOtherController {
 		return nil
 	}
 	usual := class.Flags.AnnotationsPrefix != ""
 	for key := range annotations {
-		usual = usual || strings.HasPrefix(key, nginx.Prefix)
+		usual = usual || strings.HasPrefix(key, nginx.AnnotationPrefix)
 	}
 	for key, value := range annotations {
 		domain, name, _ := strings.Cut(key, "/")
 		kind, _ := demanded(key, value)
-		mayBeRead := domain+"/" == nginx.Prefix || !usual && !vendorDomain.MatchString(domain)
+		mayBeRead := domain+"/" == nginx.AnnotationPrefix || !usual && !vendorDomain.MatchString(domain)
 		if known[key] || kind == demandNothing || mayBeRead && (kind == demandCanary || MatchesAny(nginxProtects, name)) {
 			continue
 		}
@@ -177,7 +182,9 @@ func ignoredByNginx(annotations map[string]string, known map[string]bool, class 
 
 // ignoredOnCanary returns the keys, as they are written, of the annotations for ingress controllers that have no effect
 // on a canary. It adds them to known.
-func ignoredOnCanary(annotations map[string]string, known map[string]bool, class *nginx.Global) (ignored []string) {
+func ignoredOnCanary(
+	annotations map[string]string, known map[string]bool, class *nginx.GlobalConfig,
+) (ignored []string) {
 	for key, value := range annotations {
 		_, forController := demanded(key, value)
 		if !forController || nginx.AppliesToCanary(key) {
@@ -185,7 +192,7 @@ func ignoredOnCanary(annotations map[string]string, known map[string]bool, class
 		}
 		known[key] = true
 
-		name, usual := strings.CutPrefix(key, nginx.Prefix)
+		name, usual := strings.CutPrefix(key, nginx.AnnotationPrefix)
 		if usual && class != nil && class.Flags.AnnotationsPrefix != "" { // see withUsualPrefix
 			key = class.Flags.AnnotationsPrefix + name
 		}
@@ -196,13 +203,13 @@ func ignoredOnCanary(annotations map[string]string, known map[string]bool, class
 	return ignored
 }
 
-// Protects reports whether an annotation asks some controller to keep requests out.
-func Protects(key, value string) bool {
+// RestrictsAccess reports whether an annotation asks some controller to keep requests out.
+func RestrictsAccess(key, value string) bool {
 	kind, _ := demanded(key, value)
 	return kind == demandPaths || kind == demandHosts
 }
 
 // CountAliases returns the number of names in the annotation server-alias, without reading them.
 func CountAliases(annotations map[string]string) int {
-	return len(list(annotations[nginx.Prefix+"server-alias"]))
+	return len(list(annotations[nginx.AnnotationPrefix+"server-alias"]))
 }

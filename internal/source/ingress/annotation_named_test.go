@@ -12,7 +12,7 @@ func TestANameTurnsNothingOff(t *testing.T) {
 		"auth-tls-secret": demandHosts, "auth-proxy-set-headers": demandPaths,
 	} {
 		for value, want := range map[string]demandKind{"none": protects, "false": protects, "": demandNothing} {
-			if got, _ := demanded(nginx.Prefix+name, value); got != want {
+			if got, _ := demanded(nginx.AnnotationPrefix+name, value); got != want {
 				t.Errorf("%s %q asks for %d, want %d", name, value, got, want)
 			}
 		}

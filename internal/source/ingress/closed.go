@@ -9,14 +9,14 @@ import (
 	"minato/internal/model"
 )
 
-// MayProtect reports whether an Ingress may ask to keep requests out. It judges by the names of the annotations,
+// MayRestrictAccess reports whether an Ingress may ask to keep requests out. It judges by the names of the annotations,
 // because their values may be the cause of the panic.
-func MayProtect(o *networkingv1.Ingress) bool {
+func MayRestrictAccess(o *networkingv1.Ingress) bool {
 	return asksFor(o, demandPaths) || asksFor(o, demandHosts)
 }
 
-// MayProtectHosts is MayProtect for all paths of its hosts.
-func MayProtectHosts(o *networkingv1.Ingress) bool { return asksFor(o, demandHosts) }
+// MayRestrictHosts is MayRestrictAccess for all paths of its hosts.
+func MayRestrictHosts(o *networkingv1.Ingress) bool { return asksFor(o, demandHosts) }
 
 func asksFor(o *networkingv1.Ingress, want demandKind) bool {
 	for key := range o.Annotations {
@@ -30,8 +30,8 @@ func asksFor(o *networkingv1.Ingress, want demandKind) bool {
 // matching are the annotations that decide which requests an Ingress gets.
 const matching = "ingress.class use-regex rewrite-target server-alias canary ssl-passthrough"
 
-// OnlyMatching returns a copy of o with only the annotations that decide which requests it gets.
-func OnlyMatching(o *networkingv1.Ingress) *networkingv1.Ingress {
+// KeepRoutingAnnotations returns a copy of o with only the annotations that decide which requests it gets.
+func KeepRoutingAnnotations(o *networkingv1.Ingress) *networkingv1.Ingress {
 	plain := *o
 	plain.Annotations = maps.Clone(o.Annotations)
 	maps.DeleteFunc(plain.Annotations, func(key, _ string) bool {
@@ -40,27 +40,27 @@ func OnlyMatching(o *networkingv1.Ingress) *networkingv1.Ingress {
 	return &plain
 }
 
-// ClosedPaths returns an Ingress that gets the same requests as i, and refuses them all.
-func ClosedPaths(i *model.Ingress) *model.Ingress {
+// FailClosedPaths returns an Ingress that gets the same requests as i, and refuses them all.
+func FailClosedPaths(i *model.Ingress) *model.Ingress {
 	out := *i
-	out.Findings, out.Written = nil, nil
+	out.Findings, out.Raw = nil, nil
 	out.SetPolicy(model.RoutePolicy{Rewrite: i.Policy().Rewrite}) // it makes the paths regular expressions
 	closed := out.EditProtection()
 	closed.Annotations = []string{"all of them (the Ingress is set aside)"}
-	closed.Hosts = closed.Hosts || i.Policy().TLS.ChecksClients()
+	closed.CoversHosts = closed.CoversHosts || i.Policy().TLS.HasClientAuth()
 	if i.Canary != nil {
 		out.Canary = &model.Canary{} // it gets no share
 	}
 	return &out
 }
 
-// ClosedHosts returns an Ingress that refuses all requests for the hosts of i. It is for an Ingress whose paths are not
-// usable, so that any request may be one that it protects.
-func ClosedHosts(i *model.Ingress) *model.Ingress {
-	out := ClosedPaths(i)
+// FailClosedHosts returns an Ingress that refuses all requests for the hosts of i. It is for an Ingress whose paths are
+// not usable, so that any request may be one that it protects.
+func FailClosedHosts(i *model.Ingress) *model.Ingress {
+	out := FailClosedPaths(i)
 	out.SetPolicy(model.RoutePolicy{})
-	out.EditProtection().Hosts = true
-	out.Regex, out.Passthrough, out.Rules = false, false, nil
+	out.EditProtection().CoversHosts = true
+	out.UseRegex, out.Passthrough, out.Rules = false, false, nil
 	for _, r := range i.Rules {
 		if r.Paths = nil; !r.Alias {
 			r.Paths = []model.IngressPath{{Path: "/"}}

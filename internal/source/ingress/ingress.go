@@ -25,26 +25,26 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Controller is spec.controller of the IngressClasses whose Ingresses minato serves.
-const Controller = "minato.io/ingress"
+// ControllerName is spec.controller of the IngressClasses whose Ingresses minato serves.
+const ControllerName = "minato.io/ingress"
 
 // ClassAnnotation names the class of an Ingress from before IngressClasses. Where it is there, it counts.
 const ClassAnnotation = "kubernetes.io/ingress.class"
 
-// Read converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
+// Convert converts an API object. It is pure and never fails: what cannot be used is left out, and a Finding says so.
 // Served and the certificates are not known to the object alone and stay empty.
-func Read(o *networkingv1.Ingress) *model.Ingress {
+func Convert(o *networkingv1.Ingress) *model.Ingress {
 	var w model.Warnings
 	out := &model.Ingress{
 		Name: model.NameOf(o), UID: string(o.UID),
-		Created: o.CreationTimestamp.Time, Class: ClassOf(o),
+		Created: o.CreationTimestamp.Time, Class: ClassName(o),
 	}
 	if field := ptr.Deref(o.Spec.IngressClassName, ""); field != out.Class {
-		out.OtherClass = field
+		out.SpecClassName = field
 	}
 	if d := o.Spec.DefaultBackend; d != nil {
 		b := backend(d, "defaultBackend", &w)
-		out.Default = &b
+		out.DefaultBackend = &b
 	}
 	for i := range o.Spec.Rules {
 		out.Rules = append(out.Rules, rule(&o.Spec.Rules[i], &w))
@@ -60,27 +60,27 @@ func Read(o *networkingv1.Ingress) *model.Ingress {
 			out.Hostnames = append(out.Hostnames, in.Hostname)
 		}
 	}
-	_, ignored := annotation.Read("Ingress", o.Annotations)
+	_, ignored := annotation.Parse("Ingress", o.Annotations)
 	w.Add(ignored...)
-	out.Written = &model.WrittenIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
+	out.Raw = &model.RawIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
 		Findings: w.All()}
-	delete(out.Written.Annotations, corev1.LastAppliedConfigAnnotation)
+	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
 	annotations(out, nil, &w)
 	return out
 }
 
-// ReadAgain reads the annotations of an Ingress as the controller of its class does.
-func ReadAgain(i *model.Ingress, class *nginx.Global) {
-	if i.Written == nil || i.Final {
+// ReparseAnnotations reads the annotations of an Ingress as the controller of its class does.
+func ReparseAnnotations(i *model.Ingress, class *nginx.GlobalConfig) {
+	if i.Raw == nil || i.Final {
 		return
 	}
 	var w model.Warnings
-	w.Add(i.Written.Findings...)
+	w.Add(i.Raw.Findings...)
 	annotations(i, class, &w)
 }
 
-// ClassOf returns the class that an Ingress names; empty if it has none.
-func ClassOf(o *networkingv1.Ingress) string {
+// ClassName returns the class that an Ingress names; empty if it has none.
+func ClassName(o *networkingv1.Ingress) string {
 	if c := o.Annotations[ClassAnnotation]; c != "" {
 		return c
 	}
@@ -107,7 +107,7 @@ func rule(r *networkingv1.IngressRule, w *model.Warnings) model.IngressRule {
 		case networkingv1.PathTypeExact:
 			path.Type = model.PathExact
 		case networkingv1.PathTypeImplementationSpecific:
-			path.Type = model.PathStart
+			path.Type = model.PathStringPrefix
 		}
 		out.Paths = append(out.Paths, path)
 	}
@@ -133,27 +133,27 @@ func backend(b *networkingv1.IngressBackend, where string, w *model.Warnings) mo
 
 // annotations reads those of ingress-nginx, and reports the others: an Ingress that was made for another controller
 // must not behave differently in silence.
-func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
-	all := withUsualPrefix(out.Written.Annotations, class)
-	n := nginx.ReadFor(class, out.Name.Namespace, all)
-	out.Rules, out.TLS = slices.Clip(out.Written.Rules), slices.Clone(out.Written.TLS)
+func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warnings) {
+	all := withUsualPrefix(out.Raw.Annotations, class)
+	n := nginx.ParseAnnotations(class, out.Name.Namespace, all)
+	out.Rules, out.TLS = slices.Clip(out.Raw.Rules), slices.Clone(out.Raw.TLS)
 	out.SetPolicy(n.Policy)
-	out.Regex, out.Canary, out.Passthrough = n.Regex, n.Canary, n.Passthrough
-	out.SetProtection(model.Protection{Annotations: n.Closed, Hosts: n.ClosesHosts})
-	addAliases(out, n.Aliases, n.WWW)
+	out.UseRegex, out.Canary, out.Passthrough = n.Regex, n.Canary, n.Passthrough
+	out.SetProtection(model.UnsupportedProtection{Annotations: n.FailClosed, CoversHosts: n.FailClosedHosts})
+	addAliases(out, n.Aliases, n.WWWRedirect)
 	w.Add(n.Findings...)
 	out.Server, out.Overrides = serverSettings(all), overrides(all)
-	out.Server.Snippet = n.Server
-	n.Read[enableGlobalAuth] = out.Overrides.NoGlobalAuth
+	out.Server.Snippet = n.ServerSnippet
+	n.Handled[enableGlobalAuth] = out.Overrides.NoGlobalAuth
 	if n.Canary != nil {
-		n.Canary.Ignored = ignoredOnCanary(all, n.Read, class)
+		n.Canary.IgnoredAnnotations = ignoredOnCanary(all, n.Handled, class)
 	}
 
 	var unsupported []string
-	useless := ignoredByNginx(all, n.Read, class)
-	for _, name := range demandsOf(out, all, n.Read) {
+	useless := ignoredByNginx(all, n.Handled, class)
+	for _, name := range demandsOf(out, all, n.Handled) {
 		kind, _ := demanded(name, all[name])
-		if kind != demandNothing || nginx.Unsupported(name) && !isOff(all[name]) {
+		if kind != demandNothing || nginx.IsUnsupported(name) && !isOff(all[name]) {
 			unsupported = append(unsupported, name)
 		} else {
 			useless = append(useless, name)
@@ -161,41 +161,44 @@ func annotations(out *model.Ingress, class *nginx.Global, w *model.Warnings) {
 	}
 	if len(unsupported) > 0 {
 		w.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
-			Shortened(unsupported)))
+			SummarizeNames(unsupported)))
 	}
 	if slices.Sort(useless); len(useless) > 0 {
-		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", Shortened(useless)))
+		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", SummarizeNames(useless)))
 	}
-	if out.Protection().Wanted() {
+	if out.Protection().IsRequested() {
 		closed := out.EditProtection()
 		closed.Annotations = fewReasons(closed.Annotations)
 	}
 	out.Findings = w.All()
 }
 
-const enableGlobalAuth = nginx.Prefix + "enable-global-auth"
+const enableGlobalAuth = nginx.AnnotationPrefix + "enable-global-auth"
 
 // serverSettings reads the annotations that count for all Ingresses of a host.
 func serverSettings(all map[string]string) (s model.ServerSettings) {
-	s.ClientCertificates = all[nginx.Prefix+"auth-tls-secret"] != ""
-	s.VerifiesBackends = all[nginx.Prefix+"proxy-ssl-secret"] != "" &&
-		strings.EqualFold(strings.TrimSpace(all[nginx.Prefix+"proxy-ssl-verify"]), "on")
+	s.ClientCertificates = all[nginx.AnnotationPrefix+"auth-tls-secret"] != ""
+	s.VerifiesBackends = all[nginx.AnnotationPrefix+"proxy-ssl-secret"] != "" &&
+		strings.EqualFold(strings.TrimSpace(all[nginx.AnnotationPrefix+"proxy-ssl-verify"]), "on")
 	return s
 }
 
 // overrides reads the annotations by which an Ingress departs from the ConfigMap of ingress-nginx.
-func overrides(all map[string]string) model.Overrides {
+func overrides(all map[string]string) model.IngressOverrides {
 	off := func(name string) bool {
 		on, err := strconv.ParseBool(all[name])
 		return err == nil && !on
 	}
-	return model.Overrides{NoGlobalAuth: off(enableGlobalAuth), NoModSecurity: off(nginx.Prefix + "enable-modsecurity"),
-		SatisfyAny: strings.Trim(all[nginx.Prefix+"satisfy"], " \t\r") == "any"}
+	return model.IngressOverrides{
+		NoGlobalAuth:  off(enableGlobalAuth),
+		NoModSecurity: off(nginx.AnnotationPrefix + "enable-modsecurity"),
+		SatisfyAny:    strings.Trim(all[nginx.AnnotationPrefix+"satisfy"], " \t\r") == "any",
+	}
 }
 
-// Shortened joins the first few names.
-func Shortened(names []string) string {
-	return strings.Join(plural.Few(names, model.MaxWarnings), ", ")
+// SummarizeNames joins the first few names.
+func SummarizeNames(names []string) string {
+	return strings.Join(plural.Truncate(names, model.MaxWarnings), ", ")
 }
 
 // addAliases adds rules for other names of the hosts. With www, requests for the host with "www." are redirected to the
@@ -218,7 +221,7 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 			if !has {
 				other = "www." + r.Host
 			}
-			more = append(more, model.IngressRule{Host: other, Alias: true, To: r.Host})
+			more = append(more, model.IngressRule{Host: other, Alias: true, RedirectTo: r.Host})
 		}
 		out.Rules = append(out.Rules, more...)
 		for i := range out.TLS {
@@ -232,16 +235,16 @@ func addAliases(out *model.Ingress, aliases []string, www bool) {
 }
 
 // withUsualPrefix returns the annotations as a controller with another prefix reads them. It ignores the usual one.
-func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]string {
-	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.Prefix {
+func withUsualPrefix(all map[string]string, class *nginx.GlobalConfig) map[string]string {
+	if class == nil || class.Flags.AnnotationsPrefix == "" || class.Flags.AnnotationsPrefix == nginx.AnnotationPrefix {
 		return all
 	}
 	out := maps.Clone(all)
-	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.Prefix) })
+	maps.DeleteFunc(out, func(key, _ string) bool { return strings.HasPrefix(key, nginx.AnnotationPrefix) })
 	for key, value := range all {
 		if name, ok := strings.CutPrefix(key, class.Flags.AnnotationsPrefix); ok {
 			delete(out, key)
-			out[nginx.Prefix+name] = value
+			out[nginx.AnnotationPrefix+name] = value
 		}
 	}
 	return out
@@ -249,7 +252,7 @@ func withUsualPrefix(all map[string]string, class *nginx.Global) map[string]stri
 
 // fewReasons shortens the reasons for closing an Ingress, because each of its routes repeats them.
 func fewReasons(all []string) []string {
-	all = plural.Few(all, model.MaxWarnings)
+	all = plural.Truncate(all, model.MaxWarnings)
 	for i, reason := range all {
 		all[i] = fmt.Sprintf("%.500s", reason)
 	}

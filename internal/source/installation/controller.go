@@ -32,11 +32,11 @@ type Controller struct {
 	HostNetwork         bool
 	HostPorts           []Port
 
-	Replicas     int32 // 0: unknown
-	EveryNode    bool  // it is a DaemonSet
-	NodeSelector map[string]string
-	NodeAffinity bool
-	Tolerations  []Toleration
+	Replicas        int32 // 0: unknown
+	IsDaemonSet     bool  // it is a DaemonSet
+	NodeSelector    map[string]string
+	HasNodeAffinity bool
+	Tolerations     []Toleration
 }
 
 // Toleration is that of a pod, for packages that use no types of Kubernetes.
@@ -46,7 +46,7 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.ingresses,
 		func(a, b *networkingv1.Ingress) int { return model.NameOf(a).Compare(model.NameOf(b)) })
 	for _, o := range c.ingresses {
-		c.Ingresses = append(c.Ingresses, ingress.Read(o))
+		c.Ingresses = append(c.Ingresses, ingress.Convert(o))
 	}
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)
@@ -80,10 +80,10 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
 	out := &Controller{Workload: fmt.Sprint(w.kind, " ", w.name), Name: w.name, Flags: flags,
 		HostNetwork: spec.HostNetwork,
-		Replicas:    ptr.Deref(w.replicas, 0), EveryNode: w.kind == daemonSet, NodeSelector: spec.NodeSelector,
+		Replicas:    ptr.Deref(w.replicas, 0), IsDaemonSet: w.kind == daemonSet, NodeSelector: spec.NodeSelector,
 		Tolerations: spec.Tolerations}
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && w.kind != "Pod" {
-		out.NodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
+		out.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}
 	out.HTTPPort, out.HTTPSPort = out.Flags.Port("http-port", 80), out.Flags.Port("https-port", 443)
 	for _, p := range w.Container.Ports {
@@ -94,8 +94,8 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	out.Services = c.servicesOf(w, out)
 	annotation := cmp.Or(out.Flags.Value("ingress-class"), "nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
-		if c.ControllerOf(name) == cmp.Or(out.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
-			name == annotation && out.Flags.Is("ingress-class-by-name", true) {
+		if c.ClassController(name) == cmp.Or(out.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
+			name == annotation && out.Flags.HasBool("ingress-class-by-name", true) {
 			out.Classes = append(out.Classes, name)
 		}
 	}
@@ -104,7 +104,7 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	}
 	byField := slices.Clone(out.Classes)
 	if len(out.Classes) == 0 && c.classes[annotation] == nil {
-		if out.Classes = []string{annotation}; c.whyUnread == NotInFiles || c.Lacks("ingressclasses") {
+		if out.Classes = []string{annotation}; c.whyUnread == ReasonNotInFiles || c.HasUnread("ingressclasses") {
 			byField = []string{annotation} // its IngressClass may exist
 		}
 	}
@@ -116,7 +116,7 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 func (c *Cluster) assumeControllers() {
 	classes := map[string]bool{}
 	for _, i := range c.Ingresses {
-		classes[cmp.Or(i.OtherClass, i.Class)] = true
+		classes[cmp.Or(i.SpecClassName, i.Class)] = true
 	}
 	delete(classes, "")
 	for _, class := range slices.Sorted(maps.Keys(classes)) {
@@ -132,7 +132,7 @@ func (c *Cluster) assignIngresses(to *Controller, annotation string, byField []s
 	to.Ingresses = map[model.IngressName]*model.Ingress{}
 	namespace := to.Flags.Value("watch-namespace")
 	for n, i := range c.Ingresses {
-		serves := i.Class == annotation || i.Class == "" && to.Flags.Is("watch-ingress-without-class", true)
+		serves := i.Class == annotation || i.Class == "" && to.Flags.HasBool("watch-ingress-without-class", true)
 		if field := c.ingresses[n].Spec.IngressClassName; field != nil {
 			serves = slices.Contains(byField, *field)
 		}

@@ -33,15 +33,15 @@ type Cluster struct {
 	// Controllers are the installations of ingress-nginx. If none was found, one is assumed for each class.
 	Controllers []*Controller
 	Ingresses   []*model.Ingress // as they are written, in the order of their names
-	// WorkloadsUnread says that the account may not list pods, so an ingress-nginx may have been missed.
-	WorkloadsUnread bool
+	// WorkloadsUnreadable says that the account may not list pods, so an ingress-nginx may have been missed.
+	WorkloadsUnreadable bool
 
 	ingresses []*networkingv1.Ingress
 	classes   map[string]*networkingv1.IngressClass
 	services  []*corev1.Service
 	workloads []*workload
 	pods      []*workload
-	listed    source.Memory // the Ingresses, classes and Services again, for Preview
+	listed    source.MemoryReader // the Ingresses, classes and Services again, for Preview
 
 	reader    source.Reader // for ConfigMaps and Secrets, which are read only when something names them
 	whyUnread string        // if the reader cannot see an object
@@ -54,33 +54,33 @@ type unreadKind struct{ kind, why string }
 
 // The reasons for which an object is not read.
 const (
-	forbidden  = "not allowed for this account"
-	NotInFiles = "not in the files"
+	forbidden        = "not allowed for this account"
+	ReasonNotInFiles = "not in the files"
 )
 
 func newCluster(r source.Reader, whyUnread string) *Cluster {
 	return &Cluster{reader: r, whyUnread: whyUnread, classes: map[string]*networkingv1.IngressClass{},
-		listed: source.Memory{}, notRead: map[unreadKind][]string{}}
+		listed: source.MemoryReader{}, notRead: map[unreadKind][]string{}}
 }
 
-// Read reads a cluster. The account must be allowed to list its Ingresses and Services.
-func Read(ctx context.Context, client kube.API) (*Cluster, error) {
+// FromCluster reads a cluster. The account must be allowed to list its Ingresses and Services.
+func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
-	c := newCluster(kube.ReaderOf(client), forbidden)
+	c := newCluster(kube.ClientReader(client), forbidden)
 	var missing []string
 	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
 		source.DeploymentKind, source.DaemonSetKind, source.PodKind} {
 		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.add(o) }); {
 		case err == nil:
-		case !source.IsUnread(err):
+		case !source.IsUnreadable(err):
 			return nil, fmt.Errorf("read the %s of the cluster: %w", k.Resource, err)
-		case k.Is(source.IngressKind, source.ServiceKind):
+		case k.IsOneOf(source.IngressKind, source.ServiceKind):
 			missing = append(missing, k.Resource)
 		default:
 			c.notRead[unreadKind{k.Resource, forbidden}] = nil
-			c.WorkloadsUnread = c.WorkloadsUnread || k.Is(source.PodKind)
+			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}
 	}
 	if len(missing) > 0 {
@@ -91,10 +91,10 @@ func Read(ctx context.Context, client kube.API) (*Cluster, error) {
 	return c, c.findControllers(ctx)
 }
 
-// Of returns the cluster that manifests would make.
-func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	written := set.Written()
-	c := newCluster(files{source.MemoryOf(written)}, NotInFiles)
+// FromManifests returns the cluster that manifests would make.
+func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+	written := set.DeclaredObjects()
+	c := newCluster(files{source.NewMemoryReader(written)}, ReasonNotInFiles)
 	for _, o := range written {
 		c.add(o)
 	}
@@ -103,7 +103,7 @@ func Of(ctx context.Context, set *manifest.Set) (*Cluster, error) {
 			continue
 		}
 		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
-			if i.CreationTimestamp.IsZero() && ingress.ClassOf(i) == "" {
+			if i.CreationTimestamp.IsZero() && ingress.ClassName(i) == "" {
 				i.Spec.IngressClassName = &name
 			}
 		}
@@ -132,15 +132,15 @@ func (c *Cluster) add(o runtime.Object) {
 		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: model.NameOf(o),
 			template: o.Spec.Template, replicas: new(o.Status.DesiredNumberScheduled)})
 	case *corev1.Pod:
-		if !kube.PodEnded(o) {
+		if !kube.IsPodFinished(o) {
 			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: model.NameOf(o),
 				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}, replicas: new(int32(1))})
 		}
 	}
 }
 
-// ControllerOf returns spec.controller of an IngressClass; empty if there is no such class.
-func (c *Cluster) ControllerOf(class string) string {
+// ClassController returns spec.controller of an IngressClass; empty if there is no such class.
+func (c *Cluster) ClassController(class string) string {
 	if o := c.classes[class]; o != nil {
 		return o.Spec.Controller
 	}
@@ -149,47 +149,47 @@ func (c *Cluster) ControllerOf(class string) string {
 
 // ConfigMap is what is known about a ConfigMap.
 type ConfigMap struct {
-	Data    map[string]string
-	Missing bool   // it does not exist
-	Unread  string // why it is unknown
+	Data         map[string]string
+	Missing      bool   // it does not exist
+	UnreadReason string // why it is unknown
 }
 
 // ConfigMap reads a ConfigMap.
 func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
-	found, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.Named(name)
+	found, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.QueryByName(name)
 	err := c.reader.Each(ctx, k, q, func(o source.Object) { found = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
-	if source.IsUnread(err) {
-		c.Skip(k.Name, name, c.whyUnread)
-		return ConfigMap{Unread: c.whyUnread}, nil
+	if source.IsUnreadable(err) {
+		c.MarkUnread(k.Name, name, c.whyUnread)
+		return ConfigMap{UnreadReason: c.whyUnread}, nil
 	} else if err != nil {
-		return found, q.Failed(k, err)
+		return found, q.WrapError(k, err)
 	}
 	return found, nil
 }
 
-// Skip adds an object to NotRead.
-func (c *Cluster) Skip(kind string, name model.ObjectName, why string) {
+// MarkUnread adds an object to NotRead.
+func (c *Cluster) MarkUnread(kind string, name model.ObjectName, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := unreadKind{kind, why}
 	c.notRead[k] = append(c.notRead[k], name.String())
 }
 
-// NotRead names the objects that were needed so far and could not be read, with the reasons.
-func (c *Cluster) NotRead() (all []string) {
+// UnreadObjects names the objects that were needed so far and could not be read, with the reasons.
+func (c *Cluster) UnreadObjects() (all []string) {
 	const few = 8
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for k, names := range c.notRead {
-		names = plural.Few(slices.Compact(slices.Sorted(slices.Values(names))), few)
+		names = plural.Truncate(slices.Compact(slices.Sorted(slices.Values(names))), few)
 		all = append(all, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.why)
 	}
 	slices.Sort(all)
 	return all
 }
 
-// Lacks reports whether NotRead has a whole resource, or one of some objects of a kind.
-func (c *Cluster) Lacks(kind string, some ...model.ObjectName) bool {
+// HasUnread reports whether NotRead has a whole resource, or one of some objects of a kind.
+func (c *Cluster) HasUnread(kind string, some ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names, lacks := c.notRead[unreadKind{kind, c.whyUnread}]

@@ -16,18 +16,18 @@ import (
 type Preview struct {
 	// Snapshot has no nodes and no endpoints.
 	Snapshot *model.Snapshot
-	// SearchRefused is the API's answer if the account may not look for the ConfigMap of ingress-nginx.
-	SearchRefused string
+	// ConfigMapSearchError is the API's answer if the account may not look for the ConfigMap of ingress-nginx.
+	ConfigMapSearchError string
 }
 
 // Preview reads the cluster as an Ingress pod with these flags would. class is its --ingress-class.
 func (c *Cluster) Preview(ctx context.Context, class string, policy model.IngressPolicy) (Preview, error) {
 	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.standInCertificate)}
-	s, _, err := source.Load(ctx, r, source.Options{Jobs: source.Jobs{Ingresses: true},
-		Policy: source.Policy{IngressClass: class, IngressPolicy: policy},
+	s, _, err := source.Load(ctx, r, source.LoadOptions{Components: source.Components{Ingresses: true},
+		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
 		// Without the list of all certificates, only those in use are read.
 		Omit: func(in source.Input) bool {
-			return in.Is(source.SliceKind) || in.Is(source.SecretKind) && in.Names == nil
+			return in.IsOneOf(source.EndpointSliceKind) || in.IsOneOf(source.SecretKind) && in.DiffRefs == nil
 		}})
 	refused, _ := r.refused.Load().(string)
 	return Preview{s, refused}, err
@@ -37,30 +37,30 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 type previewReader struct {
 	*Cluster
 	certificate func() (map[string][]byte, error)
-	refused     atomic.Value // see Preview.SearchRefused
+	refused     atomic.Value // see Preview.ConfigMapSearchError
 }
 
 func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	if k.Is(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
+	if k.IsOneOf(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
 		return r.listed.Each(ctx, k, q, yield)
 	}
 	switch err := r.reader.Each(ctx, k, q, yield); {
-	case !source.IsUnread(err):
+	case !source.IsUnreadable(err):
 		return err
-	case !q.One():
+	case !q.IsSingleObject():
 		r.refused.Store(err.Error())
 		return nil
 	}
 	standIn, err := r.standIn(k, model.ObjectName{Namespace: q.Namespace, Name: q.Name})
 	if err == nil {
-		r.Skip(k.Name, model.NameOf(standIn), r.whyUnread)
+		r.MarkUnread(k.Name, model.NameOf(standIn), r.whyUnread)
 		yield(standIn)
 	}
 	return err
 }
 
 func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.Object, err error) {
-	o = k.New()
+	o = k.NewObject()
 	o.SetNamespace(name.Namespace)
 	o.SetName(name.Name)
 	if secret, ok := o.(*corev1.Secret); ok {
@@ -72,13 +72,13 @@ func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.
 }
 
 // files is a Reader that never says that a named object does not exist: manifests are often only a part of a cluster.
-type files struct{ written source.Memory }
+type files struct{ written source.MemoryReader }
 
 func (f files) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	missing := q.One()
+	missing := q.IsSingleObject()
 	err := f.written.Each(ctx, k, q, func(o source.Object) { missing = false; yield(o) })
 	if missing && err == nil {
-		return &source.Unread{Kind: k, Err: errors.New(NotInFiles)}
+		return &source.UnreadableError{Kind: k, Err: errors.New(ReasonNotInFiles)}
 	}
 	return err
 }

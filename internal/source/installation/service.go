@@ -24,11 +24,11 @@ type Service struct {
 
 	// Annotations are those that another Service can have at the same time. Exclusive names the ones that claim an
 	// address, a name in DNS or a load balancer.
-	Annotations   map[string]string
-	Exclusive     []string
-	Class         string // loadBalancerClass
-	TrafficPolicy string // externalTrafficPolicy
-	SourceRanges  []string
+	Annotations          map[string]string
+	ExclusiveAnnotations []string
+	Class                string // loadBalancerClass
+	TrafficPolicy        string // externalTrafficPolicy
+	SourceRanges         []string
 }
 
 // Port maps a Service port or a host port to a container port.
@@ -100,7 +100,7 @@ func service(o *corev1.Service, container *corev1.Container) Service {
 			}
 		case bookkeeping.MatchString(key):
 		case exclusive.MatchString(key) && !isSetting(key, o.Annotations[key]):
-			s.Exclusive = append(s.Exclusive, key)
+			s.ExclusiveAnnotations = append(s.ExclusiveAnnotations, key)
 			if !strings.HasPrefix(key, "external-dns.") {
 				s.Addresses = append(s.Addresses, slices.DeleteFunc(list, notAnAddress)...)
 			}

@@ -25,7 +25,7 @@ func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
 		if a == nil || a.Basic == nil || name != (model.ObjectName{Namespace: i.Name.Namespace, Name: a.Basic.Secret}) {
 			continue
 		}
-		if a.Basic.Map {
+		if a.Basic.KeyPerUser {
 			return map[string][]byte{"unknown": []byte("{PLAIN}" + rand.Text())}
 		}
 		return map[string][]byte{"auth": []byte("unknown:{PLAIN}" + rand.Text())}

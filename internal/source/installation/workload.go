@@ -24,11 +24,11 @@ type workload struct {
 	name     model.ObjectName
 	template corev1.PodTemplateSpec
 	replicas *int32 // nil or 0: unknown
-	*Program
+	*NginxContainer
 }
 
-// Program is ingress-nginx in a pod.
-type Program struct {
+// NginxContainer is ingress-nginx in a pod.
+type NginxContainer struct {
 	Container *corev1.Container
 	args      []string // after the name of the program
 }
@@ -38,14 +38,14 @@ var images = regexp.MustCompile(`(ingress-nginx[/-]controller|` + program + `)(-
 
 // appendWorkload appends w if it runs ingress-nginx.
 func appendWorkload(all []*workload, w workload) []*workload {
-	if w.Program = FindProgram(&w.template.Spec); w.Program == nil {
+	if w.NginxContainer = FindNginxContainer(&w.template.Spec); w.NginxContainer == nil {
 		return all
 	}
 	return append(all, &w)
 }
 
-// FindProgram returns nil unless a pod runs ingress-nginx. An installation can have any names and labels.
-func FindProgram(pod *corev1.PodSpec) *Program {
+// FindNginxContainer returns nil unless a pod runs ingress-nginx. An installation can have any names and labels.
+func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 	for i := range pod.Containers {
 		c := &pod.Containers[i]
 		words := slices.Concat(c.Command, c.Args)
@@ -55,7 +55,7 @@ func FindProgram(pod *corev1.PodSpec) *Program {
 		}
 		at := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == program && word[0] == '/' })
 		if at >= 0 || images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program)) {
-			return &Program{c, words[at+1:]}
+			return &NginxContainer{c, words[at+1:]}
 		}
 	}
 	return nil
@@ -104,7 +104,7 @@ func (c *Cluster) flags(ctx context.Context, w *workload) (all nginx.Flags, err 
 }
 
 // Flags resolves the variables that do not depend on the pod or on a Secret. dataOf reads a ConfigMap of the namespace.
-func (p *Program) Flags(namespace string, dataOf func(name string) map[string]string) nginx.Flags {
+func (p *NginxContainer) Flags(namespace string, dataOf func(name string) map[string]string) nginx.Flags {
 	env := map[string]string{"POD_NAMESPACE": namespace}
 	for _, from := range p.Container.EnvFrom {
 		if from.ConfigMapRef != nil {
@@ -129,5 +129,5 @@ func (p *Program) Flags(namespace string, dataOf func(name string) map[string]st
 	for _, arg := range p.args {
 		args = append(args, expand(arg, env))
 	}
-	return nginx.SplitFlags(args)
+	return nginx.ParseFlags(args)
 }

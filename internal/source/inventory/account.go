@@ -14,8 +14,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// account is a Reader that gets as much from an API as the rights of a user allow. It returns no source.Unread, and
-// remembers the missing rights instead.
+// account is a Reader that gets as much from an API as the rights of a user allow. It returns no
+// source.UnreadableError, and remembers the missing rights instead.
 type account struct {
 	api        source.Reader
 	namespaces []string // that are tried if a list of the whole cluster is refused
@@ -31,33 +31,33 @@ func newAccount(ctx context.Context, api source.Reader, namespaces []string) *ac
 		hidden: map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
 			err := api.Each(ctx, source.BGPKinds()[0].Kind, source.Query{}, func(source.Object) { uses = true })
-			return uses || err != nil && !source.IsUnread(err)
+			return uses || err != nil && !source.IsUnreadable(err)
 		})}
 }
 
 func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	switch {
-	case k.Is(source.ConfigMapKind):
+	case k.IsOneOf(source.ConfigMapKind):
 		return a.configMaps(ctx, q, yield)
 	case k.Group == model.GatewayGroup: // another controller may use older definitions than minato can
 		k.Versions = []string{"v1", "v1beta1", "v1alpha3", "v1alpha2"}
-	case slices.ContainsFunc(source.BGPKinds()[1:], func(b source.BGPKind) bool { return b.Is(k) }) && !a.usesBGP():
+	case slices.ContainsFunc(source.BGPKinds()[1:], func(b source.BGPKind) bool { return b.IsOneOf(k) }) && !a.usesBGP():
 		return nil // so an account needs no right to these in a cluster without BGPAdvertisements
 	}
-	if err := a.api.Each(ctx, k, q, yield); !source.IsUnread(err) {
+	if err := a.api.Each(ctx, k, q, yield); !source.IsUnreadable(err) {
 		return err
 	}
-	if a.refused(k); !k.Namespaced() || k.Group == metallb.Group { // a part of the pools is of no use
+	if a.refused(k); !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
 		return nil
 	}
 	for _, q.Namespace = range a.namespaces {
 		err := a.api.Each(ctx, k, q, yield)
-		if source.IsUnread(err) && k.Is(source.SliceKind) {
+		if source.IsUnreadable(err) && k.IsOneOf(source.EndpointSliceKind) {
 			err = a.endpoints(ctx, q, yield)
 		}
 		if err == nil {
 			a.refused(k, q.Namespace)
-		} else if !source.IsUnread(err) {
+		} else if !source.IsUnreadable(err) {
 			return fmt.Errorf("in namespace %s: %w", q.Namespace, err)
 		}
 	}
@@ -67,12 +67,13 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 // configMaps misses only the Corefile. Without the right to the other ConfigMaps, the usual defaults count.
 func (a *account) configMaps(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	err := a.api.Each(ctx, source.ConfigMapKind, q, yield)
-	if source.IsUnread(err) && q.One() && q.Namespace != model.DNSService.Namespace { // some roles may list, but not get
+	// some roles may list, but not get
+	if source.IsUnreadable(err) && q.IsSingleObject() && q.Namespace != model.DNSService.Namespace {
 		err = a.api.Each(ctx, source.ConfigMapKind, source.Query{Namespace: q.Namespace, Fields: "metadata.name=" + q.Name},
 			yield)
 	}
 	switch main := q.Name == source.DNSConfigName; {
-	case main && source.IsUnread(err):
+	case main && source.IsUnreadable(err):
 		a.refused(source.ConfigMapKind)
 	case main && err == nil:
 		q.Name = source.RKE2DNSConfigName
@@ -81,7 +82,7 @@ func (a *account) configMaps(ctx context.Context, q source.Query, yield func(sou
 			renamed.Name = source.DNSConfigName
 			yield(&renamed)
 		})
-	case !source.IsUnread(err):
+	case !source.IsUnreadable(err):
 		return err
 	}
 	a.mu.Lock()
@@ -104,7 +105,7 @@ func (a *account) sees(resource, namespace string) bool {
 }
 
 func (a *account) seesServices(namespace string) bool {
-	return a.sees(source.ServiceKind.Resource, namespace) && a.sees(source.SliceKind.Resource, namespace)
+	return a.sees(source.ServiceKind.Resource, namespace) && a.sees(source.EndpointSliceKind.Resource, namespace)
 }
 
 // unseen is an Unseen.
@@ -125,5 +126,5 @@ func (a *account) missingRight(o model.ObjectRef) string {
 	if a.sees(resource, o.Namespace) {
 		return ""
 	}
-	return "this account may not list " + source.Scope(resource, o.Namespace)
+	return "this account may not list " + source.DescribeScope(resource, o.Namespace)
 }

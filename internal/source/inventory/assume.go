@@ -45,7 +45,7 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 	for _, o := range sorted() {
 		u := a.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // older versions have no other fields
-		converted, err := source.ReadGateway(u)
+		converted, err := source.ConvertGatewayObject(u)
 		if err != nil {
 			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
@@ -62,7 +62,7 @@ func (a *gatewayAPI) makeUp(o model.ObjectRef, spec map[string]any) {
 	u.SetKind(o.Kind)
 	u.SetNamespace(o.Namespace)
 	u.SetName(o.Name)
-	a.objects[o], a.assumed[o] = u, model.Assumption{MadeUp: true}
+	a.objects[o], a.assumed[o] = u, model.Assumption{Synthesized: true}
 }
 
 // assumeClass makes up a class. Its controller is unknown, unless it has the name of minato's.
@@ -85,14 +85,14 @@ func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
 			switch why := a.unseen(parent); {
 			case why == "":
 			case parent.Kind == model.KindListenerSet:
-				a.assumed[parent] = model.Assumption{MadeUp: true}
+				a.assumed[parent] = model.Assumption{Synthesized: true}
 				a.assumef(parent, "%s and its routes: %s", parent, why)
 			default:
 				a.makeUp(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})
 				a.assumef(parent, "%s: %s, so it is taken to have listeners for all routes that name it", parent, why)
 			}
 		}
-		if a.assumed[parent].MadeUp && parent.Kind == model.KindGateway {
+		if a.assumed[parent].Synthesized && parent.Kind == model.KindGateway {
 			assumeListeners(a.spec(parent), route.Kind, p)
 		}
 	}

@@ -29,9 +29,17 @@ func (a *account) endpoints(ctx context.Context, q source.Query, yield func(sour
 
 func sliceOf(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 	subset := o.Subsets[index]
-	s := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, ObjectMeta: metav1.ObjectMeta{
-		Namespace: o.Namespace, Name: fmt.Sprintf("%s (subset %d of its Endpoints)", o.Name, index+1),
-		Labels: map[string]string{discoveryv1.LabelServiceName: o.Name, discoveryv1.LabelManagedBy: model.FromEndpoints}}}
+	s := &discoveryv1.EndpointSlice{
+		AddressType: discoveryv1.AddressTypeIPv4,
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: o.Namespace,
+			Name:      fmt.Sprintf("%s (subset %d of its Endpoints)", o.Name, index+1),
+			Labels: map[string]string{
+				discoveryv1.LabelServiceName: o.Name,
+				discoveryv1.LabelManagedBy:   model.ManagedByEndpointsReader,
+			},
+		},
+	}
 	for _, p := range subset.Ports {
 		s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &p.Name, Port: &p.Port, Protocol: &p.Protocol})
 	}

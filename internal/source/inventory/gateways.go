@@ -22,15 +22,15 @@ func resourceOf(kind string) string {
 	return ""
 }
 
-// IsGatewayResource reports whether an entry of Inventory.Unread belongs to the Gateway API.
+// IsGatewayResource reports whether an entry of Inventory.ForbiddenResources belongs to the Gateway API.
 func IsGatewayResource(resource string) bool {
 	return slices.ContainsFunc(gateway.AllKinds(), func(k gateway.Kind) bool { return k.Resource == resource })
 }
 
-// Unseen says why an object may exist although it was not read. It returns "" if its absence is certain, or looks like
-// a mistake. It is asked about Namespaces, the kinds of the Gateway API, and ConfigMaps with parameters. A
+// UnseenReasonFunc says why an object may exist although it was not read. It returns "" if its absence is certain, or
+// looks like a mistake. It is asked about Namespaces, the kinds of the Gateway API, and ConfigMaps with parameters. A
 // ReferenceGrant has no name.
-type Unseen func(model.ObjectRef) (why string)
+type UnseenReasonFunc func(model.ObjectRef) (why string)
 
 // node is a part of an object of the Gateway API. The routes of five kinds and four versions have the same fields.
 type node map[string]any
@@ -77,7 +77,7 @@ func (n node) ref(kind, namespace string) model.ObjectRef {
 // see, and removes the parts that only their own controller understands.
 type gatewayAPI struct {
 	objects    map[model.ObjectRef]*unstructured.Unstructured
-	unseen     Unseen
+	unseen     UnseenReasonFunc
 	assumed    map[model.ObjectRef]model.Assumption
 	unreadable []string
 }

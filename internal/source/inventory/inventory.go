@@ -33,39 +33,39 @@ type Object = runtime.Object
 type Inventory struct {
 	// Snapshot treats every Ingress as served, without certificates, and without protection that minato cannot give:
 	// the cluster's own controller may well be able to.
-	Snapshot      *model.Snapshot
-	Pods          *kube.Pods
-	Domain        string
-	DNS           model.ServiceName             // the Service of the cluster's DNS
-	ServiceCIDRs  []netip.Prefix                // unknown before Kubernetes 1.33
-	Classes       map[string]model.IngressClass // nil if they cannot be read
-	NodesOutside  map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
-	KubeProxy     string                        // its configuration file; empty if there is none
-	FlannelVXLAN  map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
-	CalicoTunnels map[string][]netip.Addr       // see explain.World
-	Engine        *netpol.Engine                // of `minato up`, if that has NetworkPolicies
-	Machine       []netip.Addr                  // of model.MachineName, with `minato up`
+	Snapshot          *model.Snapshot
+	Pods              *kube.PodLookup
+	Domain            string
+	DNSService        model.ServiceName             // the Service of the cluster's DNS
+	ServiceCIDRs      []netip.Prefix                // unknown before Kubernetes 1.33
+	Classes           map[string]model.IngressClass // nil if they cannot be read
+	NodesByExternalIP map[netip.Addr]netip.Addr     // the external addresses of nodes, each with the own one of its node
+	KubeProxyConfig   string                        // its configuration file; empty if there is none
+	FlannelVXLAN      map[string]bool               // the nodes that reach the pods of other nodes through this tunnel
+	CalicoTunnels     map[string][]netip.Addr       // see explain.World
+	PolicyEngine      *netpol.EngineState           // of `minato up`, if that has NetworkPolicies
+	MachineAddrs      []netip.Addr                  // of model.HostDNSName, with `minato up`
 
 	ServiceLabels map[model.ServiceName]map[string]string
-	// Assumed says what was taken for granted about Gateways and routes.
-	Assumed map[model.ObjectRef]model.Assumption
-	// Unreadable names the objects that are missing from the snapshot, with the reasons.
-	Unreadable []string
-	// Unread has the resources that the account may not read in the whole cluster, such as "nodes".
-	Unread []string
-	// Unseen says why an object may exist although the account has not read it. It is nil for manifests.
-	Unseen Unseen
-	// Only has the namespaces whose Services were read; nil if those of all namespaces were.
-	Only []string
+	// Assumptions says what was taken for granted about Gateways and routes.
+	Assumptions map[model.ObjectRef]model.Assumption
+	// SkippedObjects names the objects that are missing from the snapshot, with the reasons.
+	SkippedObjects []string
+	// ForbiddenResources has the resources that the account may not read in the whole cluster, such as "nodes".
+	ForbiddenResources []string
+	// UnseenReason says why an object may exist although the account has not read it. It is nil for manifests.
+	UnseenReason UnseenReasonFunc
+	// LimitedToNamespaces has the namespaces whose Services were read; nil if those of all namespaces were.
+	LimitedToNamespaces []string
 }
 
-// Of returns the inventory of a cluster that consists of objects. They must have the API's defaults. unseen is
+// FromObjects returns the inventory of a cluster that consists of objects. They must have the API's defaults. unseen is
 // nil if the cluster has no other objects.
-func Of(ctx context.Context, objects []Object, unseen Unseen) (*Inventory, error) {
+func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc) (*Inventory, error) {
 	if unseen == nil {
 		unseen = func(model.ObjectRef) string { return "" }
 	}
-	c := newCollection(source.MemoryOf(objects), &kube.Pods{}, unseen)
+	c := newCollection(source.NewMemoryReader(objects), &kube.PodLookup{}, unseen)
 	c.Pods.Add(objects...)
 	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
@@ -79,55 +79,68 @@ type collection struct {
 	*Inventory
 	namespaces    map[string]source.Namespace
 	ingresses     []*networkingv1.Ingress
-	nginx         map[string]*source.ClassObject // the classes of ingress-nginx
-	parametrized  []*networkingv1.IngressClass   // those of minato that have parameters
+	nginx         map[string]*source.IngressClassObject // the classes of ingress-nginx
+	parametrized  []*networkingv1.IngressClass          // those of minato that have parameters
 	gateways      gatewayAPI
 	poolNamespace string // empty if there is no IPAddressPool
 }
 
-func newCollection(from source.Reader, pods *kube.Pods, unseen Unseen) *collection {
-	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesOutside: map[netip.Addr]netip.Addr{},
+func newCollection(from source.Reader, pods *kube.PodLookup, unseen UnseenReasonFunc) *collection {
+	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesByExternalIP: map[netip.Addr]netip.Addr{},
 		FlannelVXLAN: map[string]bool{}, CalicoTunnels: map[string][]netip.Addr{},
-		Assumed: map[model.ObjectRef]model.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
-	return &collection{from: from, Inventory: i, namespaces: map[string]source.Namespace{},
-		nginx:    map[string]*source.ClassObject{},
-		gateways: gatewayAPI{objects: map[model.ObjectRef]*unstructured.Unstructured{}, unseen: unseen, assumed: i.Assumed}}
+		Assumptions: map[model.ObjectRef]model.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
+	return &collection{
+		from:       from,
+		Inventory:  i,
+		namespaces: map[string]source.Namespace{},
+		nginx:      map[string]*source.IngressClassObject{},
+		gateways: gatewayAPI{
+			objects: map[model.ObjectRef]*unstructured.Unstructured{},
+			unseen:  unseen,
+			assumed: i.Assumptions,
+		},
+	}
 }
 
 // load fills the Inventory. amend may change the objects before they are joined.
 func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error {
 	for _, k := range []source.Kind{source.IngressClassKind, source.ServiceCIDRKind} {
 		if err := c.Each(ctx, k, source.Query{}, func(source.Object) {}); err != nil {
-			return source.Query{}.Failed(k, err)
+			return source.Query{}.WrapError(k, err)
 		}
 	}
-	policy := source.Policy{AdoptAll: true, IngressPolicy: model.IngressPolicy{ShareHosts: true}}
-	s, _, err := source.Load(ctx, c, source.Options{Jobs: source.AllJobs, Policy: policy, NoSecrets: true,
+	policy := source.AdminRestrictions{TakeOverAll: true, IngressPolicy: model.IngressPolicy{ShareHosts: true}}
+	s, _, err := source.Load(ctx, c, source.LoadOptions{
+		Components:   source.AllComponents,
+		Restrictions: policy,
+		SkipSecrets:  true,
 		Omit: func(in source.Input) bool {
-			if in.Is(source.ConfigMapKind) { // only those of CoreDNS and of ingress-nginx matter
-				return !isCorefile(in.Query) && (len(c.nginx) == 0 || !slices.Contains(policy.ControllerQueries(), in.Query))
+			if in.IsOneOf(source.ConfigMapKind) { // only those of CoreDNS and of ingress-nginx matter
+				return !isCorefile(in.Query) && (len(c.nginx) == 0 || !slices.Contains(policy.NginxConfigMapQueries(), in.Query))
 			}
-			return in.Is(source.IngressClassKind, source.PodKind) // MetalLB and minato choose the same announcer
+			return in.IsOneOf(source.IngressClassKind, source.PodKind) // MetalLB and minato choose the same announcer
 		},
-		Amend: func(b *source.Batch) {
+		EditBatch: func(b *source.Batch) {
 			amend(b)
 			c.setIngresses(b)
 			b.GatewayAPI.Replace(c.gateways.complete(c.namespaces))
 			c.setParameters(ctx, b)
 			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
 			b.LoadBalancing.PoolNamespace = c.poolNamespace
-		}})
+		},
+	})
 	if err != nil {
 		return err
 	}
 	if c.poolNamespace == "" { // any other program may do the load balancing
-		s = s.With(func(e *model.Edit) { e.SetLoadBalancing(nil) })
+		s = s.Edit(func(e *model.Editor) { e.SetLoadBalancing(nil) })
 	}
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
-	c.Snapshot, c.Domain, c.DNS = c.withOwners(s), kube.DomainIn(dns.Corefile, dns.Custom), cmp.Or(c.DNS, model.DNSService)
-	c.Unreadable = c.gateways.unreadable
-	for _, a := range s.SetAside {
-		c.Unreadable = append(c.Unreadable,
+	c.Snapshot, c.Domain, c.DNSService = c.withOwners(s), kube.CorefileDomain(dns.Corefile,
+		dns.Custom), cmp.Or(c.DNSService, model.DNSService)
+	c.SkippedObjects = c.gateways.unreadable
+	for _, a := range s.Quarantined {
+		c.SkippedObjects = append(c.SkippedObjects,
 			fmt.Sprintf("%s %s, which minato cannot read: %s", a.Object.Kind, a.Object.Name, a.Failure))
 	}
 	return nil
@@ -136,7 +149,7 @@ func (c *collection) load(ctx context.Context, amend func(*source.Batch)) error 
 func isCorefile(q source.Query) bool { return q.Namespace == source.DNSConfigNamespace }
 
 func (c *collection) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	keptBack := k.Is(source.IngressKind) || k.ForGateways()
+	keptBack := k.IsOneOf(source.IngressKind) || k.IsGatewayAPI()
 	return c.from.Each(ctx, k, q, func(o source.Object) {
 		if c.note(k, o); !keptBack {
 			yield(o)
@@ -153,15 +166,15 @@ func (c *collection) note(k source.Kind, o source.Object) {
 	case *corev1.Node:
 		c.addNode(o)
 	case *corev1.Namespace:
-		c.namespaces[o.Name] = source.NamespaceOf(o)
+		c.namespaces[o.Name] = source.ConvertNamespace(o)
 	case *networkingv1.Ingress:
 		c.ingresses = append(c.ingresses, o)
 	case *networkingv1.IngressClass:
 		c.addClass(o)
 	case *networkingv1.ServiceCIDR:
-		c.ServiceCIDRs = append(c.ServiceCIDRs, kube.ServiceRanges(o)...)
+		c.ServiceCIDRs = append(c.ServiceCIDRs, kube.ParseServiceCIDR(o)...)
 	case *unstructured.Unstructured:
-		if k.ForGateways() {
+		if k.IsGatewayAPI() {
 			c.gateways.add(o)
 		} else if k.Name == "IPAddressPool" && c.poolNamespace != metallb.PoolConfigNamespace {
 			c.poolNamespace = o.GetNamespace()
@@ -170,7 +183,7 @@ func (c *collection) note(k source.Kind, o source.Object) {
 }
 
 func (c *collection) addNode(o *corev1.Node) {
-	n := source.Node(o)
+	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 	// With WireGuard, a node still has the address of its other tunnel.
 	for _, kind := range []string{"IPv4WireguardInterface", "IPv6WireguardInterface", "IPv4VXLANTunnel",
@@ -182,7 +195,7 @@ func (c *collection) addNode(o *corev1.Node) {
 	for _, at := range o.Status.Addresses {
 		a, err := netip.ParseAddr(at.Address)
 		if own := n.Addr(a.Is6()); err == nil && own.IsValid() && !slices.Contains(n.Addrs, a) {
-			c.NodesOutside[a] = own
+			c.NodesByExternalIP[a] = own
 		}
 	}
 }
@@ -194,16 +207,16 @@ func (c *collection) addService(o *corev1.Service) {
 	name := model.NameOf(o)
 	c.ServiceLabels[name] = o.Labels
 	// Kubespray and RKE2 give the Service another name, but the usual label.
-	if name == model.DNSService || c.DNS.Name == "" && name.Namespace == model.DNSService.Namespace &&
-		o.Labels[model.DNSLabel] == model.DNSValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
-		c.DNS = name
+	if name == model.DNSService || c.DNSService.Name == "" && name.Namespace == model.DNSService.Namespace &&
+		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
+		c.DNSService = name
 	}
-	var e netpol.Engine
+	var e netpol.EngineState
 	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[netpol.EngineAnnotation]), &e) == nil {
-		c.Engine = &e
+		c.PolicyEngine = &e
 	}
 	var machine []netip.Addr
-	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[model.MachineAnnotation]), &machine) == nil {
-		c.Machine = machine
+	if name == model.DNSService && json.Unmarshal([]byte(o.Annotations[model.HostAddressesAnnotation]), &machine) == nil {
+		c.MachineAddrs = machine
 	}
 }

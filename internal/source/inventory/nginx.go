@@ -17,8 +17,8 @@ func (c *collection) addClass(o *networkingv1.IngressClass) {
 	c.Classes[o.Name] = model.IngressClass{Controller: o.Spec.Controller,
 		Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
-		c.nginx[o.Name] = source.IngressClass(o)
-	} else if o.Spec.Controller == ingress.Controller && o.Spec.Parameters != nil {
+		c.nginx[o.Name] = source.ConvertIngressClass(o)
+	} else if o.Spec.Controller == ingress.ControllerName && o.Spec.Parameters != nil {
 		c.parametrized = append(c.parametrized, o)
 	}
 }
@@ -31,7 +31,7 @@ func (c *collection) setIngresses(b *source.Batch) {
 			others[i.Class+"=none"] = true
 		}
 	}
-	b.Policy.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(others)), ",")
+	b.Restrictions.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(others)), ",")
 	b.IngressClasses.Replace(slices.Collect(maps.Values(c.nginx)))
 	b.Ingresses.Replace(ingresses)
 }
@@ -39,20 +39,20 @@ func (c *collection) setIngresses(b *source.Batch) {
 // ofMinato reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
 func (c *collection) ofMinato(class string) bool {
 	controller := c.Classes[class].Controller
-	return controller == ingress.Controller || controller == "" && class == source.DefaultIngressClass
+	return controller == ingress.ControllerName || controller == "" && class == source.DefaultIngressClass
 }
 
 // withOwners leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,
 // so their Ingresses stay open.
 func (c *collection) withOwners(s *model.Snapshot) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		for i := range s.Ingresses() {
 			switch changed := *i; {
 			case c.ofMinato(i.Class):
-				changed.Adopted = false
+				changed.TakenOver = false
 				e.SetIngress(&changed)
-			case i.Protection().Wanted():
-				changed.SetProtection(model.Protection{})
+			case i.Protection().IsRequested():
+				changed.SetProtection(model.UnsupportedProtection{})
 				changed.Findings.Add(model.UncheckedObject.Findingf("the protection of Ingress %s: if minato serves its "+
 					"class, its requests are refused; `minato migrate ingress` says why", i.Name))
 				e.SetIngress(&changed)

@@ -14,11 +14,11 @@ import (
 // setParameters adds the ConfigMaps that minato's own classes and their Gateways name as parameters.
 func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 	for _, class := range c.parametrized {
-		b.IngressClasses.Set(source.IngressClass(class))
-		to := source.ParametersOf(class)
+		b.IngressClasses.Set(source.ConvertIngressClass(class))
+		to := source.ClassParametersRef(class)
 		found, unseen := c.parameters(ctx, to)
 		if found != nil {
-			b.Headers.Set(source.Headers(found))
+			b.Headers.Set(source.ConvertHeadersConfigMap(found))
 		}
 		for _, i := range b.Ingresses.Sorted() {
 			if changed := *i; unseen != "" && i.Class == class.Name {
@@ -38,7 +38,7 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 			a.spec(o).child("infrastructure", "parametersRef").ref("", o.Namespace)} {
 			found, unseen := c.parameters(ctx, to)
 			if found != nil {
-				b.CAs.Set(source.CAs(found))
+				b.CAs.Set(source.ConvertCAConfigMap(found))
 			}
 			if unseen != "" {
 				a.assumef(o, "the parameters of %s in %s: %s", o, to, unseen)
@@ -52,7 +52,7 @@ func (c *collection) parameters(ctx context.Context, to model.ObjectRef) (found 
 	if to.Kind != source.ConfigMapKind.Name || to.Namespace == "" || to.Name == "" {
 		return nil, ""
 	}
-	err := c.from.Each(ctx, source.ConfigMapKind, source.Named(to.ObjectName),
+	err := c.from.Each(ctx, source.ConfigMapKind, source.QueryByName(to.ObjectName),
 		func(o source.Object) { found = o.(*corev1.ConfigMap) })
 	switch {
 	case found != nil:

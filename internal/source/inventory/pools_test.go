@@ -21,11 +21,11 @@ func TestAPeerCountsAlthoughItsSecretIsNotRead(t *testing.T) {
 		}
 		all = append(all, &u)
 	}
-	i, err := Of(t.Context(), all, nil)
+	i, err := FromObjects(t.Context(), all, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if l := i.Snapshot.LoadBalancing; len(l.Peers) != 1 || !l.Pools[0].OnlyRouted() || len(l.Notes) > 0 {
+	if l := i.Snapshot.LoadBalancing; len(l.Peers) != 1 || !l.Pools[0].IsBGPOnly() || len(l.Notes) > 0 {
 		t.Errorf("got %+v", l)
 	}
 }

@@ -16,22 +16,22 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Read lists the objects of a cluster. If the account may not list a kind in the whole cluster, Read tries the
+// FromCluster lists the objects of a cluster. If the account may not list a kind in the whole cluster, Read tries the
 // namespaces. It fails only if the API does not answer, or if no Services with their endpoints can be read.
-func Read(ctx context.Context, client kube.API, namespaces []string) (*Inventory, error) {
+func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*Inventory, error) {
 	if _, err := client.Discovery().ServerVersion(); err != nil {
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
-	a := newAccount(ctx, kube.ReaderOf(client), namespaces)
-	c := newCollection(a, &kube.Pods{Ctx: ctx, Client: client}, a.unseen)
-	c.Unseen = a.missingRight
+	a := newAccount(ctx, kube.ClientReader(client), namespaces)
+	c := newCollection(a, &kube.PodLookup{Ctx: ctx, Client: client}, a.unseen)
+	c.UnseenReason = a.missingRight
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { c.KubeProxy, _ = kube.KubeProxyConfig(ctx, client) }) // many clusters have none
+	running.Go(func() { c.KubeProxyConfig, _ = kube.KubeProxyConfig(ctx, client) }) // many clusters have none
 	if err := c.load(ctx, func(b *source.Batch) { c.reduce(b, a) }); err != nil {
 		return nil, err
 	}
-	if !a.seesServices("") && len(c.Only) == 0 {
+	if !a.seesServices("") && len(c.LimitedToNamespaces) == 0 {
 		namespace := append(namespaces, corev1.NamespaceDefault)[0]
 		return nil, fmt.Errorf("this account may not list services and endpointslices in namespace %s; choose another "+
 			"namespace with -n, or let an administrator run: kubectl -n %[1]s create rolebinding NAME --clusterrole=view "+
@@ -42,10 +42,10 @@ func Read(ctx context.Context, client kube.API, namespaces []string) (*Inventory
 
 // reduce drops what the account has read only in part, because a missing object would look like a mistake.
 func (c *collection) reduce(b *source.Batch, a *account) {
-	c.Unread = slices.Sorted(maps.Keys(a.partly))
+	c.ForbiddenResources = slices.Sorted(maps.Keys(a.partly))
 	visible := slices.DeleteFunc(slices.Clone(a.namespaces), func(n string) bool { return !a.seesServices(n) })
 	if !a.seesServices("") {
-		c.Only, c.Pods.Namespaces = visible, visible
+		c.LimitedToNamespaces, c.Pods.Namespaces = visible, visible
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
 			func(s *source.ServiceObject) bool { return !a.seesServices(s.Name.Namespace) }))
 	}
@@ -53,24 +53,24 @@ func (c *collection) reduce(b *source.Batch, a *account) {
 		b.Nodes.Replace(guessNodes(b.Slices.Sorted(), c.Pods, visible))
 	}
 	if !a.sees(source.ConfigMapKind.Resource, "") {
-		b.DNSCustom.Replace(nil) // it is of no use without the Corefile
+		b.CustomDNSConfigs.Replace(nil) // it is of no use without the Corefile
 	}
 	if !a.sees(source.IngressClassKind.Resource, "") {
 		c.Classes = nil
 	}
-	if slices.ContainsFunc(c.Unread, IsMetalLBResource) {
+	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {
 		c.poolNamespace = ""
 	}
 }
 
-// IsMetalLBResource reports whether an entry of Inventory.Unread belongs to MetalLB.
+// IsMetalLBResource reports whether an entry of Inventory.ForbiddenResources belongs to MetalLB.
 func IsMetalLBResource(resource string) bool {
 	return slices.ContainsFunc(source.DefaultInputs(),
 		func(in source.Input) bool { return in.Group == metallb.Group && in.Resource == resource })
 }
 
 // guessNodes returns the nodes that endpoints and pods name, for an account that may not list nodes.
-func guessNodes(all []*source.SliceObject, pods *kube.Pods, namespaces []string) (nodes []*model.Node) {
+func guessNodes(all []*source.SliceObject, pods *kube.PodLookup, namespaces []string) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {
@@ -87,7 +87,7 @@ func guessNodes(all []*source.SliceObject, pods *kube.Pods, namespaces []string)
 		}
 	}
 	for _, namespace := range namespaces {
-		for _, p := range pods.In(namespace) {
+		for _, p := range pods.PodsInNamespace(namespace) {
 			add(p.Node, "", p.NodeAddr)
 		}
 	}

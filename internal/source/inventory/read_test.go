@@ -17,10 +17,11 @@ func TestNoSecretIsRequested(t *testing.T) {
 		&networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "nginx"},
 			Spec: networkingv1.IngressClassSpec{Controller: "k8s.io/ingress-nginx"}},
 		&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web",
-			Annotations: map[string]string{nginx.Prefix + "auth-type": "basic", nginx.Prefix + "auth-secret": "users"}},
+			Annotations: map[string]string{nginx.AnnotationPrefix + "auth-type": "basic",
+				nginx.AnnotationPrefix + "auth-secret": "users"}},
 			Spec: networkingv1.IngressSpec{IngressClassName: new("nginx"), TLS: []networkingv1.IngressTLS{{SecretName: "a"}}}})
-	i, err := Read(t.Context(), client, nil)
-	if err != nil || !i.Snapshot.IngressesKnown {
+	i, err := FromCluster(t.Context(), client, nil)
+	if err != nil || !i.Snapshot.IngressesSynced {
 		t.Fatal(i, err)
 	}
 	for _, a := range client.Actions() {
@@ -31,9 +32,10 @@ func TestNoSecretIsRequested(t *testing.T) {
 }
 
 func TestAnObjectThatIsTooLargeIsNamed(t *testing.T) {
-	i, err := Of(t.Context(), []Object{&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
-		Spec: corev1.ServiceSpec{Ports: make([]corev1.ServicePort, 2000), ExternalIPs: make([]string, 2000)}}}, nil)
-	if err != nil || len(i.Unreadable) != 1 || !strings.Contains(i.Unreadable[0], "Service shop/web") {
-		t.Errorf("got %q, %v", i.Unreadable, err)
+	i, err := FromObjects(t.Context(),
+		[]Object{&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
+			Spec: corev1.ServiceSpec{Ports: make([]corev1.ServicePort, 2000), ExternalIPs: make([]string, 2000)}}}, nil)
+	if err != nil || len(i.SkippedObjects) != 1 || !strings.Contains(i.SkippedObjects[0], "Service shop/web") {
+		t.Errorf("got %q, %v", i.SkippedObjects, err)
 	}
 }

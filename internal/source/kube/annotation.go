@@ -8,9 +8,9 @@ import (
 	"minato/internal/source"
 )
 
-// Annotation returns a function that looks up one annotation of objects, since snapshots have none. It lists each kind
-// once, in the namespace scope, or for "" in all namespaces. An object that cannot be read has no annotation.
-func Annotation(ctx context.Context, client API, scope, key string) func(model.ObjectRef) string {
+// NewAnnotationLookup returns a function that looks up one annotation of objects, since snapshots have none. It lists
+// each kind once, in the namespace scope, or for "" in all namespaces. An object that cannot be read has no annotation.
+func NewAnnotationLookup(ctx context.Context, client API, scope, key string) func(model.ObjectRef) string {
 	inputs, values, listed := source.DefaultInputs(), map[model.ObjectRef]string{}, map[[2]string]error{}
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.PodKind, source.ConfigMapKind, source.DeploymentKind,
 		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind} {
@@ -19,7 +19,7 @@ func Annotation(ctx context.Context, client API, scope, key string) func(model.O
 	list := func(k source.Kind, namespace string) error {
 		err, done := listed[[2]string{k.Name, namespace}]
 		if !done {
-			err = ReaderOf(client).Each(ctx, k, source.Query{Namespace: namespace}, func(o source.Object) {
+			err = ClientReader(client).Each(ctx, k, source.Query{Namespace: namespace}, func(o source.Object) {
 				if value := o.GetAnnotations()[key]; value != "" {
 					values[model.ObjectRef{Kind: k.Name, ObjectName: model.NameOf(o)}] = value
 				}

@@ -23,9 +23,9 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// APINames returns the hosts with ports by which kube-proxy and kubeadm reach the API. They usually stay when the API
-// servers get other addresses. Files that are missing or broken have none. With an error, some may be missing.
-func APINames(ctx context.Context, client kubernetes.Interface) (_ []string, failure error) {
+// APIServerHosts returns the hosts with ports by which kube-proxy and kubeadm reach the API. They usually stay when the
+// API servers get other addresses. Files that are missing or broken have none. With an error, some may be missing.
+func APIServerHosts(ctx context.Context, client kubernetes.Interface) (_ []string, failure error) {
 	names := map[string]bool{}
 	add := func(server, port string) {
 		if u, err := url.Parse(server); err == nil && u.Hostname() != "" {
@@ -54,26 +54,27 @@ func APINames(ctx context.Context, client kubernetes.Interface) (_ []string, fai
 	return slices.Sorted(maps.Keys(names)), failure
 }
 
-// APIAddrs tells a Builder the addresses behind APINames. keepalived or kube-vip often has one inside a pool.
-type APIAddrs struct {
-	Client  kubernetes.Interface
-	Builder *source.Builder
-	More    []string // hosts with ports that the administrator has named
-	Log     *slog.Logger
-	// FirstLookup limits the wait for names at the start. It is short in an agent, whose resolver may be behind a Service.
-	FirstLookup time.Duration
+// APIAddrResolver tells a Builder the addresses behind APINames. keepalived or kube-vip often has one inside a pool.
+type APIAddrResolver struct {
+	Client     kubernetes.Interface
+	Builder    *source.Builder
+	ExtraHosts []string // hosts with ports that the administrator has named
+	Log        *slog.Logger
+	// FirstLookupTimeout limits the wait for names at the start. It is short in an agent, whose resolver may be behind a
+	// Service.
+	FirstLookupTimeout time.Duration
 
 	known  map[string][]netip.Addr // by host; they stay if a look-up fails
 	failed bool
 }
 
-// LongLookup leaves a resolver the time to try its other servers.
-const LongLookup = 30 * time.Second
+// LongLookupTimeout leaves a resolver the time to try its other servers.
+const LongLookupTimeout = 30 * time.Second
 
 // Run is the function Run, with addresses that are known before the first Service can get one.
-func (a *APIAddrs) Run(ctx context.Context, kinds Kinds) error {
+func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
 	for failures := 0; failures < 5; { // of an API that answers; without one, Run could not begin either
-		err := a.read(ctx, a.FirstLookup)
+		err := a.read(ctx, a.FirstLookupTimeout)
 		if err == nil || apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) {
 			break
 		} else if _, unreachable := errors.AsType[*url.Error](err); !unreachable {
@@ -96,22 +97,22 @@ func (a *APIAddrs) Run(ctx context.Context, kinds Kinds) error {
 			if wake.Sleep(ctx, pause) != nil {
 				return
 			}
-			_ = a.read(ctx, LongLookup) // it sets failed
+			_ = a.read(ctx, LongLookupTimeout) // it sets failed
 		}
 	})
 	return Run(ctx, a.Client, a.Builder, kinds)
 }
 
 // read returns only the errors of the API.
-func (a *APIAddrs) read(ctx context.Context, lookupTimeout time.Duration) error {
-	names, err := APINames(AsOptional(ctx), a.Client)
+func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration) error {
+	names, err := APIServerHosts(MarkOptional(ctx), a.Client)
 	known := map[string][]netip.Addr{}
 	if a.failed = err != nil; a.failed {
 		maps.Copy(known, a.known)
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	for _, name := range slices.Concat(names, a.More) {
+	for _, name := range slices.Concat(names, a.ExtraHosts) {
 		host, _, _ := net.SplitHostPort(name)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if known[host] = addrs; err != nil {

@@ -12,13 +12,13 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Allowed returns the Kinds that the client may read, judging by one request for each. With any other, Run never
+// AllowedKinds returns the Kinds that the client may read, judging by one request for each. With any other, Run never
 // completes its first snapshot.
-func Allowed(ctx context.Context, client kubernetes.Interface, poolNamespace string) (k Kinds, err error) {
+func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespace string) (k WatchOptions, err error) {
 	mayList := func(kind source.Kind, namespace, name string) bool {
 		if err == nil {
 			q := source.Query{Namespace: namespace, Name: name}
-			_, err = ResourceOf(client, kind, q).List(ctx, metav1.ListOptions{Limit: 1})
+			_, err = NewResourceClient(client, kind, q).List(ctx, metav1.ListOptions{Limit: 1})
 		}
 		allowed := err == nil
 		if apierrors.IsForbidden(err) {
@@ -32,11 +32,11 @@ func Allowed(ctx context.Context, client kubernetes.Interface, poolNamespace str
 	return k, err
 }
 
-// Node asks for one Node; nil if it cannot be read.
-func Node(ctx context.Context, client kubernetes.Interface, name string) *model.Node {
+// GetNode asks for one Node; nil if it cannot be read.
+func GetNode(ctx context.Context, client kubernetes.Interface, name string) *model.Node {
 	n, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil
 	}
-	return source.Node(n)
+	return source.ConvertNode(n)
 }

@@ -10,10 +10,10 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AwaitKind returns when the API has a kind of custom resources, or a while after an error. The client should come from
-// Client.
-func AwaitKind(ctx context.Context, client kubernetes.Interface, kind schema.GroupVersionResource) {
-	l := &optional{client: Custom(client), kind: kind, recheck: recheck}
+// WaitForKind returns when the API has a kind of custom resources, or a while after an error. The client should come
+// from Client.
+func WaitForKind(ctx context.Context, client kubernetes.Interface, kind schema.GroupVersionResource) {
+	l := &optional{client: DynamicClient(client), kind: kind, recheck: recheck}
 	if w, err := l.Watch(ctx, metav1.ListOptions{}); err == nil {
 		w.Stop()
 	} else {

@@ -22,7 +22,7 @@ type sample struct {
 // add passes over the pods that run nowhere. Those of a CronJob count after their end too, because more will come.
 func (all *samples) add(o *corev1.Pod, p model.Pod) {
 	w := p.Workload()
-	if p.Node == "" || p.Ended() && w.Kind != "CronJob" {
+	if p.Node == "" || p.IsTerminated() && w.Kind != "CronJob" {
 		return
 	}
 	if *all == nil {
@@ -34,18 +34,18 @@ func (all *samples) add(o *corev1.Pod, p model.Pod) {
 }
 
 // Callers returns the workloads of a namespace whose settings have addresses; "" stands for all. It reads no Secrets.
-func (p *Pods) Callers(namespace string) (all []model.Caller) {
+func (p *PodLookup) Callers(namespace string) (all []model.Caller) {
 	switch {
 	case p.held != nil:
 	case namespace == "":
 		p.anywhere(source.Query{})
 	default:
-		p.In(namespace)
+		p.PodsInNamespace(namespace)
 	}
 	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
 		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
 	configMaps := p.configMaps(namespace, workloads)
-	var finder settings.Finder
+	var finder settings.CallFinder
 	for _, w := range workloads {
 		s := p.samples[w]
 		calls := finder.Calls(s.object, func(name string) *corev1.ConfigMap {
@@ -59,13 +59,13 @@ func (p *Pods) Callers(namespace string) (all []model.Caller) {
 }
 
 // configMaps returns those that some workloads use. It lists them once, or else in each namespace.
-func (p *Pods) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
+func (p *PodLookup) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
 	if p.Client == nil {
 		return p.held.configMaps
 	}
 	used, namespaces := map[model.ObjectName]*corev1.ConfigMap{}, map[string]bool{}
 	for _, w := range workloads {
-		settings.Of(p.samples[w].object, func(name string) *corev1.ConfigMap {
+		settings.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}], namespaces[w.Namespace] = nil, true
 			return nil
 		})
@@ -75,7 +75,7 @@ func (p *Pods) configMaps(scope string, workloads []model.ObjectRef) map[model.O
 			used[model.NameOf(o)] = o
 		}
 	}
-	if len(namespaces) > 1 && ReaderOf(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
+	if len(namespaces) > 1 && ClientReader(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
 		func(o source.Object) { keep(o.(*corev1.ConfigMap)) }) == nil {
 		return used
 	}

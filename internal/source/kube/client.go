@@ -24,28 +24,28 @@ const deadAfter = 15 * time.Second
 
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadAfter / 3, Interval: deadAfter / 3, Count: 2}
 
-// Servers connects an agent to the API servers of its cluster. Its methods may be called from any goroutine.
+// APIServers connects an agent to the API servers of its cluster. Its methods may be called from any goroutine.
 //
 // As a pod, an agent learns only the ClusterIP of the API, which leads nowhere before there is a proxy, and that proxy
 // may be the agent itself. So an agent connects to the servers themselves, whose addresses it was given or has
 // remembered.
-type Servers struct {
-	// Connecting is called with each address before a connection to it is opened. It may be nil.
-	Connecting func(netip.AddrPort)
-	// More is asked before each connection for more servers, and for names that lead to one. It may be nil.
-	More func() (servers, names []string)
+type APIServers struct {
+	// OnConnect is called with each address before a connection to it is opened. It may be nil.
+	OnConnect func(netip.AddrPort)
+	// ExtraServers is asked before each connection for more servers, and for names that lead to one. It may be nil.
+	ExtraServers func() (servers, names []string)
 	// Log is told when the API cannot be used, and why. It may be nil.
 	Log *slog.Logger
-	// Refusals are those of all clients.
-	Refusals Refusals
+	// Errors are those of all clients.
+	Errors APIErrors
 
 	mu    sync.Mutex
 	known []string
 	tried string // the address of the newest connection
 }
 
-// Know replaces the known servers. Each is a host and a port.
-func (s *Servers) Know(servers []string) {
+// SetKnown replaces the known servers. Each is a host and a port.
+func (s *APIServers) SetKnown(servers []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.known = slices.Clone(servers)
@@ -53,9 +53,9 @@ func (s *Servers) Know(servers []string) {
 
 // candidates returns the known servers in random order, so that the agents of a cluster spread over them. The names
 // are the last resort, because a load balancer behind them may depend on the agents.
-func (s *Servers) candidates() (servers, names []string) {
-	if s.More != nil {
-		servers, names = s.More()
+func (s *APIServers) candidates() (servers, names []string) {
+	if s.ExtraServers != nil {
+		servers, names = s.ExtraServers()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,9 +64,9 @@ func (s *Servers) candidates() (servers, names []string) {
 	return servers, names
 }
 
-// Client returns a Client for a kubeconfig file. It connects to the server that the file names, and to another known
+// NewClient returns a Client for a kubeconfig file. It connects to the server that the file names, and to another known
 // one if that fails. Without a file, the client has the service account of its pod, and prefers the known servers.
-func (s *Servers) Client(kubeconfig string) (kubernetes.Interface, error) {
+func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) {
 	var cfg *rest.Config
 	var err error
 	if kubeconfig == "" {
@@ -88,25 +88,25 @@ func (s *Servers) Client(kubeconfig string) (kubernetes.Interface, error) {
 		}
 		return s.dial(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
-	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recording{next, &s.Refusals} })
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return recording{next, &s.Errors} })
 	if s.Log != nil {
 		cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return newMonitor(next, s.Log, s.lastTried) })
 	}
-	return Client(cfg)
+	return NewClient(cfg)
 }
 
-func (s *Servers) lastTried() string {
+func (s *APIServers) lastTried() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.tried
 }
 
 // dial connects to the first address that answers.
-func (s *Servers) dial(ctx context.Context, network string, addresses []string) (net.Conn, error) {
+func (s *APIServers) dial(ctx context.Context, network string, addresses []string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: 5 * time.Second, KeepAliveConfig: keepAlive,
 		Control: func(_, address string, c syscall.RawConn) error {
-			if at, err := netip.ParseAddrPort(address); err == nil && s.Connecting != nil {
-				s.Connecting(at)
+			if at, err := netip.ParseAddrPort(address); err == nil && s.OnConnect != nil {
+				s.OnConnect(at)
 			}
 			return limitUnacknowledged(c)
 		}}

@@ -13,8 +13,8 @@ import (
 
 func TestAConnectionToADeadServerEndsAlsoAfterARequest(t *testing.T) {
 	t.Parallel()
-	node, control := netnstest.Namespace(t, "node"), netnstest.Namespace(t, "control")
-	netnstest.Link(t, node, "eth0", "192.0.2.1/24", control, "eth0", "192.0.2.2/24")
+	node, control := netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "control")
+	netnstest.AddVethPair(t, node, "eth0", "192.0.2.1/24", control, "eth0", "192.0.2.2/24")
 	l, err := control.Listen(t.Context(), "tcp", "192.0.2.2:6443")
 	if err != nil {
 		t.Fatal(err)
@@ -22,7 +22,7 @@ func TestAConnectionToADeadServerEndsAlsoAfterARequest(t *testing.T) {
 	defer l.Close()
 	var conn net.Conn
 	if err := node.Do(func() (err error) {
-		conn, err = new(Servers).dial(t.Context(), "tcp", []string{l.Addr().String()})
+		conn, err = new(APIServers).dial(t.Context(), "tcp", []string{l.Addr().String()})
 		return err
 	}); err != nil {
 		t.Fatal(err)

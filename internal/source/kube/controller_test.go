@@ -26,8 +26,8 @@ func TestAClassIsClosedIfItsConfigMapMayNotBeRead(t *testing.T) {
 	client.PrependReactor("list", "configmaps", func(clienttesting.Action) (bool, runtime.Object, error) {
 		return true, nil, apierrors.NewForbidden(corev1.Resource("configmaps"), "", errors.New("no right"))
 	})
-	b := start(t, client, func(b *source.Batch) { b.Policy.TakeOverClass = taken })
-	eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesKnown })
+	b := start(t, client, func(b *source.Batch) { b.Restrictions.TakeOverClass = taken })
+	eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesSynced })
 	if got := fmt.Sprint(b.Current().Ingress(model.NameOf(old)).Protection()); !strings.Contains(got, "no right") {
 		t.Errorf("the Ingress that is taken over has %s", got)
 	}

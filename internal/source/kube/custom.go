@@ -16,24 +16,24 @@ type clients struct {
 	reader source.Reader // see WithReader
 }
 
-// WithCustom adds a client for custom resources to another one. Client returns such a pair.
-func WithCustom(client kubernetes.Interface, custom dynamic.Interface) kubernetes.Interface {
+// WithDynamicClient adds a client for custom resources to another one. Client returns such a pair.
+func WithDynamicClient(client kubernetes.Interface, custom dynamic.Interface) kubernetes.Interface {
 	return clients{Interface: client, custom: custom}
 }
 
-// Custom returns the client for custom resources that WithCustom has added; nil if there is none.
-func Custom(client kubernetes.Interface) dynamic.Interface {
+// DynamicClient returns the client for custom resources that WithDynamicClient has added; nil if there is none.
+func DynamicClient(client kubernetes.Interface) dynamic.Interface {
 	c, _ := client.(clients)
 	return c.custom
 }
 
-// WithReader returns a client whose ReaderOf is r, which may answer without asking the API.
+// WithReader returns a client whose ClientReader is r, which may answer without asking the API.
 func WithReader(client kubernetes.Interface, r source.Reader) kubernetes.Interface {
-	return clients{client, Custom(client), r}
+	return clients{client, DynamicClient(client), r}
 }
 
-// ReaderOf returns the Reader that WithReader has added to a client, or else a new one.
-func ReaderOf(client kubernetes.Interface) source.Reader {
+// ClientReader returns the Reader that WithReader has added to a client, or else a new one.
+func ClientReader(client kubernetes.Interface) source.Reader {
 	if c, _ := client.(clients); c.reader != nil {
 		return c.reader
 	}
@@ -42,6 +42,6 @@ func ReaderOf(client kubernetes.Interface) source.Reader {
 
 // MetalLBResource names a kind of MetalLB's custom resources.
 func MetalLBResource(plural string) schema.GroupVersionResource {
-	v, _ := schema.ParseGroupVersion(metallb.Version)
+	v, _ := schema.ParseGroupVersion(metallb.APIVersion)
 	return v.WithResource(plural)
 }

@@ -24,7 +24,7 @@ import (
 )
 
 func custom(kind, name string, spec map[string]any) *unstructured.Unstructured {
-	return &unstructured.Unstructured{Object: map[string]any{"apiVersion": metallb.Version, "kind": kind,
+	return &unstructured.Unstructured{Object: map[string]any{"apiVersion": metallb.APIVersion, "kind": kind,
 		"metadata": map[string]any{"namespace": metallb.PoolConfigNamespace, "name": name}, "spec": spec}}
 }
 
@@ -33,7 +33,7 @@ func metalLBClient() *dynamicfake.FakeDynamicClient {
 		MetalLBResource("ipaddresspools"): "IPAddressPoolList", MetalLBResource("l2advertisements"): "L2AdvertisementList"}
 	for _, k := range source.BGPKinds() {
 		for _, version := range k.Versions {
-			lists[k.In(version)] = k.Name + "List"
+			lists[k.GroupVersionResource(version)] = k.Name + "List"
 		}
 	}
 	return dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
@@ -41,8 +41,8 @@ func metalLBClient() *dynamicfake.FakeDynamicClient {
 
 // watchQuickly is Run with short pauses, until the test ends.
 func watchQuickly(t *testing.T, core *fake.Clientset, custom *dynamicfake.FakeDynamicClient, recheck time.Duration,
-	kinds Kinds) *source.Builder {
-	b, w := source.NewBuilder(), watcher{WithCustom(core, custom), newQueue(), recheck}
+	kinds WatchOptions) *source.Builder {
+	b, w := source.NewBuilder(), watcher{WithDynamicClient(core, custom), newQueue(), recheck}
 	var running sync.WaitGroup
 	running.Go(func() { w.run(t.Context(), b, kinds) })
 	t.Cleanup(running.Wait)
@@ -74,13 +74,13 @@ func TestCustomPoolsComeAndGoWithTheirDefinitions(t *testing.T) {
 		ends <- w
 		return true, w, nil
 	})
-	b := watchQuickly(t, fake.NewClientset(namespace), client, time.Millisecond, Kinds{LoadBalancing: true})
+	b := watchQuickly(t, fake.NewClientset(namespace), client, time.Millisecond, WatchOptions{LoadBalancing: true})
 	eventually(t, b, "no pools", func(s *model.Snapshot) bool {
 		return s.LoadBalancing != nil && len(s.LoadBalancing.Pools) == 0
 	})
 	defined.Store(true)
 	eventually(t, b, "an announced pool", func(s *model.Snapshot) bool {
-		p := s.LoadBalancing.PoolNamed("lan")
+		p := s.LoadBalancing.PoolByName("lan")
 		return p != nil && len(p.Advertisements) == 1
 	})
 	defined.Store(false)

@@ -12,7 +12,7 @@ func TestTheDomainIsReadAsCoreDNSReadsIt(t *testing.T) {
 		". {\n kubernetes k8s.example cluster.local\n}":                "cluster.local",
 		". {\n kubernetes {$DOMAIN}\n}":                                "cluster.local",
 	} {
-		if got := DomainIn(corefile, map[string]string{"main": "kubernetes k8s.example"}); got != want {
+		if got := CorefileDomain(corefile, map[string]string{"main": "kubernetes k8s.example"}); got != want {
 			t.Errorf("%q: got %q, want %q", corefile, got, want)
 		}
 	}

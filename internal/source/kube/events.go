@@ -14,7 +14,7 @@ import (
 )
 
 // Warnings returns the newest warning of each reason among the Events about an object, with its author.
-func (p *Pods) Warnings(kind string, name model.ObjectName) (texts []string) {
+func (p *PodLookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
 	for _, e := range p.warningsAbout(kind, name) {
 		if !seen[e.Reason] {
@@ -27,19 +27,19 @@ func (p *Pods) Warnings(kind string, name model.ObjectName) (texts []string) {
 }
 
 // Failures returns what minato's proxies have reported about the backends of a route, the newest first.
-func (p *Pods) Failures(route model.ObjectRef) (all []model.Failure) {
+func (p *PodLookup) Failures(route model.ObjectRef) (all []model.BackendFailure) {
 	for _, e := range p.warningsAbout(route.Kind, route.ObjectName) {
-		if e.Reason == model.FailureReason {
-			backend, _ := netip.ParseAddrPort(e.Annotations[model.FailureAnnotation]) // it may have none
+		if e.Reason == model.BackendFailureReason {
+			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // it may have none
 			all = append(all,
-				model.Failure{Route: route, Backend: backend, Text: firstLine(e.Message), At: e.LastTimestamp.Time})
+				model.BackendFailure{Route: route, Backend: backend, Text: firstLine(e.Message), At: e.LastTimestamp.Time})
 		}
 	}
 	return all
 }
 
 // warningsAbout lists Events, the newest first. An account without the permission for them finds none.
-func (p *Pods) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
+func (p *PodLookup) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
 	if p.Client == nil {
 		return nil
 	}

@@ -34,7 +34,7 @@ func TestGatewaysFollowTheDefinitionsAndRightsThatExist(t *testing.T) {
 	}
 	var allowed atomic.Bool
 	b := watchGateways(t, objects, func(string) bool { return allowed.Load() })
-	eventually(t, b, "nothing to wait for", func(s *model.Snapshot) bool { return s.GatewayAPI.Known })
+	eventually(t, b, "nothing to wait for", func(s *model.Snapshot) bool { return s.GatewayAPI.Synced })
 	allowed.Store(true)
 	name := model.ObjectName{Namespace: "default", Name: "g"}
 	eventually(t, b, "a Gateway whose ConfigMap was read", func(s *model.Snapshot) bool {
@@ -56,7 +56,7 @@ func watchGateways(t *testing.T, objects map[string]string, allowed func(resourc
 	lists := map[schema.GroupVersionResource]string{}
 	for _, k := range gateway.AllKinds() {
 		for _, version := range k.Versions {
-			lists[k.In(version)] = k.Name + "List"
+			lists[k.GroupVersionResource(version)] = k.Name + "List"
 		}
 	}
 	client := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
@@ -92,7 +92,7 @@ func watchGateways(t *testing.T, objects map[string]string, allowed func(resourc
 		core.Resources = []*metav1.APIResourceList{{GroupVersion: "gateway.envoyproxy.io/v1alpha1",
 			APIResources: []metav1.APIResource{{Name: "securitypolicies"}}}}
 	}
-	return watchQuickly(t, core, client, 20*time.Millisecond, Kinds{Ingresses: true, Gateways: true})
+	return watchQuickly(t, core, client, 20*time.Millisecond, WatchOptions{Ingresses: true, Gateways: true})
 }
 
 func TestAFailedReadOfPoliciesIsReportedAndOpensNothing(t *testing.T) {

@@ -32,7 +32,7 @@ type held struct {
 type labelKey struct{ namespace, label string }
 
 // Add makes p answer from objects instead of asking the API. It ignores objects of other kinds.
-func (p *Pods) Add(objects ...runtime.Object) {
+func (p *PodLookup) Add(objects ...runtime.Object) {
 	if p.held == nil {
 		p.held = &held{byName: map[model.ObjectName]model.Pod{}, byLabel: map[labelKey][]int{},
 			slices: map[string]map[string]string{}, policies: map[string][]model.NetworkPolicy{},
@@ -43,7 +43,7 @@ func (p *Pods) Add(objects ...runtime.Object) {
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Pod:
-			pod := Pod(o)
+			pod := ConvertPod(o)
 			h.addPod(pod)
 			p.samples.add(o, pod)
 		case *corev1.ConfigMap:
@@ -56,7 +56,7 @@ func (p *Pods) Add(objects ...runtime.Object) {
 			}
 			h.slices[o.Namespace][o.Name] = o.Labels[discoveryv1.LabelServiceName]
 		case *networkingv1.NetworkPolicy:
-			policy, err := NetworkPolicy(o)
+			policy, err := ConvertNetworkPolicy(o)
 			if p.err = errors.Join(p.err, err); err == nil {
 				h.policies[o.Namespace] = append(h.policies[o.Namespace], policy)
 				h.policies[""] = append(h.policies[""], policy)
@@ -75,7 +75,7 @@ func (h *held) addPod(o model.Pod) {
 	for _, k := range keys {
 		h.byLabel[k] = append(h.byLabel[k], len(h.all))
 	}
-	for _, a := range []netip.Addr{o.Addr, o.OtherAddr} {
+	for _, a := range []netip.Addr{o.Addr, o.SecondaryAddr} {
 		if a.IsValid() {
 			h.byAddr[a] = append(h.byAddr[a], len(h.all))
 		}
@@ -105,16 +105,16 @@ func (h *held) selected(namespace, selector string) (pods []model.Pod) {
 	return pods
 }
 
-// Load reads the objects of all namespaces at once, for questions about all Services. If the account may not, p keeps
-// asking for each namespace.
-func (p *Pods) Load() {
+// Preload reads the objects of all namespaces at once, for questions about all Services. If the account may not, p
+// keeps asking for each namespace.
+func (p *PodLookup) Preload() {
 	if p.held != nil {
 		return
 	}
-	all := &Pods{}
+	all := &PodLookup{}
 	all.Add()
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
-		if ReaderOf(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { all.Add(o) }) != nil {
+		if ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { all.Add(o) }) != nil {
 			return
 		}
 	}

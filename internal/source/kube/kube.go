@@ -29,15 +29,15 @@ import (
 	"minato/internal/source"
 )
 
-// Client returns a client that speaks protobuf, which takes a fraction of the CPU time and memory of JSON.
-func Client(cfg *rest.Config) (kubernetes.Interface, error) {
+// NewClient returns a client that speaks protobuf, which takes a fraction of the CPU time and memory of JSON.
+func NewClient(cfg *rest.Config) (kubernetes.Interface, error) {
 	return newClient(cfg, func(cfg *rest.Config, connection *http.Client) (kubernetes.Interface, error) {
 		return kubernetes.NewForConfigAndClient(cfg, connection)
 	})
 }
 
-// CommandClient is Client for the commands of kubectl-minato. It has only their API groups.
-func CommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
+// NewCommandClient is Client for the commands of kubectl-minato. It has only their API groups.
+func NewCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
 	return newClient(cfg, newCommandGroups)
 }
 
@@ -59,28 +59,28 @@ func newClient(cfg *rest.Config,
 	if err != nil {
 		return nil, fmt.Errorf("make a client for %s: %w", cfg.Host, err)
 	}
-	return WithCustom(c, custom), nil
+	return WithDynamicClient(c, custom), nil
 }
 
-// Kinds selects what Run watches, beside the Services, EndpointSlices and nodes that everybody needs.
-type Kinds struct {
+// WatchOptions selects what Run watches, beside the Services, EndpointSlices and nodes that everybody needs.
+type WatchOptions struct {
 	DNS           bool // the ConfigMaps with the Corefile
 	LoadBalancing bool // the pools, the BGP peers, and the pods of other load balancers
 	Ingresses     bool // with their IngressClasses and TLS certificates
 	Gateways      bool // the kinds of the Gateway API that the API has; needs Ingresses
 
-	OwnNode string // the only Node that is needed; empty: all are
-	NoNodes bool   // none is needed, as in most ordinary pods
-	// AllNodes is closed when OwnNode is no longer enough. It may be nil.
-	AllNodes <-chan struct{}
+	LocalNode string // the only Node that is needed; empty: all are
+	SkipNodes bool   // none is needed, as in most ordinary pods
+	// AllNodesNeeded is closed when LocalNode is no longer enough. It may be nil.
+	AllNodesNeeded <-chan struct{}
 }
 
-// Everything is all Kinds.
-var Everything = Kinds{DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
+// WatchAll is all Kinds.
+var WatchAll = WatchOptions{DNS: true, LoadBalancing: true, Ingresses: true, Gateways: true}
 
 // Run lists and watches until ctx ends. It returns nil after everything that it started has ended. The client should
 // come from Client. client-go logs connection errors and retries forever.
-func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, kinds Kinds) error {
+func Run(ctx context.Context, client kubernetes.Interface, b *source.Builder, kinds WatchOptions) error {
 	w := watcher{client, newQueue(), recheck}
 	w.run(ctx, b, kinds)
 	return nil
@@ -93,25 +93,25 @@ type watcher struct {
 	recheck time.Duration
 }
 
-func (w *watcher) run(ctx context.Context, b *source.Builder, k Kinds) {
-	jobs := source.Jobs{Nodes: !k.NoNodes, DNS: k.DNS, LoadBalancing: k.LoadBalancing, Ingresses: k.Ingresses,
+func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
+	jobs := source.Components{Nodes: !k.SkipNodes, DNS: k.DNS, LoadBalancing: k.LoadBalancing, Ingresses: k.Ingresses,
 		Gateways: k.Gateways}
 	var inputs []source.Input
 	b.Update(func(b *source.Batch) {
-		if inputs = source.Inputs(jobs, b.Policy, b.LoadBalancing); k.Gateways {
-			b.GatewayAPI.Await()
+		if inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing); k.Gateways {
+			b.GatewayAPI.RequireInitialList()
 		}
 	})
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, in := range inputs {
 		switch {
-		case in.Omitted || in.Custom() && Custom(w.client) == nil:
-			w.queue.push(false, func(b *source.Batch) { in.TakeAll(b, nil) })
-		case in.Names != nil:
+		case in.Omitted || in.IsCustomResource() && DynamicClient(w.client) == nil:
+			w.queue.push(false, func(b *source.Batch) { in.StoreAll(b, nil) })
+		case in.DiffRefs != nil:
 			running.Go(func() { w.followNames(ctx, b, in) })
-		case in.Is(source.NodeKind) && k.OwnNode != "":
-			running.Go(func() { w.followOwnNode(ctx, b, k.OwnNode, k.AllNodes) })
+		case in.IsOneOf(source.NodeKind) && k.LocalNode != "":
+			running.Go(func() { w.followOwnNode(ctx, b, k.LocalNode, k.AllNodesNeeded) })
 		default:
 			running.Go(func() { w.follow(ctx, in) })
 		}
@@ -121,9 +121,9 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, k Kinds) {
 
 // follow watches the list of an Input from the time when it is needed until ctx ends.
 func (w *watcher) follow(ctx context.Context, in source.Input) {
-	if in.Needed != nil {
+	if in.StartSignal != nil {
 		select {
-		case <-in.Needed:
+		case <-in.StartSignal:
 		case <-ctx.Done():
 			return
 		}
@@ -132,7 +132,7 @@ func (w *watcher) follow(ctx context.Context, in source.Input) {
 }
 
 func (w *watcher) reflector(s *store, backoff *wait.Backoff) *cache.Reflector {
-	example := s.input.New()
+	example := s.input.NewObject()
 	return cache.NewReflectorWithOptions(listWatch(w.client, w.listerFor(s)), example, s,
 		cache.ReflectorOptions{Name: fmt.Sprintf("%T", example), Backoff: backoff})
 }

@@ -56,7 +56,7 @@ func start(t *testing.T, client *fake.Clientset, prepare ...func(*source.Batch))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- Run(ctx, client, b, Everything) }()
+	go func() { done <- Run(ctx, client, b, WatchAll) }()
 	t.Cleanup(func() {
 		cancel()
 		select {
@@ -111,7 +111,7 @@ func TestRunFollowsTheAPI(t *testing.T) {
 	})
 	b := start(t, client)
 	eventually(t, b, "what is there from the start", func(s *model.Snapshot) bool {
-		return s.Complete && s.Len() == 2 && backends(s, "web") == 1 && s.NodeNamed("node1") != nil &&
+		return s.Complete && s.ServiceCount() == 2 && backends(s, "web") == 1 && s.NodeByName("node1") != nil &&
 			s.HasNamespace("default")
 	})
 	// Unlike a server, the fake loses changes between a list and its watch.
@@ -146,7 +146,7 @@ func TestRunFollowsTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, b, "deletions", func(s *model.Snapshot) bool {
-		return s.Len() == 1 && s.NodeNamed("node1") == nil && !s.HasNamespace("default")
+		return s.ServiceCount() == 1 && s.NodeByName("node1") == nil && !s.HasNamespace("default")
 	})
 }
 
@@ -169,7 +169,7 @@ func TestWhatIsKnownStaysWhileTheWatchIsBroken(t *testing.T) {
 	// The other initial lists must not be mistaken for a change that came through the broken watch.
 	eventually(t, b, "the first lists",
 		func(s *model.Snapshot) bool {
-			return s.Len() == 2 && s.Complete && s.IngressesKnown && s.DNSKnown && s.LoadBalancing != nil
+			return s.ServiceCount() == 2 && s.Complete && s.IngressesSynced && s.DNSSynced && s.LoadBalancing != nil
 		})
 	before := b.Current()
 
@@ -184,7 +184,9 @@ func TestWhatIsKnownStaysWhileTheWatchIsBroken(t *testing.T) {
 		t.Error("a broken watch changed the snapshot")
 	}
 	broken.Store(false)
-	eventually(t, b, "the Service that went while nobody watched", func(s *model.Snapshot) bool { return s.Len() == 1 })
+	eventually(t, b, "the Service that went while nobody watched", func(s *model.Snapshot) bool {
+		return s.ServiceCount() == 1
+	})
 	if b.Current().Service(model.ServiceName{Namespace: "default", Name: "db"}) != before.Service(
 		model.ServiceName{Namespace: "default", Name: "db"}) {
 		t.Error("a new list of the same Service made another pointer")
@@ -214,13 +216,13 @@ func TestEndpointsAreInTimeAfterManyChanges(t *testing.T) {
 
 func TestStreamedListsAreConvertedOneByOne(t *testing.T) {
 	q := newQueue()
-	in, _ := source.InputOf(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"))
+	in, _ := source.LookupInput(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"))
 	s := newStore(q, in)
 	one, err := s.Transformer()(webSlice)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := one.(source.Reading[*source.SliceObject]); !ok {
+	if _, ok := one.(source.Conversion[*source.SliceObject]); !ok {
 		t.Fatalf("the API object is kept: %T", one)
 	}
 	foreign := webSlice.DeepCopy()
@@ -231,7 +233,7 @@ func TestStreamedListsAreConvertedOneByOne(t *testing.T) {
 	}
 	b := source.NewBuilder()
 	b.Update(func(batch *source.Batch) {
-		batch.Services.Replace([]*source.ServiceObject{source.Service(web)})
+		batch.Services.Replace([]*source.ServiceObject{source.ConvertService(web)})
 		batch.Nodes.Replace(nil)
 		batch.Namespaces.Replace(nil)
 	})
@@ -293,7 +295,7 @@ func TestOnlyTheConfigMapsAndPodsThatMatterAreAskedFor(t *testing.T) {
 	client := fake.NewClientset(namespace)
 	b := start(t, client)
 	eventually(t, b, "pools and the DNS configuration",
-		func(s *model.Snapshot) bool { return s.LoadBalancing != nil && s.DNSKnown })
+		func(s *model.Snapshot) bool { return s.LoadBalancing != nil && s.DNSSynced })
 	asked := map[string]bool{}
 	for _, a := range client.Actions() {
 		if l, ok := a.(clienttesting.ListAction); ok {
@@ -320,7 +322,7 @@ func TestInASharedNamespaceOnlyThePodsOfMetalLBAreAskedFor(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "config"},
 		Data:       map[string]string{"config": "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/24]}]"}})
 	b := start(t, client, func(b *source.Batch) { b.LoadBalancing.PoolNamespace = "kube-system" })
-	eventually(t, b, "the pool", func(s *model.Snapshot) bool { return s.LoadBalancing.PoolNamed("lan") != nil })
+	eventually(t, b, "the pool", func(s *model.Snapshot) bool { return s.LoadBalancing.PoolByName("lan") != nil })
 	var asked []string
 	for _, a := range client.Actions() {
 		if l, ok := a.(clienttesting.ListAction); ok && l.GetResource().Resource == "pods" {
@@ -345,7 +347,7 @@ func TestPoolsFollowTheirConfigMap(t *testing.T) {
 		Data:       map[string]string{"config": "address-pools: [{name: lan, protocol: layer2, addresses: [192.0.2.0/24]}]"},
 	}
 	// Unlike a server, the fake loses changes between a list and its watch: write until the change is seen.
-	for n := 0; b.Current().LoadBalancing.PoolNamed("lan") == nil; n++ {
+	for n := 0; b.Current().LoadBalancing.PoolByName("lan") == nil; n++ {
 		if n > 6000 {
 			t.Fatal("never came: the pool")
 		}

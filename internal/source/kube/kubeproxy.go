@@ -17,15 +17,15 @@ import (
 	"minato/internal/source"
 )
 
-// ErrUnreadable marks an answer of the API that asking again would not change.
-var ErrUnreadable = errors.New("kube-proxy's configuration cannot be read")
+// ErrKubeProxyConfigUnreadable marks an answer of the API that asking again would not change.
+var ErrKubeProxyConfigUnreadable = errors.New("kube-proxy's configuration cannot be read")
 
 // KubeProxyConfigMaps lists the ConfigMaps of kube-system in which KubeProxyConfig looks.
 func KubeProxyConfigMaps() []string { return []string{"kube-proxy", "kube-proxy-config"} }
 
-// NodeOrZero returns a Node. It is zero if it does not exist, or the account may not list it.
-func NodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (corev1.Node, error) {
-	list, err := client.CoreV1().Nodes().List(AsOptional(ctx), narrowed(metav1.ListOptions{}, source.Query{Name: name}))
+// GetNodeOrZero returns a Node. It is zero if it does not exist, or the account may not list it.
+func GetNodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (corev1.Node, error) {
+	list, err := client.CoreV1().Nodes().List(MarkOptional(ctx), narrowed(metav1.ListOptions{}, source.Query{Name: name}))
 	switch {
 	case apierrors.IsForbidden(err), err == nil && len(list.Items) == 0:
 		return corev1.Node{}, nil
@@ -39,12 +39,12 @@ func NodeOrZero(ctx context.Context, client kubernetes.Interface, name string) (
 // Where that has only a kubeconfig, as on EKS, the file is in a second one.
 func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, error) {
 	for i, name := range KubeProxyConfigMaps() {
-		files, err := systemConfigMap(AsOptional(ctx), client, name)
+		files, err := systemConfigMap(MarkOptional(ctx), client, name)
 		switch {
 		case apierrors.IsNotFound(err) && i == 0:
 			return "", nil
 		case apierrors.IsForbidden(err):
-			return "", fmt.Errorf("%w: the account may not get ConfigMap kube-system/%s", ErrUnreadable, name)
+			return "", fmt.Errorf("%w: the account may not get ConfigMap kube-system/%s", ErrKubeProxyConfigUnreadable, name)
 		case err != nil && !apierrors.IsNotFound(err):
 			return "", err
 		}
@@ -54,7 +54,8 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 			}
 		}
 	}
-	return "", fmt.Errorf("%w: ConfigMap kube-system/kube-proxy has no KubeProxyConfiguration", ErrUnreadable)
+	return "", fmt.Errorf("%w: ConfigMap kube-system/kube-proxy has no KubeProxyConfiguration",
+		ErrKubeProxyConfigUnreadable)
 }
 
 // systemConfigMap returns the files of a ConfigMap in kube-system. The accounts of older manifests may only list it.
@@ -62,7 +63,7 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	all := client.CoreV1().ConfigMaps(metav1.NamespaceSystem)
 	m, err := all.Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
-		return source.Files(m), nil
+		return source.ConfigMapFiles(m), nil
 	}
 	if !apierrors.IsForbidden(err) {
 		return nil, err
@@ -74,16 +75,17 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 	if len(list.Items) == 0 {
 		return nil, apierrors.NewNotFound(corev1.Resource("configmaps"), name)
 	}
-	return source.Files(&list.Items[0]), nil
+	return source.ConfigMapFiles(&list.Items[0]), nil
 }
 
 // HasKubeProxyPod reports whether a node has a pod of kube-proxy, as far as the account may know. If it may not list
 // pods, a pod on any node counts.
 func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
-	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(AsOptional(ctx), metav1.ListOptions{
+	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(MarkOptional(ctx), metav1.ListOptions{
 		ResourceVersion: "0", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String()})
 	if apierrors.IsForbidden(err) {
-		set, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(AsOptional(ctx), "kube-proxy", metav1.GetOptions{})
+		set, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(MarkOptional(ctx),
+			"kube-proxy", metav1.GetOptions{})
 		return err == nil && set.Status.NumberReady > 0
 	}
 	return err == nil && slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool {

@@ -36,24 +36,29 @@ func listWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
 // listerFor returns a lister that treats a missing kind and a missing right as the Input of a store says.
 func (w *watcher) listerFor(s *store) lister {
 	in := s.input
-	var l lister = ResourceOf(w.client, in.Kind, in.Query)
-	if in.Custom() {
-		l = &optional{client: Custom(w.client), kind: in.In(in.Versions[0]), versions: in.Versions, query: in.Query,
-			recheck: w.recheck}
+	var l lister = NewResourceClient(w.client, in.Kind, in.Query)
+	if in.IsCustomResource() {
+		l = &optional{
+			client:   DynamicClient(w.client),
+			kind:     in.GroupVersionResource(in.Versions[0]),
+			versions: in.Versions,
+			query:    in.Query,
+			recheck:  w.recheck,
+		}
 	}
 	// An API server that has just started refuses everything for a moment. That must withdraw and open no route.
 	p := &permitted{lister: l, resource: in.Resource, recheck: w.recheck, doubts: 3}
 	if in.Query.Namespace != "" {
 		p.resource += " in " + in.Query.Namespace
 	}
-	switch in.OnRefusal {
-	case source.Wait:
+	switch in.OnForbidden {
+	case source.ForbiddenWait:
 		return l
-	case source.Substitute:
+	case source.ForbiddenFailClosed:
 		return refusable{l, s.substitute}
-	case source.Report:
+	case source.ForbiddenReport:
 		p.report = s.report
-	case source.Doubt:
+	case source.ForbiddenReportIfInstalled:
 		p.report = s.report
 		p.absent = func() bool {
 			versions, err := NewReader(w.client).served(in.Kind)
@@ -91,7 +96,7 @@ type permitted struct {
 }
 
 func (p *permitted) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	all, err := p.lister.List(AsOptional(ctx), o)
+	all, err := p.lister.List(MarkOptional(ctx), o)
 	if err == nil {
 		p.granted()
 	}
@@ -135,7 +140,7 @@ func (p *permitted) Watch(ctx context.Context, o metav1.ListOptions) (watch.Inte
 		_ = wake.Sleep(ctx, 6*p.recheck) // if ctx has ended, so does the reflector
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")
 	}
-	w, err := p.lister.Watch(AsOptional(ctx), o)
+	w, err := p.lister.Watch(MarkOptional(ctx), o)
 	if err == nil {
 		p.granted()
 	}

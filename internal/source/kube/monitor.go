@@ -96,9 +96,11 @@ func (m *monitor) success() {
 	}
 }
 
-// LogTo sends the messages of client-go to log, each at most once a minute: every watch would repeat the same error at
-// every attempt. It changes the whole process, so call it before there is a client.
-func LogTo(log *slog.Logger) { klog.SetSlogLogger(slog.New(sparing{log.Handler(), new(recent)})) }
+// SetClientLogger sends the messages of client-go to log, each at most once a minute: every watch would repeat the same
+// error at every attempt. It changes the whole process, so call it before there is a client.
+func SetClientLogger(log *slog.Logger) {
+	klog.SetSlogLogger(slog.New(sparing{log.Handler(), new(recent)}))
+}
 
 // sparing is a slog.Handler that drops the messages that it has recently handled.
 type sparing struct {

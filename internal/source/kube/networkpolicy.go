@@ -19,9 +19,9 @@ import (
 	"minato/internal/source"
 )
 
-// NetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest. After
-// an error, the result is as much as could be read.
-func NetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
+// ConvertNetworkPolicy converts a NetworkPolicy. It adds the API's defaults, so the object may come from a manifest.
+// After an error, the result is as much as could be read.
+func ConvertNetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 	var r policyReader
 	types := o.Spec.PolicyTypes
 	p := model.NetworkPolicy{
@@ -46,8 +46,8 @@ func NetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, error) {
 	return p, nil
 }
 
-// Selector converts a label selector, which may be nil.
-func Selector(o *metav1.LabelSelector) (model.Selector, error) {
+// ConvertSelector converts a label selector, which may be nil.
+func ConvertSelector(o *metav1.LabelSelector) (model.Selector, error) {
 	var r policyReader
 	s := r.selector(o)
 	return s, r.err
@@ -78,7 +78,7 @@ func (r *policyReader) peer(o networkingv1.NetworkPolicyPeer) model.PolicyPeer {
 		p.Namespaces = new(r.selector(o.NamespaceSelector))
 	}
 	if o.IPBlock != nil {
-		p.Block = r.prefix(o.IPBlock.CIDR)
+		p.CIDR = r.prefix(o.IPBlock.CIDR)
 		for _, except := range o.IPBlock.Except {
 			p.Except = append(p.Except, r.prefix(except))
 		}
@@ -100,7 +100,7 @@ func (r *policyReader) prefix(cidr string) netip.Prefix {
 
 func (r *policyReader) port(o networkingv1.NetworkPolicyPort) model.PolicyPort {
 	name := *cmp.Or(o.Protocol, new(corev1.ProtocolTCP))
-	protocol, ok := source.Protocol(name)
+	protocol, ok := source.ParseProtocol(name)
 	if !ok {
 		r.fail(fmt.Errorf("protocol %q is not TCP, UDP or SCTP", name))
 	}

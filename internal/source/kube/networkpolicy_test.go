@@ -25,7 +25,7 @@ func TestANetworkPolicyThatTheAPIWouldRefuseIsAnError(t *testing.T) {
 		if err := yaml.Unmarshal([]byte("metadata: {name: p, namespace: shop}\nspec: {"+spec+"}"), &o); err != nil {
 			t.Fatal(err)
 		}
-		_, err := kube.NetworkPolicy(&o)
+		_, err := kube.ConvertNetworkPolicy(&o)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "shop/p") {
 			t.Errorf("%s: got %v, want an error with %s", spec, err, want)
 		}

@@ -45,7 +45,7 @@ func CountNodes(ctx context.Context, client kubernetes.Interface, match func(*mo
 			return 0, 0, err
 		}
 		for i := range page.Items {
-			if all++; match(source.Node(&page.Items[i])) {
+			if all++; match(source.ConvertNode(&page.Items[i])) {
 				matching++
 			}
 		}

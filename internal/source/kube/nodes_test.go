@@ -37,10 +37,10 @@ func TestAProxyAloneReadsOtherNodesOnlyWhenAServiceAsksForASystemPort(t *testing
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	running.Go(func() { _ = Run(ctx, client, b, Kinds{OwnNode: "node1"}) })
+	running.Go(func() { _ = Run(ctx, client, b, WatchOptions{LocalNode: "node1"}) })
 
 	eventually(t, b, "complete", func(s *model.Snapshot) bool { return s.Complete })
-	if s := b.Current(); s.NodeNamed("node1") == nil || s.NodeNamed("node2") != nil {
+	if s := b.Current(); s.NodeByName("node1") == nil || s.NodeByName("node2") != nil {
 		t.Error("the agent does not know exactly its own Node")
 	}
 	for _, a := range client.Actions() {
@@ -49,14 +49,14 @@ func TestAProxyAloneReadsOtherNodesOnlyWhenAServiceAsksForASystemPort(t *testing
 		}
 	}
 	frontends := b.Current().Service(model.NameOf(web)).Frontends
-	if !slices.ContainsFunc(frontends, func(f model.Frontend) bool { return f.Machine }) {
+	if !slices.ContainsFunc(frontends, func(f model.Frontend) bool { return f.SharedWithHost }) {
 		t.Error("the other ports of an address that may be a node's would be dropped")
 	}
 
 	thief := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "thief"},
 		Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.21", ExternalIPs: []string{"192.0.2.2", "192.0.2.99"},
 			Ports: []corev1.ServicePort{{Port: model.KubeletPort}}}}
-	b.Update(func(b *source.Batch) { b.Services.Set(source.Service(thief)) })
+	b.Update(func(b *source.Batch) { b.Services.Set(source.ConvertService(thief)) })
 	eventually(t, b, "only the other node's port is refused", func(s *model.Snapshot) bool {
 		var served []string
 		for _, f := range s.Service(model.NameOf(thief)).Frontends {

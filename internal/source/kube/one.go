@@ -18,14 +18,14 @@ import (
 // can do without it: if the account may not read it, WatchLease calls forbidden once, and asks again every minute.
 func WatchLease(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
 	changed func(*coordinationv1.Lease), forbidden func(error)) {
-	leases := typed(client.CoordinationV1().Leases(name.Namespace), source.Named(name))
+	leases := typed(client.CoordinationV1().Leases(name.Namespace), source.QueryByName(name))
 	watchOne(ctx, listWatch(client, leases), &coordinationv1.Lease{}, name, changed, forbidden)
 }
 
 // WatchSecret is WatchLease for a Secret.
 func WatchSecret(ctx context.Context, client kubernetes.Interface, name model.ObjectName,
 	changed func(*corev1.Secret), forbidden func(error)) {
-	secrets := typed(client.CoreV1().Secrets(name.Namespace), source.Named(name))
+	secrets := typed(client.CoreV1().Secrets(name.Namespace), source.QueryByName(name))
 	watchOne(ctx, listWatch(client, secrets), &corev1.Secret{}, name, changed, forbidden)
 }
 

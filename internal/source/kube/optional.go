@@ -149,7 +149,7 @@ func serves(u *unstructured.Unstructured, version string, others []string) bool 
 // runOptional runs a reflector until ctx ends. If the API forbids its objects or does not have them, runOptional calls
 // unavailable once, and asks again only after long pauses.
 func runOptional(ctx context.Context, r *cache.Reflector, long time.Duration, unavailable func(error)) {
-	ctx = AsOptional(ctx)
+	ctx = MarkOptional(ctx)
 	for said, backoff := false, reconnection(); ; {
 		start := time.Now()
 		err := r.ListAndWatchWithContext(ctx)

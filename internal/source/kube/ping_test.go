@@ -40,7 +40,7 @@ func TestAConnectionToAHungServerEndsAfterAPing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, err := new(Servers).Client(kubeconfig)
+	client, err := new(APIServers).NewClient(kubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,19 +18,19 @@ import (
 	"minato/internal/source"
 )
 
-// Pod extracts the facts about a pod that matter for connections to and from it.
-func Pod(o *corev1.Pod) model.Pod {
+// ConvertPod extracts the facts about a pod that matter for connections to and from it.
+func ConvertPod(o *corev1.Pod) model.Pod {
 	p := model.Pod{
 		Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork,
 		Phase: string(o.Status.Phase), Labels: o.Labels, DNSPolicy: string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
-		Owner: owner(o), Trouble: TroubleOf(o).Text, Hostname: o.Spec.Hostname, Subdomain: o.Spec.Subdomain,
-		StockImage: stockImage(o), Account: cmp.Or(o.Spec.ServiceAccountName, "default"),
+		Owner: owner(o), NotReadyReason: DiagnosePod(o).Message, Hostname: o.Spec.Hostname, Subdomain: o.Spec.Subdomain,
+		StockImage: stockImage(o), ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
 	}
 	p.Addr, _ = netip.ParseAddr(o.Status.PodIP) // invalid if the pod has not started yet
 	p.NodeAddr, _ = netip.ParseAddr(o.Status.HostIP)
 	for _, ip := range o.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && a != p.Addr {
-			p.OtherAddr = a
+			p.SecondaryAddr = a
 		}
 	}
 	for i := range o.Spec.Containers {
@@ -46,11 +46,11 @@ func Pod(o *corev1.Pod) model.Pod {
 	for _, s := range o.Status.ContainerStatuses {
 		last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
 		if !s.Ready && last != nil && last.ExitCode != 0 {
-			p.Crashed = s.Name
+			p.CrashedContainer = s.Name
 		}
-		if c, probe := unpassed(o, s); probe != nil && p.Trouble != "" && p.Unpassed.Port == 0 {
+		if c, probe := unpassed(o, s); probe != nil && p.NotReadyReason != "" && p.FailingProbe.Port == 0 {
 			if port, _ := probed(c, probe); port != 0 {
-				p.Unpassed = podProbe(probe, port)
+				p.FailingProbe = podProbe(probe, port)
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 		}
 	}
 	for _, port := range c.Ports {
-		protocol, _ := source.Protocol(port.Protocol) // the API allows only known ones
+		protocol, _ := source.ParseProtocol(port.Protocol) // the API allows only known ones
 		p.Ports = append(p.Ports, model.Port{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
 		if port.HostPort != 0 {
 			at, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens at every address

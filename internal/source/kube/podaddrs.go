@@ -18,29 +18,29 @@ import (
 	"minato/internal/source"
 )
 
-// PodAddrs follows the addresses of all pods, for "pods verified". It is apart from the snapshots, so Services never
-// wait for it. The zero value is ready; it is safe for concurrent use.
-type PodAddrs struct {
+// PodIPWatcher follows the addresses of all pods, for "pods verified". It is apart from the snapshots, so Services
+// never wait for it. The zero value is ready; it is safe for concurrent use.
+type PodIPWatcher struct {
 	mu    sync.RWMutex
 	index *podIndex // nil before the first list
 }
 
 // Run watches the API until ctx ends.
-func (p *PodAddrs) Run(ctx context.Context, client kubernetes.Interface) {
-	pods := podPages{ResourceOf(client, source.PodKind, source.Query{})}
+func (p *PodIPWatcher) Run(ctx context.Context, client kubernetes.Interface) {
+	pods := podPages{NewResourceClient(client, source.PodKind, source.Query{})}
 	cache.NewReflectorWithOptions(listWatch(client, pods), &corev1.Pod{}, podAddrsStore{p},
 		cache.ReflectorOptions{Name: "pod addresses", Backoff: reconnection()}).RunWithContext(ctx)
 }
 
 // Synced reports whether all pods were listed.
-func (p *PodAddrs) Synced() bool {
+func (p *PodIPWatcher) Synced() bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	return p.index != nil
 }
 
 // Has reports whether a pod of the namespace has the address.
-func (p *PodAddrs) Has(namespace, addr string) bool {
+func (p *PodIPWatcher) Has(namespace, addr string) bool {
 	a, _ := netip.ParseAddr(addr) // no pod has an invalid one
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -92,7 +92,7 @@ func slim(o runtime.Object) *slimPod {
 	}
 	out := &slimPod{name: model.NameOf(pod)}
 	for _, ip := range pod.Status.PodIPs {
-		if a, err := netip.ParseAddr(ip.IP); err == nil && !PodEnded(pod) {
+		if a, err := netip.ParseAddr(ip.IP); err == nil && !IsPodFinished(pod) {
 			out.addrs = append(out.addrs, a)
 		}
 	}
@@ -100,11 +100,11 @@ func slim(o runtime.Object) *slimPod {
 }
 
 // podPages keeps only one page of whole pods in memory, for API servers that cannot stream a list.
-type podPages struct{ Resource }
+type podPages struct{ ResourceClient }
 
 func (p podPages) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	o.ResourceVersion, o.Limit = "", cmp.Or(o.Limit, pageSize) // with the version 0, the API ignores the limit
-	page, err := p.Resource.List(ctx, o)
+	page, err := p.ResourceClient.List(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -116,8 +116,8 @@ func (p podPages) List(ctx context.Context, o metav1.ListOptions) (runtime.Objec
 	return out, nil
 }
 
-// podAddrsStore is the cache.ReflectorStore of PodAddrs.
-type podAddrsStore struct{ *PodAddrs }
+// podAddrsStore is the cache.ReflectorStore of PodIPWatcher.
+type podAddrsStore struct{ *PodIPWatcher }
 
 func (s podAddrsStore) Add(obj any) error { return s.Update(obj) }
 func (s podAddrsStore) Resync() error     { return nil }

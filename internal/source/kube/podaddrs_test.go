@@ -19,7 +19,7 @@ func TestAnAddressCountsWhileAPodOfItsNamespaceHasIt(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		client := fake.NewClientset(pod("a", corev1.PodRunning, "10.0.0.1"), pod("b", corev1.PodRunning, "10.0.0.2"))
-		var addrs PodAddrs
+		var addrs PodIPWatcher
 		expect := func(when string, err error, want [3]bool) {
 			t.Helper()
 			synctest.Wait()
@@ -50,7 +50,7 @@ func BenchmarkPodAddrs(b *testing.B) {
 		return float64(stats.HeapAlloc)
 	}
 	for range b.N {
-		store, addr, before := podAddrsStore{new(PodAddrs)}, netip.MustParseAddr("10.128.0.0"), live()
+		store, addr, before := podAddrsStore{new(PodIPWatcher)}, netip.MustParseAddr("10.128.0.0"), live()
 		err := store.Replace(nil, "")
 		for i := 0; i < pods && err == nil; i++ {
 			addr = addr.Next()

@@ -20,12 +20,12 @@ import (
 	"minato/internal/source"
 )
 
-// Pods asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods only
-// as backends. It sends each request once, so use a new one for each question, from one goroutine.
+// PodLookup asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods
+// only as backends. It sends each request once, so use a new one for each question, from one goroutine.
 //
 // If a request fails, the method returns nothing. Unread then names what the account may not read, and Err returns any
 // other error.
-type Pods struct {
+type PodLookup struct {
 	Ctx    context.Context
 	Client kubernetes.Interface // nil: there is only what Add got
 	// Namespaces are searched if the account may not list the pods of all namespaces.
@@ -49,14 +49,14 @@ type podList struct {
 }
 
 // Err returns the errors of all requests so far, except those for a missing right.
-func (p *Pods) Err() error { return p.err }
+func (p *PodLookup) Err() error { return p.err }
 
-// Unread names what was asked for, and may not be read, such as "pods in namespace shop".
-func (p *Pods) Unread() []string { return p.unread }
+// ForbiddenResources names what was asked for, and may not be read, such as "pods in namespace shop".
+func (p *PodLookup) ForbiddenResources() []string { return p.unread }
 
 // failed records an error, and reports whether there is one.
-func (p *Pods) failed(err error, resource, namespace string) bool {
-	what := source.Scope(resource, namespace)
+func (p *PodLookup) failed(err error, resource, namespace string) bool {
+	what := source.DescribeScope(resource, namespace)
 	switch {
 	case err == nil:
 		return false
@@ -68,19 +68,19 @@ func (p *Pods) failed(err error, resource, namespace string) bool {
 	return true
 }
 
-// Refused reports whether the account has lacked the right to list a kind in a namespace.
-func (p *Pods) Refused(k source.Kind, namespace string) bool {
-	return slices.Contains(p.unread, source.Scope(k.Resource, namespace))
+// IsForbidden reports whether the account has lacked the right to list a kind in a namespace.
+func (p *PodLookup) IsForbidden(k source.Kind, namespace string) bool {
+	return slices.Contains(p.unread, source.DescribeScope(k.Resource, namespace))
 }
 
 // each yields the objects of a query, and reports whether they could be read.
-func each[O source.Object](p *Pods, k source.Kind, q source.Query, yield func(O)) bool {
-	err := ReaderOf(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
+func each[O source.Object](p *PodLookup, k source.Kind, q source.Query, yield func(O)) bool {
+	err := ClientReader(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
 	return !p.failed(err, k.Resource, q.Namespace)
 }
 
 // Pod returns a pod by name.
-func (p *Pods) Pod(namespace, name string) (model.Pod, bool) {
+func (p *PodLookup) Pod(namespace, name string) (model.Pod, bool) {
 	if p.held != nil {
 		pod, ok := p.held.byName[model.ObjectName{Namespace: namespace, Name: name}]
 		return pod, ok
@@ -89,10 +89,10 @@ func (p *Pods) Pod(namespace, name string) (model.Pod, bool) {
 	return find(pods, func(pod model.Pod) bool { return pod.Name == name })
 }
 
-// At returns the pod that has an address for itself alone.
-func (p *Pods) At(a netip.Addr) (model.Pod, bool) {
+// PodByIP returns the pod that has an address for itself alone.
+func (p *PodLookup) PodByIP(a netip.Addr) (model.Pod, bool) {
 	has := func(pod model.Pod) bool {
-		return (pod.Addr == a || pod.OtherAddr == a) && !pod.HostNetwork && !pod.Ended()
+		return (pod.Addr == a || pod.SecondaryAddr == a) && !pod.HostNetwork && !pod.IsTerminated()
 	}
 	if p.held != nil {
 		return find(p.held.pick(p.held.byAddr[a]), has)
@@ -107,40 +107,41 @@ func find(pods []model.Pod, is func(model.Pod) bool) (model.Pod, bool) {
 	return model.Pod{}, false
 }
 
-// In returns the pods of a namespace.
-func (p *Pods) In(namespace string) []model.Pod {
-	pods, _ := p.Selected(namespace, "")
+// PodsInNamespace returns the pods of a namespace.
+func (p *PodLookup) PodsInNamespace(namespace string) []model.Pod {
+	pods, _ := p.SelectedPods(namespace, "")
 	return pods
 }
 
-// Selected returns the pods of a namespace that match the selector of a Service. known is false if they cannot be read.
-func (p *Pods) Selected(namespace, selector string) (pods []model.Pod, known bool) {
+// SelectedPods returns the pods of a namespace that match the selector of a Service. known is false if they cannot be
+// read.
+func (p *PodLookup) SelectedPods(namespace, selector string) (pods []model.Pod, known bool) {
 	if p.held != nil {
 		return p.held.selected(namespace, selector), true
 	}
 	return p.list(source.Query{Namespace: namespace, Labels: selector})
 }
 
-// Match returns the pods of all namespaces that match the selector of a Service.
-func (p *Pods) Match(selector string) []model.Pod {
+// PodsMatching returns the pods of all namespaces that match the selector of a Service.
+func (p *PodLookup) PodsMatching(selector string) []model.Pod {
 	if p.held != nil {
 		return p.held.selected("", selector)
 	}
 	return p.anywhere(source.Query{Labels: selector})
 }
 
-// On returns the pods of a node that have not ended.
-func (p *Pods) On(node string) (pods []model.Pod) {
+// PodsOnNode returns the pods of a node that have not ended.
+func (p *PodLookup) PodsOnNode(node string) (pods []model.Pod) {
 	if p.held != nil {
 		pods = p.held.pick(p.held.byNode[node])
 	} else {
 		pods = p.anywhere(source.Query{Fields: "spec.nodeName=" + node})
 	}
-	return slices.DeleteFunc(pods, func(pod model.Pod) bool { return pod.Node != node || pod.Ended() })
+	return slices.DeleteFunc(pods, func(pod model.Pod) bool { return pod.Node != node || pod.IsTerminated() })
 }
 
 // anywhere lists pods in all namespaces, or else in those that the account may read.
-func (p *Pods) anywhere(q source.Query) []model.Pod {
+func (p *PodLookup) anywhere(q source.Query) []model.Pod {
 	pods, known := p.list(q)
 	if known {
 		return pods
@@ -153,10 +154,10 @@ func (p *Pods) anywhere(q source.Query) []model.Pod {
 }
 
 // list returns a copy, which the caller may change.
-func (p *Pods) list(q source.Query) (pods []model.Pod, known bool) {
+func (p *PodLookup) list(q source.Query) (pods []model.Pod, known bool) {
 	l := memo(&p.pods, q, func() (l podList) {
 		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) {
-			l.pods = append(l.pods, Pod(o))
+			l.pods = append(l.pods, ConvertPod(o))
 			p.samples.add(o, l.pods[len(l.pods)-1])
 		})
 		return l
@@ -176,15 +177,15 @@ func memo[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 	return v
 }
 
-// Slices returns the EndpointSlices of a namespace, each with the Service that its label names.
-func (p *Pods) Slices(namespace string) map[string]string {
+// SliceOwners returns the EndpointSlices of a namespace, each with the Service that its label names.
+func (p *PodLookup) SliceOwners(namespace string) map[string]string {
 	if p.held != nil && p.held.slices != nil {
 		return p.held.slices[namespace]
 	}
 	return memo(&p.slices, namespace, func() map[string]string {
 		all := map[string]string{}
 		add := func(o *discoveryv1.EndpointSlice) { all[o.Name] = o.Labels[discoveryv1.LabelServiceName] }
-		if !each(p, source.SliceKind, source.Query{Namespace: namespace}, add) {
+		if !each(p, source.EndpointSliceKind, source.Query{Namespace: namespace}, add) {
 			return nil
 		}
 		return all
@@ -192,13 +193,13 @@ func (p *Pods) Slices(namespace string) map[string]string {
 }
 
 // NetworkPolicies returns the NetworkPolicies of a namespace; "" stands for all.
-func (p *Pods) NetworkPolicies(namespace string) []model.NetworkPolicy {
+func (p *PodLookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
 	if p.held != nil {
 		return slices.Clone(p.held.policies[namespace])
 	}
 	return slices.Clone(memo(&p.policies, namespace, func() (all []model.NetworkPolicy) {
 		each(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
-			policy, err := NetworkPolicy(o)
+			policy, err := ConvertNetworkPolicy(o)
 			if p.err = errors.Join(p.err, err); err == nil {
 				all = append(all, policy)
 			}
@@ -208,7 +209,7 @@ func (p *Pods) NetworkPolicies(namespace string) []model.NetworkPolicy {
 }
 
 // NamespaceLabels returns the labels of a namespace.
-func (p *Pods) NamespaceLabels(namespace string) (labels map[string]string, known bool) {
+func (p *PodLookup) NamespaceLabels(namespace string) (labels map[string]string, known bool) {
 	if p.held != nil {
 		labels, known = p.held.labels[namespace]
 		return labels, known

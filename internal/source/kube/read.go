@@ -18,17 +18,17 @@ import (
 // API is a client of a cluster, for packages that use no types of Kubernetes.
 type API = kubernetes.Interface
 
-// UserClient returns a Client with the account of a kubeconfig's context. An empty file or context selects the one that
-// kubectl uses without a flag.
-func UserClient(kubeconfig, context string) (kubernetes.Interface, error) {
+// NewUserClient returns a Client with the account of a kubeconfig's context. An empty file or context selects the one
+// that kubectl uses without a flag.
+func NewUserClient(kubeconfig, context string) (kubernetes.Interface, error) {
 	cfg, err := UserConfig(kubeconfig, context)
 	if err != nil {
 		return nil, err
 	}
-	return CommandClient(cfg)
+	return NewCommandClient(cfg)
 }
 
-// UserConfig returns the settings of UserClient.
+// UserConfig returns the settings of NewUserClient.
 func UserConfig(kubeconfig, context string) (*rest.Config, error) {
 	cfg, err := userContext(kubeconfig, context).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
@@ -49,9 +49,9 @@ func UserNamespace(kubeconfig, context string) string {
 	return cmp.Or(namespace, metav1.NamespaceDefault)
 }
 
-// NamespaceOn returns the namespace of a context, or that of the current one if it has the same cluster. It is empty if
-// none is set.
-func NamespaceOn(kubeconfig, context string) string {
+// ContextNamespace returns the namespace of a context, or that of the current one if it has the same cluster. It is
+// empty if none is set.
+func ContextNamespace(kubeconfig, context string) string {
 	file, _ := userContext(kubeconfig, "").RawConfig() // a file that cannot be read sets none
 	switch named, current := file.Contexts[context], file.Contexts[file.CurrentContext]; {
 	case named == nil:
@@ -79,9 +79,9 @@ func userContext(kubeconfig, context string) clientcmd.ClientConfig {
 // CurrentContext returns the context that kubectl uses without a flag; empty if there is none.
 func CurrentContext() string { return ContextName("", "") }
 
-// DomainIn returns the domain of a cluster's names in a Corefile, which may import files.
-func DomainIn(corefile string, files map[string]string) string {
-	tree, err := caddytree.Read(corefile, files)
+// CorefileDomain returns the domain of a cluster's names in a Corefile, which may import files.
+func CorefileDomain(corefile string, files map[string]string) string {
+	tree, err := caddytree.Parse(corefile, files)
 	if err != nil {
 		return defaultDomain
 	}
@@ -110,7 +110,7 @@ func clusterDomains(tree *caddytree.Tree) (domains []string) {
 				isRange := strings.Contains(z, "/")
 				z, _, _ = strings.Cut(z, ":")
 				z = strings.TrimSuffix(z, ".")
-				if z != "" && !isRange && !isReverse(z) && caddytree.Variable(z) == "" {
+				if z != "" && !isRange && !isReverse(z) && caddytree.FirstEnvVar(z) == "" {
 					domains = append(domains, z)
 				}
 			}

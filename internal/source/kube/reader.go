@@ -27,15 +27,15 @@ func NewReader(client kubernetes.Interface) *Reader { return &Reader{client: cli
 
 // Each implements source.Reader.
 func (r *Reader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
-	return r.InBestVersion(k, func(k source.Kind) error {
-		_, err := ResourceOf(r.client, k, q).Each(ctx, yield)
+	return r.TryVersions(k, func(k source.Kind) error {
+		_, err := NewResourceClient(r.client, k, q).Each(ctx, yield)
 		return err
 	})
 }
 
-// InBestVersion calls read with the kind in one version after another, until the API has it. It returns the error of
+// TryVersions calls read with the kind in one version after another, until the API has it. It returns the error of
 // read as a source.Reader must.
-func (r *Reader) InBestVersion(k source.Kind, read func(source.Kind) error) error {
+func (r *Reader) TryVersions(k source.Kind, read func(source.Kind) error) error {
 	versions, err := r.versionsToTry(k)
 	for _, version := range versions {
 		k.Versions = []string{version}
@@ -45,7 +45,7 @@ func (r *Reader) InBestVersion(k source.Kind, read func(source.Kind) error) erro
 		err = nil
 	}
 	if apierrors.IsForbidden(err) {
-		return &source.Unread{Kind: k, Err: err}
+		return &source.UnreadableError{Kind: k, Err: err}
 	}
 	return err
 }
@@ -58,10 +58,10 @@ func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
 		return len(versions) > 0 && err == nil
 	}
 	switch {
-	case !k.Custom():
-	case Custom(r.client) == nil:
+	case !k.IsCustomResource():
+	case DynamicClient(r.client) == nil:
 		return nil, nil
-	case !k.ForGateways():
+	case !k.IsGatewayAPI():
 	case k.Group == model.GatewayGroup || slices.ContainsFunc(gateway.Kinds(), inUse):
 		return r.served(k)
 	default:
@@ -73,7 +73,7 @@ func (r *Reader) versionsToTry(k source.Kind) ([]string, error) {
 // served returns the best version in which the API has a kind, or none. Every account may ask.
 func (r *Reader) served(k source.Kind) ([]string, error) {
 	for _, version := range k.Versions {
-		switch all, err := r.discover(k.In(version).GroupVersion().String()); {
+		switch all, err := r.discover(k.GroupVersionResource(version).GroupVersion().String()); {
 		case apierrors.IsNotFound(err):
 		case err != nil:
 			return nil, err

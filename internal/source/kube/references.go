@@ -19,13 +19,13 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 	defer cancel()
 	var running sync.WaitGroup
 	defer running.Wait()
-	all, last := map[model.ObjectName]*watched{}, model.Empty()
+	all, last := map[model.ObjectName]*watched{}, model.EmptySnapshot()
 	use := func(name model.ObjectName) {
 		if all[name] == nil {
 			life, stop := context.WithCancel(ctx)
 			all[name] = &watched{stop: stop}
 			one := in
-			one.Query = source.Named(name)
+			one.Query = source.QueryByName(name)
 			s := newStore(w.queue, one)
 			s.name = name
 			// There may be thousands of these, so they keep client-go's longer back-off.
@@ -33,12 +33,12 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 		}
 		all[name].users++
 	}
-	for _, name := range in.Always {
+	for _, name := range in.StaticRefs {
 		use(name)
 	}
 	for {
 		next := b.Current()
-		added, removed := in.Names(last, next)
+		added, removed := in.DiffRefs(last, next)
 		for _, name := range added {
 			use(name)
 		}

@@ -30,17 +30,18 @@ var (
 	frames = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "security"},
 		Data: map[string]string{"X-Frame-Options": "DENY"}}
 	class = &networkingv1.IngressClass{ObjectMeta: metav1.ObjectMeta{Name: "minato"},
-		Spec: networkingv1.IngressClassSpec{Controller: sourceingress.Controller}}
+		Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName}}
 	site = &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "site",
-		Annotations: map[string]string{nginx.Prefix + "auth-type": "basic", nginx.Prefix + "auth-secret": "users",
-			nginx.Prefix + "custom-headers": "default/security"}},
+		Annotations: map[string]string{nginx.AnnotationPrefix + "auth-type": "basic",
+			nginx.AnnotationPrefix + "auth-secret":    "users",
+			nginx.AnnotationPrefix + "custom-headers": "default/security"}},
 		Spec: networkingv1.IngressSpec{IngressClassName: &class.Name}}
 )
 
 // adaMayEnter reports whether the site is open to the user in the Secret.
 func adaMayEnter(s *model.Snapshot) bool {
 	i := s.Ingress(model.NameOf(site))
-	return i != nil && !i.Protection().Wanted() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
+	return i != nil && !i.Protection().IsRequested() && i.Policy().Access.Basic.Passwords.Match("ada", "secret")
 }
 
 // TestOnlyNamedObjectsAreRead: passwords and headers arrive as soon as an Ingress names their Secret and their ConfigMap.
@@ -48,7 +49,7 @@ func adaMayEnter(s *model.Snapshot) bool {
 func TestOnlyNamedObjectsAreRead(t *testing.T) {
 	client := fake.NewClientset(node1, namespace, users, frames, class)
 	b := start(t, client)
-	eventually(t, b, "the lists", func(s *model.Snapshot) bool { return s.IngressesKnown })
+	eventually(t, b, "the lists", func(s *model.Snapshot) bool { return s.IngressesSynced })
 	if _, err := client.NetworkingV1().Ingresses("default").Create(t.Context(), site, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -76,12 +77,12 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	tuned, other := class.DeepCopy(), site.DeepCopy()
 	tuned.Spec.Parameters = &networkingv1.IngressClassParametersReference{Kind: "ConfigMap", Name: "p",
 		Scope: new("Namespace"), Namespace: new("admin")}
-	other.Annotations = map[string]string{nginx.Prefix + "proxy-read-timeout": "9"}
+	other.Annotations = map[string]string{nginx.AnnotationPrefix + "proxy-read-timeout": "9"}
 	client := fake.NewClientset(node1, namespace, tuned, other)
 	b := start(t, client)
 	ingress := func(s *model.Snapshot) *model.Ingress { return s.Ingress(model.NameOf(site)) }
 	eventually(t, b, "closed without the ConfigMap",
-		func(s *model.Snapshot) bool { return s.IngressesKnown && ingress(s).Protection().Wanted() })
+		func(s *model.Snapshot) bool { return s.IngressesSynced && ingress(s).Protection().IsRequested() })
 	watches := func(a clienttesting.Action) bool { return a.GetVerb() == "watch" && a.GetNamespace() == "admin" }
 	for !slices.ContainsFunc(client.Actions(), watches) { // the fake API may lose what is created before that
 		time.Sleep(time.Millisecond)
@@ -92,9 +93,10 @@ func TestIngressesFollowTheParametersOfTheirClass(t *testing.T) {
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection().Wanted() })
+	eventually(t, b, "open with it", func(s *model.Snapshot) bool { return !ingress(s).Protection().IsRequested() })
 	i := ingress(b.Current())
-	if u := i.Policy().Upstream; u.Read.Seconds() != 9 || u.Send.Seconds() != 5 || !i.Findings.Has(model.SettingIgnored) {
+	if u := i.Policy().Upstream; u.ReadTimeout.Seconds() != 9 || u.SendTimeout.Seconds() != 5 ||
+		!i.Findings.Has(model.SettingIgnored) {
 		t.Errorf("got %+v and %v, want the annotation before the key, and the typo reported", u, i.Findings)
 	}
 }
@@ -114,11 +116,11 @@ func TestIngressesWaitForTheirPasswords(t *testing.T) {
 	})
 	b := start(t, client)
 	eventually(t, b, "the Ingress", func(s *model.Snapshot) bool { return s.Ingress(model.NameOf(site)) != nil })
-	if b.Current().IngressesKnown {
+	if b.Current().IngressesSynced {
 		t.Error("the Ingress is served before its passwords are known")
 	}
 	readable.Store(true)
-	eventually(t, b, "the password", func(s *model.Snapshot) bool { return s.IngressesKnown })
+	eventually(t, b, "the password", func(s *model.Snapshot) bool { return s.IngressesSynced })
 	if !adaMayEnter(b.Current()) {
 		t.Error("the password is not known")
 	}
@@ -167,7 +169,7 @@ func TestIngressesDoNotWaitForWhatMayNotBeRead(t *testing.T) {
 					schema.GroupResource{Resource: resource}, "", errors.New("minato cannot list "+resource))
 			})
 			b := start(t, client)
-			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesKnown })
+			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesSynced })
 			problems := strings.Join(said(b.Current().Ingress(model.NameOf(site))), "\n")
 			if !strings.Contains(problems, "minato cannot list "+resource) {
 				t.Errorf("the Ingress has the problems %q", problems)
@@ -204,8 +206,8 @@ func TestCertificatesOfAnotherTypeAreReadByName(t *testing.T) {
 	} {
 		t.Run(user, func(t *testing.T) {
 			client := fake.NewClientset(append(c.objects, node1, namespace, class, opaque)...)
-			b := start(t, client, func(b *source.Batch) { b.Policy.IngressPolicy = c.policy })
-			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesKnown })
+			b := start(t, client, func(b *source.Batch) { b.Restrictions.IngressPolicy = c.policy })
+			eventually(t, b, "the Ingresses", func(s *model.Snapshot) bool { return s.IngressesSynced })
 			if got := c.problem(b.Current()); !strings.Contains(got, "its tls.key is empty") {
 				t.Errorf("the Secret was not read: %q", got)
 			}

@@ -12,9 +12,9 @@ import (
 	"sync"
 )
 
-// Refusals records the requests that the API refuses, until it grants them. The zero value is ready; it is safe for
+// APIErrors records the requests that the API refuses, until it grants them. The zero value is ready; it is safe for
 // concurrent use.
-type Refusals struct {
+type APIErrors struct {
 	mu        sync.Mutex
 	forbidden map[string]string // "list services" or "watch services", by the verb and the path
 	rejected  error             // why no request gets as far as the check of rights
@@ -22,7 +22,7 @@ type Refusals struct {
 }
 
 // Err says what the API refuses. It is nil if the API refuses nothing, or has never been reached.
-func (r *Refusals) Err() error {
+func (r *APIErrors) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.rejected != nil || len(r.forbidden) == 0 {
@@ -32,16 +32,16 @@ func (r *Refusals) Err() error {
 		strings.Join(slices.Compact(slices.Sorted(maps.Values(r.forbidden))), ", "))
 }
 
-// Rejected says why the API grants no request at all, such as a token that it no longer accepts.
-func (r *Refusals) Rejected() error {
+// RejectedErr says why the API grants no request at all, such as a token that it no longer accepts.
+func (r *APIErrors) RejectedErr() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.rejected
 }
 
-// Stale reports whether Services or Ingresses would follow their changes late, because a watch is forbidden. A
-// reflector then lists again and again, so its snapshots are complete all the same.
-func (r *Refusals) Stale() bool {
+// IsWatchForbidden reports whether Services or Ingresses would follow their changes late, because a watch is forbidden.
+// A reflector then lists again and again, so its snapshots are complete all the same.
+func (r *APIErrors) IsWatchForbidden() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, request := range r.forbidden {
@@ -53,14 +53,14 @@ func (r *Refusals) Stale() bool {
 	return false
 }
 
-// Unreachable says why the newest request got no response. It is nil if it got one.
-func (r *Refusals) Unreachable() error {
+// UnreachableErr says why the newest request got no response. It is nil if it got one.
+func (r *APIErrors) UnreachableErr() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.failure
 }
 
-func (r *Refusals) record(request *http.Request, response *http.Response, err error) {
+func (r *APIErrors) record(request *http.Request, response *http.Response, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !errors.Is(request.Context().Err(), context.Canceled) {
@@ -111,7 +111,7 @@ func isCollection(at string) bool {
 // recording is an http.RoundTripper that fills Refusals.
 type recording struct {
 	next     http.RoundTripper
-	refusals *Refusals
+	refusals *APIErrors
 }
 
 func (t recording) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -125,8 +125,8 @@ func (t recording) WrappedRoundTripper() http.RoundTripper { return t.next }
 
 type optionalKey struct{}
 
-// AsOptional marks requests that an agent can do without. If they are forbidden, their sender says so, and only once.
-func AsOptional(ctx context.Context) context.Context {
+// MarkOptional marks requests that an agent can do without. If they are forbidden, their sender says so, and only once.
+func MarkOptional(ctx context.Context) context.Context {
 	return context.WithValue(ctx, optionalKey{}, true)
 }
 

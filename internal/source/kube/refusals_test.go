@@ -8,7 +8,7 @@ import (
 )
 
 func TestARefusalLastsUntilTheObjectsHaveBeenRead(t *testing.T) {
-	var r Refusals
+	var r APIErrors
 	for _, step := range []struct {
 		query  string
 		status int

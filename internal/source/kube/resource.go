@@ -26,17 +26,17 @@ import (
 // pageSize limits the memory that one response needs, in the API server too.
 const pageSize = 2000
 
-// Resource sends the requests for the objects of one query, whatever their Go type is.
-type Resource struct {
+// ResourceClient sends the requests for the objects of one query, whatever their Go type is.
+type ResourceClient struct {
 	query source.Query
 	get   func(context.Context, string) (source.Object, error)
 	list  func(context.Context, metav1.ListOptions) (runtime.Object, error)
 	watch func(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// ResourceOf returns the Resource of a kind in its first version. A built-in kind has a typed client.
-func ResourceOf(c kubernetes.Interface, k source.Kind, q source.Query) Resource {
-	switch k.New().(type) {
+// NewResourceClient returns the Resource of a kind in its first version. A built-in kind has a typed client.
+func NewResourceClient(c kubernetes.Interface, k source.Kind, q source.Query) ResourceClient {
+	switch k.NewObject().(type) {
 	case *corev1.Service:
 		return typed(c.CoreV1().Services(q.Namespace), q)
 	case *corev1.Endpoints:
@@ -76,7 +76,7 @@ func ResourceOf(c kubernetes.Interface, k source.Kind, q source.Query) Resource 
 	case *batchv1.CronJob:
 		return typed(c.BatchV1().CronJobs(q.Namespace), q)
 	}
-	return typed(customClient{Custom(c).Resource(k.In(k.Versions[0])).Namespace(q.Namespace)}, q)
+	return typed(customClient{DynamicClient(c).Resource(k.GroupVersionResource(k.Versions[0])).Namespace(q.Namespace)}, q)
 }
 
 // typedClient has the methods that all typed clients share.
@@ -93,8 +93,8 @@ func (c customClient) Get(ctx context.Context, name string, o metav1.GetOptions)
 	return c.ResourceInterface.Get(ctx, name, o)
 }
 
-func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) Resource {
-	return Resource{query: q, watch: c.Watch,
+func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) ResourceClient {
+	return ResourceClient{query: q, watch: c.Watch,
 		get: func(ctx context.Context, name string) (source.Object, error) {
 			return c.Get(ctx, name, metav1.GetOptions{})
 		},
@@ -110,18 +110,18 @@ func narrowed(o metav1.ListOptions, q source.Query) metav1.ListOptions {
 }
 
 // List returns one page of the objects.
-func (r Resource) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+func (r ResourceClient) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	return r.list(ctx, narrowed(o, r.query))
 }
 
 // Watch starts a watch of the objects.
-func (r Resource) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+func (r ResourceClient) Watch(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 	return r.watch(ctx, narrowed(o, r.query))
 }
 
 // Each yields all objects, page by page, and returns the resource version of their list.
-func (r Resource) Each(ctx context.Context, yield func(source.Object)) (version string, err error) {
-	if r.query.One() {
+func (r ResourceClient) Each(ctx context.Context, yield func(source.Object)) (version string, err error) {
+	if r.query.IsSingleObject() {
 		o, err := r.get(ctx, r.query.Name)
 		if err == nil {
 			yield(o)

@@ -39,7 +39,7 @@ func rightsIn(t *testing.T, files string) map[string][]rbacv1.PolicyRule {
 }
 
 func TestTheChartLetsEachJobWatchItsInputsAndNothingElse(t *testing.T) {
-	for files, jobs := range map[string]source.Jobs{
+	for files, jobs := range map[string]source.Components{
 		"proxy":                 {Nodes: true},
 		"proxy dns":             {DNS: true},
 		"proxy loadbalancer":    {LoadBalancing: true},
@@ -59,11 +59,11 @@ func TestTheChartLetsEachJobWatchItsInputsAndNothingElse(t *testing.T) {
 				t.Errorf("%s: no right to %s %s %+v", files, verb, r.GroupResource(), q)
 			}
 		}
-		policy := source.Policy{IngressPolicy: model.IngressPolicy{TakeOverClass: "nginx"}}
+		policy := source.AdminRestrictions{IngressPolicy: model.IngressPolicy{TakeOverClass: "nginx"}}
 		for _, in := range source.Inputs(jobs, policy, source.LoadBalancerDefaults{}) {
-			need("list", in.In(""), in.Query)
-			if need("watch", in.In(""), in.Query); in.Custom() {
-				need("watch", definitions, source.Query{Name: in.In("").GroupResource().String()})
+			need("list", in.GroupVersionResource(""), in.Query)
+			if need("watch", in.GroupVersionResource(""), in.Query); in.IsCustomResource() {
+				need("watch", definitions, source.Query{Name: in.GroupVersionResource("").GroupResource().String()})
 			}
 		}
 		for _, rule := range slices.Concat(slices.Collect(maps.Values(rights))...) {

@@ -24,19 +24,19 @@ func WatchServiceCIDRs(ctx context.Context, client kubernetes.Interface, log *sl
 		ranges := map[string][]netip.Prefix{}
 		for _, item := range all {
 			o := item.(*networkingv1.ServiceCIDR) // the reflector drops other types
-			ranges[o.Name] = ServiceRanges(o)
+			ranges[o.Name] = ParseServiceCIDR(o)
 		}
 		changed(ranges)
 	}, cache.MetaNamespaceKeyFunc)
-	reflector := cache.NewReflector(listWatch(client, ResourceOf(client, source.ServiceCIDRKind, source.Query{})),
+	reflector := cache.NewReflector(listWatch(client, NewResourceClient(client, source.ServiceCIDRKind, source.Query{})),
 		new(networkingv1.ServiceCIDR), store, 0)
 	runOptional(ctx, reflector, askAgain, func(err error) {
 		log.Info("ServiceCIDRs cannot be read, so only the ranges of --service-cidr are guarded", "error", err)
 	})
 }
 
-// ServiceRanges returns the valid ranges of a ServiceCIDR.
-func ServiceRanges(o *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
+// ParseServiceCIDR returns the valid ranges of a ServiceCIDR.
+func ParseServiceCIDR(o *networkingv1.ServiceCIDR) (ranges []netip.Prefix) {
 	for _, cidr := range o.Spec.CIDRs {
 		if p, err := netip.ParsePrefix(cidr); err == nil {
 			ranges = append(ranges, p)

@@ -28,7 +28,12 @@ type store struct {
 }
 
 func newStore(q *queue, in source.Input) *store {
-	return &store{queue: q, input: in, goType: reflect.TypeOf(in.New()), patient: in.Is(source.SliceKind)}
+	return &store{
+		queue:   q,
+		input:   in,
+		goType:  reflect.TypeOf(in.NewObject()),
+		patient: in.IsOneOf(source.EndpointSliceKind),
+	}
 }
 
 // convert takes an API object, or one that Transformer has converted.
@@ -41,7 +46,7 @@ func (s *store) convert(obj any) (source.Converted, error) {
 	}
 	o := obj.(source.Object)
 	c := s.input.Convert(o)
-	if c.Err() != nil && !c.Counts() && s.input.ForGateways() {
+	if c.Err() != nil && !c.IsUsable() && s.input.IsGatewayAPI() {
 		klog.ErrorS(c.Err(), "an object of the Gateway API is ignored", "kind", s.input.Name, "name", klog.KObj(o))
 	}
 	return c, nil
@@ -52,7 +57,7 @@ func (s *store) Add(obj any) error { return s.Update(obj) }
 func (s *store) Update(obj any) error {
 	c, err := s.convert(obj)
 	if err == nil {
-		s.queue.push(s.patient, func(b *source.Batch) { s.input.Take(b, c) })
+		s.queue.push(s.patient, func(b *source.Batch) { s.input.Store(b, c) })
 	}
 	return err
 }
@@ -61,7 +66,7 @@ func (s *store) Delete(obj any) error {
 	if reflect.TypeOf(obj) != s.goType {
 		return fmt.Errorf("the API gave a %T", obj)
 	}
-	if s.input.Names != nil {
+	if s.input.DiffRefs != nil {
 		return s.Replace(nil, "")
 	}
 	name := model.NameOf(obj.(source.Object))
@@ -78,7 +83,7 @@ func (s *store) Replace(list []any, _ string) (err error) {
 		}
 	}
 	s.listed.Store(true)
-	s.queue.push(false, func(b *source.Batch) { s.input.Answer(b, s.name, all, nil) })
+	s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, all, nil) })
 	return nil
 }
 
@@ -90,16 +95,16 @@ func (s *store) Transformer() cache.TransformFunc {
 	return func(obj any) (any, error) { return s.convert(obj) }
 }
 
-// substitute carries out source.Substitute.
+// substitute carries out source.ForbiddenFailClosed.
 func (s *store) substitute(refused error) {
 	if !s.listed.Load() {
-		s.queue.push(false, func(b *source.Batch) { s.input.Answer(b, s.name, nil, refused) })
+		s.queue.push(false, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, refused) })
 	}
 }
 
-// report carries out source.Report.
+// report carries out source.ForbiddenReport.
 func (s *store) report(refused bool) {
-	s.queue.push(false, func(b *source.Batch) { s.input.SetRefused(b, refused) })
+	s.queue.push(false, func(b *source.Batch) { s.input.SetForbidden(b, refused) })
 }
 
 // queue collects edits. Those that arrive while a batch is being processed form the next batch.

@@ -19,8 +19,8 @@ import (
 	"minato/internal/source"
 )
 
-// Labelled has what NetworkPolicies can ask about a pod or a namespace.
-type Labelled struct {
+// PolicySubject has what NetworkPolicies can ask about a pod or a namespace.
+type PolicySubject struct {
 	UID    string
 	Labels map[string]string
 	Ports  []model.Port
@@ -34,7 +34,7 @@ type Policy struct {
 
 // Tracker follows all objects of a kind that no snapshot has. It is safe for concurrent use, and its values are
 // immutable.
-type Tracker[V Policy | Labelled] struct {
+type Tracker[V Policy | PolicySubject] struct {
 	kind    source.Kind
 	convert func(source.Object) *V
 	notify  func()
@@ -46,7 +46,7 @@ type Tracker[V Policy | Labelled] struct {
 	advanced chan struct{} // closed and replaced when version changes
 }
 
-func newTracker[V Policy | Labelled](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
+func newTracker[V Policy | PolicySubject](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
 	return &Tracker[V]{kind: k, convert: convert, notify: notify, all: map[model.ObjectName]*V{},
 		changed: map[model.ObjectName]*V{}, advanced: make(chan struct{})}
 }
@@ -54,27 +54,27 @@ func newTracker[V Policy | Labelled](k source.Kind, notify func(), convert func(
 // TrackPolicies returns a Tracker that calls notify when there are changes. That must not block.
 func TrackPolicies(notify func()) *Tracker[Policy] {
 	return newTracker(source.NetworkPolicyKind, notify, func(o source.Object) *Policy {
-		p, err := NetworkPolicy(o.(*networkingv1.NetworkPolicy))
+		p, err := ConvertNetworkPolicy(o.(*networkingv1.NetworkPolicy))
 		if err != nil {
 			klog.ErrorS(err, "a NetworkPolicy isolates its pods, but grants nothing")
-			p = netpol.Closed(p)
+			p = netpol.FailClosed(p)
 		}
 		return &Policy{string(o.GetUID()), p}
 	})
 }
 
 // TrackPods is TrackPolicies for pods.
-func TrackPods(notify func()) *Tracker[Labelled] {
-	return newTracker(source.PodKind, notify, func(o source.Object) *Labelled {
+func TrackPods(notify func()) *Tracker[PolicySubject] {
+	return newTracker(source.PodKind, notify, func(o source.Object) *PolicySubject {
 		uid := cmp.Or(o.GetAnnotations()[corev1.MirrorPodAnnotationKey], string(o.GetUID())) // as its sandbox has it
-		return &Labelled{uid, o.GetLabels(), Pod(o.(*corev1.Pod)).Ports}
+		return &PolicySubject{uid, o.GetLabels(), ConvertPod(o.(*corev1.Pod)).Ports}
 	})
 }
 
 // TrackNamespaces is TrackPolicies for namespaces.
-func TrackNamespaces(notify func()) *Tracker[Labelled] {
-	return newTracker(source.NamespaceKind, notify, func(o source.Object) *Labelled {
-		return &Labelled{Labels: labelsOf(o.(*corev1.Namespace))}
+func TrackNamespaces(notify func()) *Tracker[PolicySubject] {
+	return newTracker(source.NamespaceKind, notify, func(o source.Object) *PolicySubject {
+		return &PolicySubject{Labels: labelsOf(o.(*corev1.Namespace))}
 	})
 }
 
@@ -89,12 +89,12 @@ func HasPolicies(ctx context.Context, client API) (bool, error) {
 
 // Run watches the API until ctx ends.
 func (t *Tracker[V]) Run(ctx context.Context, client API) {
-	cache.NewReflectorWithOptions(listWatch(client, ResourceOf(client, t.kind, source.Query{})), t.kind.New(),
+	cache.NewReflectorWithOptions(listWatch(client, NewResourceClient(client, t.kind, source.Query{})), t.kind.NewObject(),
 		trackerStore[V]{t}, cache.ReflectorOptions{Name: t.kind.Resource, Backoff: reconnection()}).RunWithContext(ctx)
 }
 
-// Await returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
-func (t *Tracker[V]) Await(ctx context.Context, lastWrite func(group, resource string) uint64) error {
+// WaitForSync returns when the Tracker has all objects, and has seen the write whose version lastWrite returns.
+func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, resource string) uint64) error {
 	for wanted := max(lastWrite(t.kind.Group, t.kind.Resource), 1); ; {
 		t.mu.Lock()
 		version, advanced := t.version, t.advanced
@@ -124,8 +124,8 @@ func (t *Tracker[V]) Len() int {
 	return len(t.all)
 }
 
-// Changes returns the objects that have changed since the last call. Deleted ones are nil.
-func (t *Tracker[V]) Changes() (changed map[model.ObjectName]*V) {
+// TakeChanges returns the objects that have changed since the last call. Deleted ones are nil.
+func (t *Tracker[V]) TakeChanges() (changed map[model.ObjectName]*V) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.changed) > 0 {
@@ -146,7 +146,7 @@ func (t *Tracker[V]) set(name model.ObjectName, v *V) {
 }
 
 // trackerStore is the cache.ReflectorStore of a Tracker.
-type trackerStore[V Policy | Labelled] struct{ *Tracker[V] }
+type trackerStore[V Policy | PolicySubject] struct{ *Tracker[V] }
 
 func (s trackerStore[V]) Add(obj any) error { return s.Update(obj) }
 func (s trackerStore[V]) Resync() error     { return nil }

@@ -8,8 +8,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// UserTransport returns the URL of the API and a transport with the account of UserClient, for requests that client-go
-// does not know. It speaks HTTP/1.1, whose connections can be upgraded.
+// UserTransport returns the URL of the API and a transport with the account of NewUserClient, for requests that
+// client-go does not know. It speaks HTTP/1.1, whose connections can be upgraded.
 func UserTransport(kubeconfig, context string) (api *url.URL, transport http.RoundTripper, err error) {
 	cfg, err := UserConfig(kubeconfig, context)
 	if err != nil {

@@ -14,80 +14,80 @@ import (
 	"minato/internal/model"
 )
 
-// Trouble says why a pod is not ready. It is zero if the pod is, or if its status does not say.
-type Trouble struct {
-	Text     string
+// NotReadyCause says why a pod is not ready. It is zero if the pod is, or if its status does not say.
+type NotReadyCause struct {
+	Message  string
 	Reason   string // one word, as `kubectl get pods` shows it; may be empty
 	Stuck    bool   // the pod is on a node, and is not merely slow to start
 	ExitCode int32  // of the container's last run
 }
 
-// LacksImage reports whether the node cannot get the image of a container.
-func (t Trouble) LacksImage() bool {
+// IsImagePullError reports whether the node cannot get the image of a container.
+func (t NotReadyCause) IsImagePullError() bool {
 	return slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"}, t.Reason)
 }
 
-// TroubleOf reads the status of a pod. A container that is stuck comes before one that is slow.
-func TroubleOf(o *corev1.Pod) Trouble {
-	var own, first Trouble
+// DiagnosePod reads the status of a pod. A container that is stuck comes before one that is slow.
+func DiagnosePod(o *corev1.Pod) NotReadyCause {
+	var own, first NotReadyCause
 	for _, s := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		if s.Ready {
 			continue
 		}
-		if t := containerTrouble(o, s); first.Text == "" || t.Stuck && !first.Stuck {
-			t.Text = "container " + s.Name + " " + t.Text
+		if t := containerTrouble(o, s); first.Message == "" || t.Stuck && !first.Stuck {
+			t.Message = "container " + s.Name + " " + t.Message
 			first = t
 		}
 	}
 	switch s := o.Status; {
 	case o.DeletionTimestamp != nil:
-		return Trouble{Text: "it is being deleted", Reason: "Terminating"}
+		return NotReadyCause{Message: "it is being deleted", Reason: "Terminating"}
 	case s.Phase == corev1.PodSucceeded:
-		return Trouble{Text: "its containers have ended", Reason: "Completed", Stuck: true}
+		return NotReadyCause{Message: "its containers have ended", Reason: "Completed", Stuck: true}
 	case s.Phase == corev1.PodFailed:
-		return Trouble{"it has failed" + detail(cmp.Or(s.Reason, first.Text)) + detail(s.Message), s.Reason, true,
+		return NotReadyCause{"it has failed" + detail(cmp.Or(s.Reason, first.Message)) + detail(s.Message), s.Reason, true,
 			first.ExitCode}
 	}
 	for _, c := range o.Status.Conditions {
 		switch {
 		case c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse:
-			return Trouble{Text: "it is on no node" + detail(cmp.Or(c.Message, c.Reason)), Reason: c.Reason}
+			return NotReadyCause{Message: "it is on no node" + detail(cmp.Or(c.Message, c.Reason)), Reason: c.Reason}
 		case c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue:
-			return Trouble{}
+			return NotReadyCause{}
 		case c.Type == corev1.PodReady:
-			own.Text = firstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
+			own.Message = firstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
 		}
 	}
 	return cmp.Or(first, own)
 }
 
 func detail(message string) string {
-	return model.Prefixed(": ", firstLine(strings.TrimSpace(message)))
+	return model.PrefixIfNotEmpty(": ", firstLine(strings.TrimSpace(message)))
 }
 
-func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) Trouble {
+func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
 	switch w, ended, last := s.State.Waiting, s.State.Terminated, s.LastTerminationState.Terminated; {
 	case w != nil && last != nil:
-		return Trouble{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
+		return NotReadyCause{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
 			detail(last.Message)), w.Reason, true, last.ExitCode}
 	case w != nil:
-		return Trouble{Text: fmt.Sprintf("waits (%s)%s", w.Reason, detail(w.Message)), Reason: w.Reason,
+		return NotReadyCause{Message: fmt.Sprintf("waits (%s)%s", w.Reason, detail(w.Message)), Reason: w.Reason,
 			Stuck: !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, w.Reason)}
 	case ended != nil:
-		return Trouble{fmt.Sprintf("has ended with exit code %d%s", ended.ExitCode,
+		return NotReadyCause{fmt.Sprintf("has ended with exit code %d%s", ended.ExitCode,
 			detail(cmp.Or(ended.Message, ended.Reason))),
 			ended.Reason, ended.ExitCode != 0, ended.ExitCode}
 	}
 	c, probe := unpassed(o, s)
 	if probe == nil {
-		return Trouble{Text: "is not ready"}
+		return NotReadyCause{Message: "is not ready"}
 	}
 	what := "does not pass its readiness"
 	if probe == c.StartupProbe {
 		what = "has not passed its startup"
 	}
 	_, text := probed(c, probe)
-	return Trouble{Text: what + " probe (" + text + ")"}
+	return NotReadyCause{Message: what + " probe (" + text + ")"}
 }
 
 // unpassed returns the probe that keeps a running container from being ready, or nil.
@@ -123,25 +123,25 @@ func firstLine(text string) string {
 type PodState struct {
 	Name  string
 	Ready bool
-	Trouble
+	NotReadyCause
 }
 
-// PodStates reads the output of `kubectl get pods -o json`. The phase stands in for a missing Reason.
-func PodStates(output string) (all []PodState, err error) {
+// ParsePodStates reads the output of `kubectl get pods -o json`. The phase stands in for a missing Reason.
+func ParsePodStates(output string) (all []PodState, err error) {
 	var list corev1.PodList
 	err = json.Unmarshal([]byte(output), &list)
 	for _, p := range list.Items {
-		s := PodState{p.Name, PodReady(&p), TroubleOf(&p)}
+		s := PodState{p.Name, IsPodReady(&p), DiagnosePod(&p)}
 		s.Reason = cmp.Or(s.Reason, string(p.Status.Phase))
 		all = append(all, s)
 	}
 	return all, err
 }
 
-// PodReady reports whether a pod is ready, and is not being deleted.
-func PodReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
+// IsPodReady reports whether a pod is ready, and is not being deleted.
+func IsPodReady(p *corev1.Pod) bool { return p.DeletionTimestamp == nil && podutils.IsPodReady(p) }
 
-// PodEnded reports whether no container of a pod will run again.
-func PodEnded(p *corev1.Pod) bool {
+// IsPodFinished reports whether no container of a pod will run again.
+func IsPodFinished(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Webhooks returns the admission webhooks behind a Service.
-func (p *Pods) Webhooks(service model.ServiceName) []model.Webhook {
+func (p *PodLookup) Webhooks(service model.ServiceName) []model.Webhook {
 	if p.webhooks == nil && p.Client != nil {
 		p.webhooks = map[model.ServiceName][]model.Webhook{}
 		for _, k := range []source.Kind{source.ValidatingWebhookKind, source.MutatingWebhookKind} {
@@ -22,7 +22,7 @@ func (p *Pods) Webhooks(service model.ServiceName) []model.Webhook {
 }
 
 // addWebhooks ignores objects of other kinds.
-func (p *Pods) addWebhooks(o runtime.Object) {
+func (p *PodLookup) addWebhooks(o runtime.Object) {
 	add := func(name string, s *admissionv1.ServiceReference, failure *admissionv1.FailurePolicyType) {
 		if s == nil {
 			return

@@ -14,9 +14,9 @@ import (
 	"minato/internal/model"
 )
 
-// Podless returns one pod for each Deployment and StatefulSet of a namespace that has none. Only its Labels, Owner and
-// Trouble are set. An account without the rights finds none.
-func (p *Pods) Podless(namespace string) []model.Pod {
+// PlaceholderPods returns one pod for each Deployment and StatefulSet of a namespace that has none. Only its Labels,
+// Owner and Trouble are set. An account without the rights finds none.
+func (p *PodLookup) PlaceholderPods(namespace string) []model.Pod {
 	if p.Client == nil {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (p *Pods) Podless(namespace string) []model.Pod {
 			case failure == "":
 				failure = fmt.Sprintf("`kubectl -n %s describe %s %s` says why", namespace, kind, name)
 			}
-			all = append(all, model.Pod{Labels: t.Labels, Owner: kind + " " + name, Trouble: failure})
+			all = append(all, model.Pod{Labels: t.Labels, Owner: kind + " " + name, NotReadyReason: failure})
 		}
 		apps, every := p.Client.AppsV1(), metav1.ListOptions{}
 		if list, err := apps.Deployments(namespace).List(p.Ctx, every); !p.failed(err, "deployments", namespace) {
@@ -54,18 +54,22 @@ func (p *Pods) Podless(namespace string) []model.Pod {
 }
 
 // Symptoms returns what the log and the Events of a pod say about why it is not ready, as far as they can be read.
-func (p *Pods) Symptoms(pod *model.Pod) []string {
+func (p *PodLookup) Symptoms(pod *model.Pod) []string {
 	if p.Client == nil {
 		return nil
 	}
-	if pod.Crashed == "" {
+	if pod.CrashedContainer == "" {
 		warnings := p.Warnings("Pod", model.ObjectName{Namespace: pod.Namespace, Name: pod.Name})
 		return warnings[:min(len(warnings), 1)]
 	}
 	ctx, cancel := context.WithTimeout(p.Ctx, logTime)
 	defer cancel()
 	log, err := p.Client.CoreV1().Pods(pod.Namespace).GetLogs(pod.Name,
-		&corev1.PodLogOptions{Container: pod.Crashed, TailLines: new(int64(1)), LimitBytes: new(int64(1024))}).Do(ctx).Raw()
+		&corev1.PodLogOptions{
+			Container:  pod.CrashedContainer,
+			TailLines:  new(int64(1)),
+			LimitBytes: new(int64(1024)),
+		}).Do(ctx).Raw()
 	if line := firstLine(strings.TrimSpace(string(log))); err == nil && line != "" {
 		return []string{"the last line of its log is: " + line}
 	}

@@ -254,8 +254,8 @@ func (a *allocator) allocate(svc *corev1.Service) {
 	}
 }
 
-// SetBalancerAddrs replaces the made-up load balancer addresses of a Service in Objects.
-func (s *Set) SetBalancerAddrs(name model.ServiceName, addrs []netip.Addr) {
+// SetLoadBalancerIPs replaces the made-up load balancer addresses of a Service in Objects.
+func (s *Set) SetLoadBalancerIPs(name model.ServiceName, addrs []netip.Addr) {
 	status := &s.service(name.Namespace, name.Name).Status.LoadBalancer
 	status.Ingress = nil
 	for _, a := range addrs {

@@ -55,7 +55,7 @@ func TestTemplatesBecomePods(t *testing.T) {
 	if !slices.Equal(got, want) || len(s.Problems) > 0 {
 		t.Errorf("the pods are %q with the problems %q, want %q", got, s.Problems, want)
 	}
-	if !s.ScaledToZero("default", "db-0") || s.ScaledToZero("default", "web-pod") {
+	if !s.IsScaledToZero("default", "db-0") || s.IsScaledToZero("default", "web-pod") {
 		t.Error("only db has 0 replicas")
 	}
 	if want := []string{"FutureSet.apps", "Service.serving.knative.dev"}; !slices.Equal(s.UnknownKinds, want) {
@@ -65,7 +65,7 @@ func TestTemplatesBecomePods(t *testing.T) {
 
 func TestAStatefulSetHasAtMost100Pods(t *testing.T) {
 	s := read(t, object("apps/v1", "StatefulSet", "db", workloadSpec("app: db", "replicas: 2000000000")))
-	if s.Position("Pod", "default", "db-99", "") == "" || s.Position("Pod", "default", "db-100", "") != "" {
+	if s.FormatPosition("Pod", "default", "db-99", "") == "" || s.FormatPosition("Pod", "default", "db-100", "") != "" {
 		t.Error("the pods must be db-0 to db-99")
 	}
 }
@@ -137,7 +137,7 @@ func TestBackendsThatTheFilesDoNotMake(t *testing.T) {
 			"Deployment default/web has the right to make its endpoints"},
 	} {
 		s := read(t, append(c.others, selecting("x", c.selector, c.port))...)
-		if got := s.Elsewhere.Pods("default", "x").Text; got != c.want ||
+		if got := s.Unrendered.ExplainMissingPods("default", "x").Text; got != c.want ||
 			len(s.Problems) > 0 != strings.Contains(got, "has an error") {
 			t.Errorf("%s: %q with the problems %q, want %q", c.name, got, s.Problems, c.want)
 		}
@@ -146,7 +146,7 @@ func TestBackendsThatTheFilesDoNotMake(t *testing.T) {
 		selecting("etcd, namespace: kube-system", "component: etcd", 2381),
 		selecting("dns, namespace: kube-system", "k8s-app: kube-dns", 10054))
 	for _, name := range []string{"etcd", "dns"} {
-		if got := s.Elsewhere.Pods("kube-system", name).Text; !strings.Contains(got, "the cluster") {
+		if got := s.Unrendered.ExplainMissingPods("kube-system", name).Text; !strings.Contains(got, "the cluster") {
 			t.Errorf("the pods of %s belong to the cluster, but the reason is %q", name, got)
 		}
 	}
@@ -165,7 +165,7 @@ func TestServicesThatTheFilesDoNotHave(t *testing.T) {
 		{"wbe", []string{web, queue}, ""},
 		{"mail-client", []string{web, queue}, "an operator may make it for Broker default/mail"},
 	} {
-		if got := read(t, c.documents...).Elsewhere.Service("default", c.name).Text; got != c.want {
+		if got := read(t, c.documents...).Unrendered.ExplainMissingService("default", c.name).Text; got != c.want {
 			t.Errorf("%s beside %q: %q, want %q", c.name, c.documents, got, c.want)
 		}
 	}
@@ -189,7 +189,7 @@ func TestAPortThatIsNotDeclaredMayBeInTheSettings(t *testing.T) {
 	} {
 		s := read(t, config, selecting("x", "app: a", 9090), object("v1", "Pod", "p, labels: {app: a}",
 			"spec: {containers: [{ports: [{containerPort: 80}], "+container+"}]}"))
-		if got := s.PortUnknown("default", "x", 0); got != want || len(s.Problems) > 0 {
+		if got := s.UnknownPortReason("default", "x", 0); got != want || len(s.Problems) > 0 {
 			t.Errorf("%s: %q with the problems %q, want %q", container, got, s.Problems, want)
 		}
 	}
@@ -210,7 +210,7 @@ func TestAFurtherPortThatTheSameImageDeclaresElsewhereIsNoMistake(t *testing.T) 
 	} {
 		s := read(t, pod("a", "one", 80), pod("b", c.image, 90),
 			object("v1", "Service", "x", "spec: {selector: {app: a}, ports: ["+c.ports+"]}"))
-		if why := s.PortUnknown("default", "x", 0); (why == "") != c.mistake {
+		if why := s.UnknownPortReason("default", "x", 0); (why == "") != c.mistake {
 			t.Errorf("%+v: %q", c, why)
 		}
 	}

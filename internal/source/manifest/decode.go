@@ -73,27 +73,27 @@ func (s *Set) readDocument(d *document.Document) {
 	if value, problem := d.JSON(); problem != nil {
 		s.addProblems(*problem)
 	} else {
-		s.readObject(&object{doc: d, json: value}, d.Searched)
+		s.readObject(&object{doc: d, json: value}, d.Discovered)
 	}
 }
 
 // readObject reads an object, or the items of a List. The kind and apiVersion of o are the defaults.
 func (s *Set) readObject(o *object, inFolder bool) {
-	h := document.Lenient[header](o.json)
-	o.apiVersion = cmp.Or(document.Lenient[string](h.APIVersion), o.apiVersion)
-	o.kind = cmp.Or(document.Lenient[string](h.Kind), o.kind)
+	h := document.DecodeLenient[header](o.json)
+	o.apiVersion = cmp.Or(document.DecodeLenient[string](h.APIVersion), o.apiVersion)
+	o.kind = cmp.Or(document.DecodeLenient[string](h.Kind), o.kind)
 	fault := func(reason string, warning bool) {
-		s.Problems = append(s.Problems, Problem{Position: o.position(""), Reason: reason, Warning: warning})
+		s.Problems = append(s.Problems, ObjectDiagnostic{Position: o.position(""), Reason: reason, Warning: warning})
 	}
 	switch {
 	case string(o.json) == "null":
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
 		fault("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", inFolder)
 	case o.json[0] == '[' && (!inFolder || bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
-		document.Lenient[[]header](o.json)[0].Metadata != nil):
+		document.DecodeLenient[[]header](o.json)[0].Metadata != nil):
 		fault(`this is an array, not a Kubernetes object; put a line "---" between objects, or use a List`, false)
 	case o.apiVersion == "" || o.kind == "":
-		named := o.doc.Head().Metadata.Name != ""
+		named := o.doc.Header().Metadata.Name != ""
 		if !inFolder || h.Metadata != nil && (o.apiVersion+o.kind != "" || h.Spec != nil && named) {
 			fault("this is not a Kubernetes object: it needs both apiVersion and kind", false)
 		}
@@ -119,16 +119,16 @@ func (s *Set) readObject(o *object, inFolder bool) {
 // identify reads an object by its kind.
 func (s *Set) identify(o *object) {
 	written := o.json
-	s.Unknown.replaceIn(o)
-	o.meta = document.Lenient[metav1.ObjectMeta](document.Lenient[header](o.json).Metadata)
+	s.Placeholders.replaceIn(o)
+	o.meta = document.DecodeLenient[metav1.ObjectMeta](document.DecodeLenient[header](o.json).Metadata)
 	if o.meta.Name == "" && o.meta.GenerateName != "" {
 		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.found)
 	}
-	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Unknown.StandIn(o.doc.Namespace()), s.namespace)
-	if _, run := o.doc.Origin(); s.Elsewhere.rendered && o.doc.Namespace() == "" &&
+	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.namespace)
+	if _, run := o.doc.Origin(); s.Unrendered.rendered && o.doc.Namespace() == "" &&
 		s.namespace == corev1.NamespaceDefault &&
 		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
-		s.Elsewhere.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
+		s.Unrendered.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
 	}
 	if o.kind == "Namespace" || o.kind == "IngressClass" || o.kind == model.KindGatewayClass {
 		o.namespace = ""
@@ -146,7 +146,7 @@ func (s *Set) identify(o *object) {
 	s.noteSecret(o)
 	switch group := o.group(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
-		s.reject(o, "kind", document.Unrendered)
+		s.reject(o, "kind", document.ReasonUnrendered)
 	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // SOPS may encrypt even the kind
 	case meant != "":
 		if o.name == "" { // such as a List, which has no namespace either
@@ -156,7 +156,7 @@ func (s *Set) identify(o *object) {
 	case group == "rbac.authorization.k8s.io":
 		s.rights.add(o)
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"): // both have these fields
-		s.Objects = append(s.Objects, new(document.Lenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
+		s.Objects = append(s.Objects, new(document.DecodeLenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
 	case slices.Contains(vendors.Kinds(group), o.kind):
 		s.readVendor(o, written)
 	case group == model.GatewayGroup:
@@ -200,7 +200,7 @@ func similarKind(apiVersion, kind string) string {
 func (s *Set) rejectKind(o *object, closest string) {
 	written, known := strings.ToLower(width.Narrow.String(o.kind)), strings.ToLower(closest)
 	advice := "check its spelling and its apiVersion"
-	if written == known || typo.Similar(written, known) {
+	if written == known || typo.IsSimilar(written, known) {
 		advice = "write " + closest
 	}
 	s.reject(o, "kind", fmt.Sprintf("the API has no kind %q; %s", o.kind, advice))

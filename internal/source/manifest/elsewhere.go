@@ -16,10 +16,10 @@ import (
 	"minato/internal/text/plural"
 )
 
-// Elsewhere is what may be deployed beside a Set: by its charts, remote bases and operators, and by the other roots.
-// Each method says why something that the Set lacks may exist, and how to find out. The answer is zero if there is
-// no such reason.
-type Elsewhere struct {
+// UnrenderedSources is what may be deployed beside a Set: by its charts, remote bases and operators, and by the other
+// roots. Each method says why something that the Set lacks may exist, and how to find out. The answer is zero if there
+// is no such reason.
+type UnrenderedSources struct {
 	unseen       map[model.ObjectRef]string // the answers of Unseen
 	partial      map[key][]*object          // by keys without a name or without a namespace
 	own          *Set
@@ -36,31 +36,31 @@ func mayExist(format string, v ...any) model.Finding {
 }
 
 // makes answers for an object whose name points to its source.
-func (e *Elsewhere) makes(k key) model.Finding {
-	return cmp.Or(e.named(k.namespace, k.name), e.own.Unknown.mayExist(k),
+func (e *UnrenderedSources) makes(k key) model.Finding {
+	return cmp.Or(e.named(k.namespace, k.name), e.own.Placeholders.mayExist(k),
 		e.beside(func(other *Set) bool {
-			return other.Has(k.kind, k.namespace, k.name) || other.Elsewhere.named(k.namespace, k.name).Text != ""
+			return other.Has(k.kind, k.namespace, k.name) || other.Unrendered.named(k.namespace, k.name).Text != ""
 		}))
 }
 
-func (e *Elsewhere) podsOf(svc *corev1.Service) model.Finding {
+func (e *UnrenderedSources) podsOf(svc *corev1.Service) model.Finding {
 	values := slices.Collect(maps.Values(svc.Spec.Selector))
 	return e.beside(func(other *Set) bool {
-		return len(other.selected(svc)) > 0 || other.Elsewhere.named(svc.Namespace, values...).Text != ""
+		return len(other.selected(svc)) > 0 || other.Unrendered.named(svc.Namespace, values...).Text != ""
 	})
 }
 
 // unplaced answers for two objects in different namespaces. A base often leaves its namespace to whoever applies it.
-func (e *Elsewhere) unplaced(a, b string) model.Finding {
+func (e *UnrenderedSources) unplaced(a, b string) model.Finding {
 	if e.open != "" && (a == corev1.NamespaceDefault || b == corev1.NamespaceDefault) {
 		return mayExist("%s sets no namespace, and -n names none", e.open).Fixf("give -n the one that it is applied in")
 	}
 	return model.Finding{}
 }
 
-func (e *Elsewhere) beside(has func(*Set) bool) model.Finding {
+func (e *UnrenderedSources) beside(has func(*Set) bool) model.Finding {
 	for _, other := range e.sets {
-		if root := other.Elsewhere.root; other != e.own && has(other) && !root.Excludes(e.root) {
+		if root := other.Unrendered.root; other != e.own && has(other) && !root.ConflictsWith(e.root) {
 			return mayExist("see %s: that root is checked apart, but may be deployed too", other.Root)
 		}
 	}
@@ -69,8 +69,8 @@ func (e *Elsewhere) beside(has func(*Set) bool) model.Finding {
 
 // named answers for a maker whose release is part of one of the words, or whose values have one of them. Charts keep
 // the name of a release in one piece.
-func (e *Elsewhere) named(namespace string, words ...string) model.Finding {
-	return e.maker(namespace, func(m repository.Maker) bool {
+func (e *UnrenderedSources) named(namespace string, words ...string) model.Finding {
+	return e.maker(namespace, func(m repository.UnrenderedSource) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
 			return m.Release != "" && hasWords(word, m.Release) ||
 				len(word) > 2 && hasValue(m.Values, word)
@@ -87,33 +87,33 @@ func hasValue(values []byte, word string) bool {
 }
 
 // like answers for a maker whose release has nearly this name, so that a reader may notice a typing error.
-func (e *Elsewhere) like(namespace, name string) model.Finding {
-	return e.maker(namespace, func(m repository.Maker) bool { return similar(m.Release, name) })
+func (e *UnrenderedSources) like(namespace, name string) model.Finding {
+	return e.maker(namespace, func(m repository.UnrenderedSource) bool { return similar(m.Release, name) })
 }
 
 // in answers for any maker of a namespace. One without a namespace counts for the default one, for those in which the
 // files have no pods, and for one that is part of its name.
-func (e *Elsewhere) in(namespace string) model.Finding {
+func (e *UnrenderedSources) in(namespace string) model.Finding {
 	letters := func(name string) string { return notInLabel.ReplaceAllString(strings.ToLower(name), "") }
 	open := namespace == e.own.namespace || len(e.own.ownPods(namespace)) == 0
-	return e.maker(namespace, func(m repository.Maker) bool {
+	return e.maker(namespace, func(m repository.UnrenderedSource) bool {
 		return m.Namespace != "" || open || strings.Contains(letters(m.Name), letters(namespace))
 	})
 }
 
-func (e *Elsewhere) maker(namespace string, fits func(repository.Maker) bool) model.Finding {
-	return e.among(func(m repository.Maker) bool {
+func (e *UnrenderedSources) maker(namespace string, fits func(repository.UnrenderedSource) bool) model.Finding {
+	return e.among(func(m repository.UnrenderedSource) bool {
 		return (m.Namespace == namespace || m.Namespace == "" || variable.MatchString(m.Namespace)) && fits(m)
 	})
 }
 
 // among answers for the makers of all namespaces.
-func (e *Elsewhere) among(fits func(repository.Maker) bool) model.Finding {
+func (e *UnrenderedSources) among(fits func(repository.UnrenderedSource) bool) model.Finding {
 	var names []string
 	charts := false
-	for _, m := range e.root.Makers {
+	for _, m := range e.root.Unrendered {
 		if fits(m) {
-			names, charts = append(names, m.Name), charts || m.Chart
+			names, charts = append(names, m.Name), charts || m.IsRenderableChart
 		}
 	}
 	if names = slices.Compact(names); len(names) == 0 {
@@ -130,9 +130,9 @@ func (e *Elsewhere) among(fits func(repository.Maker) bool) model.Finding {
 // policyValue matches the values of a chart that has policies.
 var policyValue = regexp.MustCompile(`(?i)networkpolic`)
 
-// Policies says why further policies may hold in a namespace.
-func (e *Elsewhere) Policies(namespace string) model.Finding {
-	chart := e.maker(namespace, func(m repository.Maker) bool {
+// ExplainMissingPolicies says why further policies may hold in a namespace.
+func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Finding {
+	chart := e.maker(namespace, func(m repository.UnrenderedSource) bool {
 		return m.Namespace != "" && policyValue.Match(m.Values) || strings.Contains(m.Release, "polic")
 	})
 	return cmp.Or(chart, e.beside(func(other *Set) bool {
@@ -143,27 +143,27 @@ func (e *Elsewhere) Policies(namespace string) model.Finding {
 	}))
 }
 
-// Clients says why a namespace may have further pods, or further policies that admit some.
-func (e *Elsewhere) Clients(namespace string) model.Finding {
-	return cmp.Or(e.Policies(namespace), e.creator(namespace, "the clients", "pods", "jobs", "deployments"),
+// ExplainMissingClients says why a namespace may have further pods, or further policies that admit some.
+func (e *UnrenderedSources) ExplainMissingClients(namespace string) model.Finding {
+	return cmp.Or(e.ExplainMissingPolicies(namespace), e.creator(namespace, "the clients", "pods", "jobs", "deployments"),
 		e.beside(func(other *Set) bool { return len(other.ownPods(namespace)) > 0 }))
 }
 
-// More says why further objects of some kinds may exist, for a finding with a Cause.
-func (e *Elsewhere) More(kinds model.More, cause model.ObjectRef) model.Finding {
+// ExplainMissingKinds says why further objects of some kinds may exist, for a finding with a Cause.
+func (e *UnrenderedSources) ExplainMissingKinds(kinds model.UnreadKinds, cause model.ObjectRef) model.Finding {
 	switch {
-	case kinds&model.MoreServices != 0 && cause.Kind == "Service" && cause.Name != "":
-		return e.Service(cause.Namespace, cause.Name)
-	case kinds&(model.MoreServices|model.MoreMiddlewares) != 0 && cause.Name != "":
+	case kinds&model.UnreadServices != 0 && cause.Kind == "Service" && cause.Name != "":
+		return e.ExplainMissingService(cause.Namespace, cause.Name)
+	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0 && cause.Name != "":
 		return e.object(key{cause.Kind, cause.Namespace, cause.Name}, e.in(cause.Namespace))
-	case kinds&model.MoreBackends != 0:
-		return e.Pods(cause.Namespace, cause.Name)
-	case kinds&model.MoreRoutes != 0:
-		return e.Routes(cause.Name)
-	case kinds&model.MoreClients != 0:
-		return e.Clients(cause.Namespace)
-	case kinds&model.MorePolicies != 0:
-		return e.Policies(cause.Namespace)
+	case kinds&model.UnreadBackends != 0:
+		return e.ExplainMissingPods(cause.Namespace, cause.Name)
+	case kinds&model.UnreadRoutes != 0:
+		return e.ExplainMissingRoute(cause.Name)
+	case kinds&model.UnreadClients != 0:
+		return e.ExplainMissingClients(cause.Namespace)
+	case kinds&model.UnreadPolicies != 0:
+		return e.ExplainMissingPolicies(cause.Namespace)
 	}
 	return model.Finding{}
 }

@@ -81,7 +81,7 @@ func (s *Set) addGatewayAPI(o *object) error {
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	s.Objects = append(s.Objects, u)
-	for _, rule := range document.Lenient[anyRoute](o.json).Spec.Rules {
+	for _, rule := range document.DecodeLenient[anyRoute](o.json).Spec.Rules {
 		for _, b := range rule.BackendRefs {
 			if ptr.Deref(b.Kind, "Service") == "Service" {
 				s.Routes.byService[key{"Service", namespaceOf(b.Namespace, o), string(b.Name)}] = o.key
@@ -91,19 +91,19 @@ func (s *Set) addGatewayAPI(o *object) error {
 	return nil
 }
 
-// AddInternalFronts adds the Services that minato would create for internal Gateways, because clients connect to their
-// names. planned is the snapshot of Objects. It reports whether it has added any.
-func (s *Set) AddInternalFronts(planned *model.Snapshot) (added bool) {
+// AddInternalProxyServices adds the Services that minato would create for internal Gateways, because clients connect to
+// their names. planned is the snapshot of Objects. It reports whether it has added any.
+func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 	for n, g := range planned.GatewayAPI.Gateways.All() {
-		name := model.FrontOf(n)
-		if !g.Internal() || len(g.Ports) == 0 || planned.Service(name) != nil {
+		name := model.GatewayService(n)
+		if !g.IsInternal() || len(g.Ports) == 0 || planned.Service(name) != nil {
 			continue
 		}
 		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name,
 			OwnerReferences: []metav1.OwnerReference{owner}}}
 		for _, port := range g.Ports {
-			for _, p := range port.WithUDP() {
+			for _, p := range port.WithHTTP3Port() {
 				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: p.Name(), Port: int32(p.Number),
 					Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String()))})
 			}
@@ -119,10 +119,11 @@ func (s *Set) AddInternalFronts(planned *model.Snapshot) (added bool) {
 // known ones close their targets, so they are added to the objects.
 func (s *Set) reportPolicy(o *object) {
 	effect := "whatever it protects is open"
-	if u := new(unstructured.Unstructured); gateway.Reads(o.apiVersion, o.kind) && u.UnmarshalJSON(o.json) == nil {
+	if u := new(unstructured.Unstructured); gateway.IsSupportedKind(o.apiVersion, o.kind) &&
+		u.UnmarshalJSON(o.json) == nil {
 		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
 		effect = "it has no effect"
-		if read, err := source.ReadGateway(u); err == nil && read.Protects() {
+		if read, err := source.ConvertGatewayObject(u); err == nil && read.RestrictsAccess() {
 			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
 			s.Objects = append(s.Objects, u)
 		}
@@ -132,7 +133,7 @@ func (s *Set) reportPolicy(o *object) {
 		Kind  string `json:"kind"`
 		Name  string `json:"name"`
 	}
-	spec := document.Lenient[struct {
+	spec := document.DecodeLenient[struct {
 		Spec struct {
 			TargetRef  target   `json:"targetRef"`
 			TargetRefs []target `json:"targetRefs"`
@@ -172,9 +173,9 @@ func namespaceOf(written *gatewayv1.Namespace, in *object) string {
 	return cmp.Or(string(ptr.Deref(written, "")), in.namespace)
 }
 
-// Unseen says why a Namespace or an object of the Gateway API may exist although it is not in the files. It returns
-// "" if it is in the files, or if its absence looks like a mistake. A ReferenceGrant has no name.
-func (e *Elsewhere) Unseen(ref model.ObjectRef) string {
+// UnseenReason says why a Namespace or an object of the Gateway API may exist although it is not in the files. It
+// returns "" if it is in the files, or if its absence looks like a mistake. A ReferenceGrant has no name.
+func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	if o := e.own.byKey[key{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
 		return map[bool]string{true: "it has an error"}[o.rejected]
 	}
@@ -215,7 +216,7 @@ func (s *Set) noteSecret(o *object) {
 		s.secrets[key{o.kind, o.namespace, o.name}] = nil
 		s.writtenSecrets = append(s.writtenSecrets, o)
 	} else if o.group() == "cert-manager.io" && o.kind == "Certificate" {
-		s.secrets[key{"Secret", o.namespace, document.Lenient[certificate](o.json).Spec.SecretName}] = o
+		s.secrets[key{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
 	}
 }
 
@@ -227,7 +228,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 			continue
 		}
 		owner := model.ObjectRef{Kind: o.kind, ObjectName: model.ObjectName{Namespace: o.namespace, Name: o.name}}
-		for _, l := range document.Lenient[listenerOwner](o.json).Spec.Listeners {
+		for _, l := range document.DecodeLenient[listenerOwner](o.json).Spec.Listeners {
 			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
 				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, key{"Secret", namespaceOf(c.Namespace, o),
 					string(c.Name)}

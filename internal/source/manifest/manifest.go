@@ -28,23 +28,23 @@ const maxObjects = 100_000
 type Set struct {
 	// Root names the kustomization or the root of Flux or Argo CD; it is empty if there are only plain manifests.
 	Root string
-	// Unknown has the values that something else fills in.
-	Unknown *Unknown
-	// Elsewhere says why something that the Set lacks may exist.
-	Elsewhere *Elsewhere
+	// Placeholders has the values that something else fills in.
+	Placeholders *Placeholders
+	// Unrendered says why something that the Set lacks may exist.
+	Unrendered *UnrenderedSources
 	// Objects are the objects of the cluster that the manifests would make. They include a node, the cluster's DNS and
 	// the Service of the API.
 	Objects []runtime.Object
 	// Problems are the faults of files and objects, in the order of reading.
-	Problems []Problem
+	Problems []ObjectDiagnostic
 	// UnknownKinds are the kinds that were not read, as "ServiceMonitor.monitoring.coreos.com"; sorted.
 	UnknownKinds []string
-	// Skipped are the files in folders that contain no manifest.
-	Skipped []string
+	// SkippedFiles are the files in folders that contain no manifest.
+	SkippedFiles []string
 	// Routes are the objects that send requests to Services.
 	Routes Routes
-	// Vendors are the policies and routes of other APIs.
-	Vendors vendors.Input
+	// ThirdParty are the policies and routes of other APIs.
+	ThirdParty vendors.Input
 
 	namespace string
 	found     int // objects of any kind
@@ -64,20 +64,20 @@ type Set struct {
 // Position is a place in a file.
 type Position = document.Position
 
-// Problem is a fault of a file or of one object in it.
-type Problem struct {
+// ObjectDiagnostic is a fault of a file or of one object in it.
+type ObjectDiagnostic struct {
 	Position              Position
 	Kind, Namespace, Name string // empty if the fault is not that of an object
 	Field                 string
 	Reason                string
 	// Warning says that a cluster may accept the manifest all the same.
 	Warning bool
-	// Code and Harmless are those of document.Problem.
+	// Code and Harmless are those of document.Diagnostic.
 	Code     model.Code
 	Harmless bool
 }
 
-func (p Problem) String() string {
+func (p ObjectDiagnostic) String() string {
 	if p.Kind == "" {
 		return p.Position.String() + ": " + p.Reason
 	}
@@ -108,10 +108,11 @@ type object struct {
 	reported   bool // it has a Problem
 }
 
-// Position returns "file:line" of a field such as "spec.ports[1].targetPort". If the field is not written, the line is
-// that of its closest parent, or of the object. The name of Helm's template follows in parentheses, if there is one.
+// FormatPosition returns "file:line" of a field such as "spec.ports[1].targetPort". If the field is not written, the
+// line is that of its closest parent, or of the object. The name of Helm's template follows in parentheses, if there is
+// one.
 // The position of a pod is that of its template. Position returns "" for an object that is not in the files.
-func (s *Set) Position(kind, namespace, name, field string) string {
+func (s *Set) FormatPosition(kind, namespace, name, field string) string {
 	return s.Locate(kind, namespace, name, field).String()
 }
 
@@ -137,16 +138,17 @@ func (o *object) chart() document.Chart {
 	return *o.doc.Chart
 }
 
-// LacksValues says so if an object was rendered without some values of its release; empty otherwise.
-func (s *Set) LacksValues(ref model.ObjectRef) string {
-	return s.byKey[key{ref.Kind, ref.Namespace, ref.Name}].chart().Lacks
+// MissingValuesNote says so if an object was rendered without some values of its release; empty otherwise.
+func (s *Set) MissingValuesNote(ref model.ObjectRef) string {
+	return s.byKey[key{ref.Kind, ref.Namespace, ref.Name}].chart().MissingValuesNote
 }
 
-// IsChartsOwn reports whether only the templates of charts decide about a port of a Service: no value of the user leads
-// to the field, no route leads to the Service, and the user has written no NetworkPolicy beside it.
-func (s *Set) IsChartsOwn(name model.ServiceName, field string) bool {
+// IsChartDefault reports whether only the templates of charts decide about a port of a Service: no value of the user
+// leads to the field, no route leads to the Service, and the user has written no NetworkPolicy beside it.
+func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
 	o := s.byKey[key{"Service", name.Namespace, name.Name}]
-	return o.chart().Downloaded && o.position(field) == o.position("") && s.Routes.To(name.Namespace, name.Name) == "" &&
+	return o.chart().Downloaded && o.position(field) == o.position("") &&
+		s.Routes.RouteToService(name.Namespace, name.Name) == "" &&
 		!slices.ContainsFunc(s.objects, func(p *object) bool {
 			return p.kind == "NetworkPolicy" && p.namespace == o.namespace && !p.chart().Downloaded
 		})
@@ -178,12 +180,12 @@ func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
 func (s *Set) report(o *object, field, reason string, warning bool) {
 	o.reported = true
 	at := o.position(field)
-	if !warning && (strings.Contains(at.Text, "{{") || reason == document.Unrendered) {
-		reason, warning = document.Unrendered, o.doc.Searched
+	if !warning && (strings.Contains(at.Text, "{{") || reason == document.ReasonUnrendered) {
+		reason, warning = document.ReasonUnrendered, o.doc.Discovered
 	}
-	s.Problems = append(s.Problems, Problem{
+	s.Problems = append(s.Problems, ObjectDiagnostic{
 		Position: at, Kind: o.kind, Namespace: o.namespace, Name: o.name, Field: field, Reason: redact.Text(reason),
-		Warning: warning || o.chart().Lacks != "",
+		Warning: warning || o.chart().MissingValuesNote != "",
 	})
 }
 

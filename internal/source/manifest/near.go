@@ -21,12 +21,12 @@ var (
 
 func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-"+part+"-") }
 
-// NearMatch returns the Service or Gateway that was probably meant in place of a missing one. It returns "" if there is
-// none, or if a release or a resource explains the missing name.
-func (e *Elsewhere) NearMatch(missing model.ObjectRef) string {
+// SuggestName returns the Service or Gateway that was probably meant in place of a missing one. It returns "" if there
+// is none, or if a release or a resource explains the missing name.
+func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	k := key{missing.Kind, missing.Namespace, missing.Name}
 	first, _, _ := strings.Cut(k.name, "-")
-	unnamed := func(m repository.Maker) bool { // such as the URL of a remote base
+	unnamed := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), first)
 	}
 	if e.own.byKey[k] != nil || e.makes(k).Text != "" || e.maker(k.namespace, unnamed).Text != "" {
@@ -39,7 +39,7 @@ func (e *Elsewhere) NearMatch(missing model.ObjectRef) string {
 		same := o.namespace == k.namespace && filler.ReplaceAllString(o.name, "") == filler.ReplaceAllString(k.name, "")
 		near := same || o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
 			!(o.borrowed && k.namespace == e.own.namespace) ||
-			o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.To(o.namespace, o.name) == "" &&
+			o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.RouteToService(o.namespace, o.name) == "" &&
 				(hasWords(k.name, o.name) || strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name) ||
 					o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))
 		if near && !slices.ContainsFunc(e.own.custom[k.namespace], func(c *object) bool {
@@ -52,10 +52,10 @@ func (e *Elsewhere) NearMatch(missing model.ObjectRef) string {
 	return ""
 }
 
-// OtherClasses returns the IngressClasses of the files if an Ingress is the only one that names another class, and
+// SuggestClasses returns the IngressClasses of the files if an Ingress is the only one that names another class, and
 // nothing in the files may install a controller for that. Clusters bring classes of their own, so it takes two
 // Ingresses of the known classes too.
-func (e *Elsewhere) OtherClasses(class string) (known []string) {
+func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 	users, usual := map[string]map[key]bool{}, 0
 	for _, s := range e.sets {
 		for _, o := range s.objects {
@@ -69,7 +69,7 @@ func (e *Elsewhere) OtherClasses(class string) (known []string) {
 				known = append(known, o.name)
 			}
 		}
-		if slices.ContainsFunc(s.Elsewhere.root.Makers, func(m repository.Maker) bool {
+		if slices.ContainsFunc(s.Unrendered.root.Unrendered, func(m repository.UnrenderedSource) bool {
 			return strings.Contains(m.Name, class) || bytes.Contains(m.Values, []byte(class)) ||
 				strings.Contains(m.Name, "ingress") || strings.Contains(m.Name, "load-balancer")
 		}) {
@@ -79,7 +79,7 @@ func (e *Elsewhere) OtherClasses(class string) (known []string) {
 	for _, name := range known {
 		usual += len(users[name])
 	}
-	if slices.Contains(known, class) || len(users[class]) != 1 || usual < 2 || e.own.Unknown.Restore(class) != class {
+	if slices.Contains(known, class) || len(users[class]) != 1 || usual < 2 || e.own.Placeholders.Restore(class) != class {
 		return nil
 	}
 	return known

@@ -33,7 +33,7 @@ var settingSuffixes = []string{
 // readCustom reads a custom resource. One with a selector and a pod template is a workload like a Deployment. An
 // operator may make any pods and Services for the others.
 func (s *Set) readCustom(o *object) {
-	if in, ok := source.InputOf(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)); ok && !in.ForGateways() {
+	if in, ok := source.LookupInput(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)); ok && !in.IsGatewayAPI() {
 		s.readInput(o, in)
 		return
 	}
@@ -59,7 +59,7 @@ func (s *Set) readCustom(o *object) {
 // readInput reads a custom resource that snapshots are made of. A field that does not fit is only a warning, because
 // the cluster may have another definition.
 func (s *Set) readInput(o *object, in source.Input) {
-	u := &unstructured.Unstructured{Object: document.Lenient[map[string]any](o.json)}
+	u := &unstructured.Unstructured{Object: document.DecodeLenient[map[string]any](o.json)}
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
 	u.SetNamespace(o.namespace)
@@ -79,9 +79,9 @@ func (s *Set) service(namespace, name string) *corev1.Service {
 	return nil
 }
 
-// Pods says why the backends of a Service may exist although the files do not make them. It is zero if the
-// files make them, or if their absence looks like a mistake.
-func (e *Elsewhere) Pods(namespace, name string) model.Finding {
+// ExplainMissingPods says why the backends of a Service may exist although the files do not make them. It is zero if
+// the files make them, or if their absence looks like a mistake.
+func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Finding {
 	svc := e.own.service(namespace, name)
 	if svc == nil {
 		return model.Finding{}
@@ -96,7 +96,7 @@ func (e *Elsewhere) Pods(namespace, name string) model.Finding {
 	case len(selected) > 0:
 		return model.Finding{}
 	}
-	if why := cmp.Or(e.own.Unknown.mayBeSelected(svc), e.podsOf(svc)); why.Text != "" {
+	if why := cmp.Or(e.own.Placeholders.mayBeSelected(svc), e.podsOf(svc)); why.Text != "" {
 		return why
 	}
 	if others := e.own.matching(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
@@ -160,15 +160,15 @@ func likeliest(custom []*object, selector map[string]string, near []label) (best
 	return best
 }
 
-// Service says why a Service may exist although it is not in the files. It is zero if it is in the files,
+// ExplainMissingService says why a Service may exist although it is not in the files. It is zero if it is in the files,
 // or if its absence looks like a mistake.
-func (e *Elsewhere) Service(namespace, name string) model.Finding {
+func (e *UnrenderedSources) ExplainMissingService(namespace, name string) model.Finding {
 	return e.object(key{"Service", namespace, name}, cmp.Or(e.operator(namespace, name), e.in(namespace),
 		e.permitted(namespace, "it", "services")))
 }
 
 // object is Service for any kind. made is the reason that holds unless the name looks like a mistake.
-func (e *Elsewhere) object(missing key, made model.Finding) model.Finding {
+func (e *UnrenderedSources) object(missing key, made model.Finding) model.Finding {
 	if o := e.own.byKey[missing]; o != nil && o.rejected {
 		return mayExist("it has an error").Fixf("correct that error")
 	} else if o != nil && (o.doc != nil || o.typed != nil) {
@@ -204,7 +204,7 @@ func (e *Elsewhere) object(missing key, made model.Finding) model.Finding {
 }
 
 // near returns the objects of a kind that have the same namespace or the same name.
-func (e *Elsewhere) near(k key) []*object {
+func (e *UnrenderedSources) near(k key) []*object {
 	if e.partial == nil {
 		e.partial = map[key][]*object{}
 		for _, o := range e.own.objects {
@@ -218,7 +218,7 @@ func (e *Elsewhere) near(k key) []*object {
 
 // operator names a custom resource whose Services may have a name. Operators build those from the resource's name, its
 // kind or its product, unless the resource has the name in a field.
-func (e *Elsewhere) operator(namespace, name string) model.Finding {
+func (e *UnrenderedSources) operator(namespace, name string) model.Finding {
 	var found *object
 	for _, c := range e.own.custom[namespace] {
 		product := strings.ToLower(c.kind) + " " + c.group()
@@ -238,14 +238,14 @@ func (e *Elsewhere) operator(namespace, name string) model.Finding {
 	return mayExist("an operator may make it for %s", found.key)
 }
 
-func (e *Elsewhere) endpoints(svc *corev1.Service) model.Finding {
+func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
 	for _, o := range e.own.objects {
 		if o.namespace != svc.Namespace || (o.kind != "Endpoints" || o.name != svc.Name) &&
 			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name) {
 			continue
 		}
-		if written := document.Lenient[struct{ Endpoints, Subsets []json.RawMessage }](o.json); len(written.Endpoints)+
+		if written := document.DecodeLenient[struct{ Endpoints, Subsets []json.RawMessage }](o.json); len(written.Endpoints)+
 			len(written.Subsets) > 0 {
 			return model.Finding{}
 		}
@@ -254,8 +254,8 @@ func (e *Elsewhere) endpoints(svc *corev1.Service) model.Finding {
 	if empty.Text != "" {
 		return empty
 	}
-	for _, d := range e.root.Withheld {
-		if m := d.Head().Metadata; cmp.Or(m.Labels["kubernetes.io/service-name"], m.Name) == svc.Name {
+	for _, d := range e.root.ExcludedEndpoints {
+		if m := d.Header().Metadata; cmp.Or(m.Labels["kubernetes.io/service-name"], m.Name) == svc.Name {
 			return mayExist("Argo CD deploys its endpoints only with other settings than the default ones")
 		}
 	}
@@ -263,7 +263,7 @@ func (e *Elsewhere) endpoints(svc *corev1.Service) model.Finding {
 }
 
 // creator names a custom resource or a workload of a namespace that may create one of the resources.
-func (e *Elsewhere) creator(namespace, what string, resources ...string) model.Finding {
+func (e *UnrenderedSources) creator(namespace, what string, resources ...string) model.Finding {
 	if why := e.in(namespace); why.Text != "" {
 		return why
 	}
@@ -274,7 +274,7 @@ func (e *Elsewhere) creator(namespace, what string, resources ...string) model.F
 }
 
 // permitted names a workload of a namespace whose role lets it create one of the resources.
-func (e *Elsewhere) permitted(namespace, what string, resources ...string) model.Finding {
+func (e *UnrenderedSources) permitted(namespace, what string, resources ...string) model.Finding {
 	for _, p := range e.own.ownPods(namespace) {
 		if e.own.rights.allow(p, []string{"create"}, resources...) {
 			return mayExist("%s has the right to make %s", p.owner.key, what)
@@ -289,7 +289,7 @@ func (s *Set) ownPods(namespace string) []*pod {
 }
 
 // rejectedWorkload names a workload of a namespace that makes no pods because of its error.
-func (e *Elsewhere) rejectedWorkload(namespace string) string {
+func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	kinds := []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
 	for _, p := range e.own.Problems {
 		k := key{p.Kind, p.Namespace, p.Name}
@@ -300,9 +300,9 @@ func (e *Elsewhere) rejectedWorkload(namespace string) string {
 	return ""
 }
 
-// Templates says where the pod templates are that a Service selects. If there is none, it names those that differ only
-// in the spelling of one label.
-func (s *Set) Templates(namespace, name string) (all []string) {
+// PodTemplatePositions says where the pod templates are that a Service selects. If there is none, it names those that
+// differ only in the spelling of one label.
+func (s *Set) PodTemplatePositions(namespace, name string) (all []string) {
 	svc := s.service(namespace, name)
 	if svc == nil {
 		return nil
@@ -327,7 +327,7 @@ func (s *Set) Templates(namespace, name string) (all []string) {
 var stateLabel = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
 
 // mayLabel reports whether a pod may give itself labels, as the leader of a database does.
-func (e *Elsewhere) mayLabel(p *pod, missing []label) bool {
+func (e *UnrenderedSources) mayLabel(p *pod, missing []label) bool {
 	return !slices.ContainsFunc(missing, func(l label) bool {
 		_, has := p.Labels[l.key]
 		return has || !stateLabel.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/")

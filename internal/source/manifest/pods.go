@@ -68,9 +68,9 @@ func (s *Set) checkWorkloadAnnotations(o *object) {
 	}
 
 	check := func(kind, field string, annotations map[string]string) {
-		_, ignored := annotation.Read(kind, annotations)
+		_, ignored := annotation.Parse(kind, annotations)
 		for _, f := range ignored {
-			s.Problems = append(s.Problems, Problem{Position: o.position(field), Kind: o.kind, Namespace: o.namespace,
+			s.Problems = append(s.Problems, ObjectDiagnostic{Position: o.position(field), Kind: o.kind, Namespace: o.namespace,
 				Name: o.name, Field: field, Reason: f.String(), Warning: true, Code: f.Code})
 		}
 	}
@@ -89,12 +89,12 @@ func workloadOf(o *object) *workload {
 		w.path, w.template = "", corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
 	case nil, *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet,
 		*corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
-		if w.spec = document.Lenient[withSpec](o.json).Spec; w.spec.JobTemplate != nil {
+		if w.spec = document.DecodeLenient[withSpec](o.json).Spec; w.spec.JobTemplate != nil {
 			w.path, w.spec = "spec.jobTemplate.spec.template.", w.spec.JobTemplate.Spec
 		}
-		w.template, w.selector = w.spec.Template, document.Lenient[*metav1.LabelSelector](w.spec.Selector)
+		w.template, w.selector = w.spec.Template, document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
 		if o.kind == "ReplicationController" {
-			w.selector = &metav1.LabelSelector{MatchLabels: document.Lenient[map[string]string](w.spec.Selector)}
+			w.selector = &metav1.LabelSelector{MatchLabels: document.DecodeLenient[map[string]string](w.spec.Selector)}
 		}
 		if t == nil && len(w.template.Spec.Containers) == 0 {
 			return nil
@@ -206,9 +206,9 @@ func (s *Set) selected(svc *corev1.Service) []*pod {
 	return slices.DeleteFunc(s.matching(svc.Spec.Selector), func(p *pod) bool { return p.Namespace != svc.Namespace })
 }
 
-// ScaledToZero reports whether a pod stands for a workload with "replicas: 0". Such a workload still gets a pod,
+// IsScaledToZero reports whether a pod stands for a workload with "replicas: 0". Such a workload still gets a pod,
 // because an autoscaler or an operator may start one.
-func (s *Set) ScaledToZero(namespace, name string) bool {
+func (s *Set) IsScaledToZero(namespace, name string) bool {
 	return slices.ContainsFunc(s.pods[namespace], func(p *pod) bool {
 		return p.Name == name && ptr.Deref(p.owner.workload.spec.Replicas, 1) == 0
 	})

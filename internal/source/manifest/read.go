@@ -18,33 +18,34 @@ import (
 // Input names what to read.
 type Input = repository.Input
 
-// Apart returns a Set for each root. A fault in a file is one of the Problems; those that belong to no root are in the
-// first Set. Apart returns an error only if it cannot read a path, or finds neither an object nor a Problem.
-func Apart(in Input) ([]*Set, error) {
+// ReadPerRoot returns a Set for each root. A fault in a file is one of the Problems; those that belong to no root are
+// in the first Set. Apart returns an error only if it cannot read a path, or finds neither an object nor a Problem.
+func ReadPerRoot(in Input) ([]*Set, error) {
 	r, err := open(in)
 	if err != nil {
 		return nil, err
 	}
-	return read(in, r, r.Apart())
+	return read(in, r, r.SeparateClusters())
 }
 
-// Together is like Apart, but each Set has as many roots as can be in one cluster.
-func Together(in Input) ([]*Set, error) {
+// ReadMerged is like Apart, but each Set has as many roots as can be in one cluster.
+func ReadMerged(in Input) ([]*Set, error) {
 	r, err := open(in)
 	if err != nil {
 		return nil, err
 	}
-	return read(in, r, r.Together())
+	return read(in, r, r.MergedClusters())
 }
 
-// Both returns Apart and Together, and renders the files once. The Sets are the same if no roots can be joined.
-func Both(in Input) (apart, together []*Set, err error) {
+// ReadPerRootAndMerged returns Apart and Together, and renders the files once. The Sets are the same if no roots can be
+// joined.
+func ReadPerRootAndMerged(in Input) (apart, together []*Set, err error) {
 	r, err := open(in)
 	if err != nil {
 		return nil, nil, err
 	}
-	joined := r.Together()
-	if apart, err = read(in, r, r.Apart()); err != nil || len(joined) == len(apart) && len(apart) <= 2 {
+	joined := r.MergedClusters()
+	if apart, err = read(in, r, r.SeparateClusters()); err != nil || len(joined) == len(apart) && len(apart) <= 2 {
 		return apart, apart, err
 	}
 	together, err = read(in, r, joined)
@@ -62,8 +63,8 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
 	for i, root := range clusters {
 		s := newSet(namespace)
-		if s.Root, s.Elsewhere.root = root.Name, root; i == 0 {
-			s.Skipped = r.Skipped
+		if s.Root, s.Unrendered.root = root.Name, root; i == 0 {
+			s.SkippedFiles = r.SkippedFiles
 			s.addProblems(r.Problems...)
 		}
 		if err := s.readRoot(root); err != nil {
@@ -79,7 +80,7 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 	slices.Sort(kinds)
 	kinds = slices.Compact(kinds)
 	for _, s := range all {
-		s.Elsewhere.sets, s.Elsewhere.unknownKinds = all, kinds
+		s.Unrendered.sets, s.Unrendered.unknownKinds = all, kinds
 	}
 	if !slices.ContainsFunc(all, func(s *Set) bool { return s.found+len(s.Problems) > 0 }) {
 		return nil, errors.New("no Kubernetes object in " + in.Name())
@@ -93,14 +94,14 @@ func newSet(namespace string) *Set {
 		pods: map[string][]*pod{}, byLabel: map[label][]*pod{}, Routes: Routes{map[key]key{}},
 		secrets: map[key]*object{},
 	}
-	s.Unknown = &Unknown{set: s, written: map[string]string{}}
-	s.Elsewhere = &Elsewhere{own: s, unseen: map[model.ObjectRef]string{}}
+	s.Placeholders = &Placeholders{set: s, written: map[string]string{}}
+	s.Unrendered = &UnrenderedSources{own: s, unseen: map[model.ObjectRef]string{}}
 	return s
 }
 
 func (s *Set) readRoot(root *repository.Root) error {
 	s.addProblems(root.Problems...)
-	s.Elsewhere.rendered = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
+	s.Unrendered.rendered = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
 		_, run := d.Origin()
 		return run != ""
 	})
@@ -109,7 +110,7 @@ func (s *Set) readRoot(root *repository.Root) error {
 			return fmt.Errorf("the manifests have more than the limit of %d objects", maxObjects)
 		}
 	}
-	s.borrow(root.Borrowed)
+	s.borrow(root.SharedDocuments)
 	if err := s.build(); err != nil {
 		return err
 	}
@@ -121,7 +122,7 @@ func (s *Set) readRoot(root *repository.Root) error {
 // borrow adds objects of other roots. Like made-up ones, they have no place in the files and get no findings.
 func (s *Set) borrow(documents []*document.Document) {
 	others := newSet(s.namespace)
-	others.Unknown.written = s.Unknown.written
+	others.Placeholders.written = s.Placeholders.written
 	for _, d := range documents {
 		others.readDocument(d)
 	}
@@ -138,10 +139,10 @@ func (s *Set) borrow(documents []*document.Document) {
 	}
 }
 
-func (s *Set) addProblems(all ...document.Problem) {
+func (s *Set) addProblems(all ...document.Diagnostic) {
 	for _, p := range all {
 		// A root may render one kustomization several times.
-		problem := Problem{Position: p.At, Reason: redact.Text(p.Reason), Warning: p.Warning, Code: p.Code,
+		problem := ObjectDiagnostic{Position: p.At, Reason: redact.Text(p.Reason), Warning: p.Warning, Code: p.Code,
 			Harmless: p.Harmless, Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
 		if !slices.Contains(s.Problems, problem) {
 			s.Problems = append(s.Problems, problem)

@@ -18,7 +18,7 @@ import (
 
 // readPaths returns the first Set.
 func readPaths(paths []string, stdin io.Reader, namespace string) (*manifest.Set, error) {
-	sets, err := manifest.Apart(manifest.Input{Paths: paths, Stdin: stdin, Namespace: namespace})
+	sets, err := manifest.ReadPerRoot(manifest.Input{Paths: paths, Stdin: stdin, Namespace: namespace})
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func read(t *testing.T, documents ...string) *manifest.Set {
 func services(s *manifest.Set) string {
 	var all []string
 	for _, o := range s.Objects {
-		if svc, ok := o.(*corev1.Service); ok && s.Position("Service", svc.Namespace, svc.Name, "") != "" {
+		if svc, ok := o.(*corev1.Service); ok && s.FormatPosition("Service", svc.Namespace, svc.Name, "") != "" {
 			all = append(all, fmt.Sprint(svc.Name, ":", svc.Spec.Ports[0].Port))
 		}
 	}
@@ -94,7 +94,7 @@ func TestEveryFormGivesTheSameObjectsAndTheRightLine(t *testing.T) {
 		"other built-in kind": {two + "---\napiVersion: policy/v1\nkind: PodDisruptionBudget", "stdin:13"},
 	} {
 		s := read(t, c.text)
-		position := s.Position("Service", "default", "b", "spec.ports[0].port")
+		position := s.FormatPosition("Service", "default", "b", "spec.ports[0].port")
 		if services(s) != "a:1 b:2" || position != c.position || len(s.Problems) > 0 {
 			t.Errorf("%s: %q with the port of b at %q, problems %v; want a:1 b:2 and %q", name, services(s), position,
 				s.Problems, c.position)
@@ -128,7 +128,7 @@ spec:
 		{"Service", "web", "", ""},
 		{"Service", "kubernetes", "", ""},
 	} {
-		if got := s.Position(c[0], "default", c[1], c[2]); got != c[3] {
+		if got := s.FormatPosition(c[0], "default", c[1], c[2]); got != c[3] {
 			t.Errorf("%q is at %q", c, got)
 		}
 	}
@@ -248,8 +248,8 @@ func TestAFolderMayHaveOtherFiles(t *testing.T) {
 	if want := []string{"link/chart warning true", "link/typo.yaml:1 warning false"}; !slices.Equal(problems, want) {
 		t.Errorf("the problems are %q, want %q", s.Problems, want)
 	}
-	if want := []string{"link/patch.json", "link/tsconfig.json"}; !slices.Equal(s.Skipped, want) {
-		t.Errorf("skipped %q, want %q", s.Skipped, want)
+	if want := []string{"link/patch.json", "link/tsconfig.json"}; !slices.Equal(s.SkippedFiles, want) {
+		t.Errorf("skipped %q, want %q", s.SkippedFiles, want)
 	}
 }
 
@@ -293,7 +293,7 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		s.Elsewhere.Pods("default", "a")
+		s.Unrendered.ExplainMissingPods("default", "a")
 		for _, p := range s.Problems {
 			if !strings.HasPrefix(p.Position.String(), "stdin:") || p.Reason == "" {
 				t.Errorf("a problem lacks its position or its reason: %+v", p)

@@ -26,10 +26,10 @@ func (r *rights) add(o *object) {
 		return key{kind, o.namespace, name}
 	}
 	if o.kind == "Role" || o.kind == "ClusterRole" {
-		r.rules[roleKey(o.kind, o.name)] = document.Lenient[rbacv1.Role](o.json).Rules
+		r.rules[roleKey(o.kind, o.name)] = document.DecodeLenient[rbacv1.Role](o.json).Rules
 		return
 	}
-	binding := document.Lenient[rbacv1.RoleBinding](o.json)
+	binding := document.DecodeLenient[rbacv1.RoleBinding](o.json)
 	for _, subject := range binding.Subjects {
 		account := key{subject.Kind, cmp.Or(subject.Namespace, o.namespace), subject.Name}
 		r.roles[account] = append(r.roles[account], roleKey(binding.RoleRef.Kind, binding.RoleRef.Name))

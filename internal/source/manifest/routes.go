@@ -16,8 +16,8 @@ import (
 // Routes knows which Services are the backends of Ingresses and of routes.
 type Routes struct{ byService map[key]key }
 
-// To names an object that has a Service as its backend. It returns "" if there is none.
-func (r Routes) To(namespace, service string) string {
+// RouteToService names an object that has a Service as its backend. It returns "" if there is none.
+func (r Routes) RouteToService(namespace, service string) string {
 	return r.byService[key{"Service", namespace, service}].String()
 }
 
@@ -48,14 +48,14 @@ func (r Routes) AddTraefik(all []*model.TraefikRoute) {
 // hostWord matches the names with a stand-in in a field such as the rule of an IngressRoute.
 var hostWord = regexp.MustCompile(`[a-z0-9.-]*unknown-[a-z0-9.-]*`)
 
-// Routes says why an Ingress or a route for a host may exist although the files have none.
-func (e *Elsewhere) Routes(host string) model.Finding {
+// ExplainMissingRoute says why an Ingress or a route for a host may exist although the files have none.
+func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	if host == "" {
 		return model.Finding{}
 	}
 	for _, o := range e.own.objects {
 		for _, value := range o.unknown {
-			mayBeHost := func(word string) bool { return word != host && e.own.Unknown.mayEqual(word, host) }
+			mayBeHost := func(word string) bool { return word != host && e.own.Placeholders.mayEqual(word, host) }
 			if strings.Contains(o.kind, "Ingress") || strings.HasSuffix(o.kind, "Route") {
 				if hostField.MatchString(value.field) && slices.ContainsFunc(hostWord.FindAllString(value.standIn, -1), mayBeHost) {
 					return mayBe(fmt.Sprint(o.key, " may have it"))
@@ -69,7 +69,7 @@ func (e *Elsewhere) Routes(host string) model.Finding {
 			return mayExist("%s names the host, and minato does not read its kind", o.key)
 		}
 	}
-	return e.among(func(m repository.Maker) bool {
+	return e.among(func(m repository.UnrenderedSource) bool {
 		return bytes.Contains(m.Values, []byte(`"`+first+".")) || bytes.Contains(m.Values, []byte("`"+first+".")) ||
 			m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release))
 	})

@@ -10,10 +10,10 @@ import (
 	"minato/internal/source/settings"
 )
 
-// PortUnknown says why the files do not show whether the pods of a Service listen at the target of one of its ports.
-// Kubernetes does not require that containers declare their ports. It returns "" if all pods declare the port, or if
-// one declares only others and nothing else speaks for the port.
-func (s *Set) PortUnknown(namespace, name string, index int) (why string) {
+// UnknownPortReason says why the files do not show whether the pods of a Service listen at the target of one of its
+// ports. Kubernetes does not require that containers declare their ports. It returns "" if all pods declare the port,
+// or if one declares only others and nothing else speaks for the port.
+func (s *Set) UnknownPortReason(namespace, name string, index int) (why string) {
 	svc := s.service(namespace, name)
 	if svc == nil || index >= len(svc.Spec.Ports) || svc.Spec.Ports[index].TargetPort.IntVal == 0 {
 		return ""
@@ -70,8 +70,8 @@ func (s *Set) settingsOf(p *pod) (all []string) {
 		}
 		return nil
 	}
-	for _, v := range settings.Of(p.Pod, configMap) {
-		all = append(all, v.Name+"="+v.Text, v.Name+"="+v.Written)
+	for _, v := range settings.Values(p.Pod, configMap) {
+		all = append(all, v.Name+"="+v.Text, v.Name+"="+v.Unexpanded)
 	}
 	return all
 }

@@ -17,9 +17,10 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Unknown has the values that something fills in before the objects are applied, such as ${DOMAIN}. Each has a stand-in
-// that the API accepts. So two fields with the same variable are still equal, and the rest of the object is checked.
-type Unknown struct {
+// Placeholders has the values that something fills in before the objects are applied, such as ${DOMAIN}. Each has a
+// stand-in that the API accepts. So two fields with the same variable are still equal, and the rest of the object is
+// checked.
+type Placeholders struct {
 	set     *Set
 	written map[string]string // by stand-in
 	listed  []string          // those that connections depend on
@@ -27,7 +28,7 @@ type Unknown struct {
 
 // unknownValue is a field with a variable.
 type unknownValue struct {
-	field   string // as from document.Dotted
+	field   string // as from document.DottedPath
 	written string // its first variable
 	standIn string // for the whole field; empty if the field was removed
 }
@@ -60,10 +61,10 @@ var (
 	connectionKind   = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
 )
 
-// StandIn replaces the variables in a text.
-func (u *Unknown) StandIn(text string) string { return u.replace(variable, text) }
+// Substitute replaces the variables in a text.
+func (u *Placeholders) Substitute(text string) string { return u.replace(variable, text) }
 
-func (u *Unknown) replace(variable *regexp.Regexp, text string) string {
+func (u *Placeholders) replace(variable *regexp.Regexp, text string) string {
 	return variable.ReplaceAllStringFunc(text, func(written string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(written, "<path:"), ":") // without a default
 		name, _, _ = strings.Cut(name, "=")
@@ -81,7 +82,7 @@ func (u *Unknown) replace(variable *regexp.Regexp, text string) string {
 }
 
 // Restore replaces the stand-ins in a text by what is written.
-func (u *Unknown) Restore(text string) string {
+func (u *Placeholders) Restore(text string) string {
 	if !strings.Contains(text, "unknown-") {
 		return text
 	}
@@ -92,18 +93,18 @@ func (u *Unknown) Restore(text string) string {
 }
 
 // standIns returns each one before those that it starts with.
-func (u *Unknown) standIns() []string {
+func (u *Placeholders) standIns() []string {
 	all := slices.Sorted(maps.Keys(u.written))
 	slices.Reverse(all)
 	return all
 }
 
-func (u *Unknown) used() []string { return slices.Compact(slices.Sorted(slices.Values(u.listed))) }
+func (u *Placeholders) used() []string { return slices.Compact(slices.Sorted(slices.Values(u.listed))) }
 
 // Legend names the stand-ins, for an answer that may show them.
-func (u *Unknown) Legend() (all []string) {
+func (u *Placeholders) Legend() (all []string) {
 	for _, written := range u.used() {
-		all = append(all, u.StandIn(written)+" stands for "+written)
+		all = append(all, u.Substitute(written)+" stands for "+written)
 	}
 	if len(all) == 0 {
 		return nil
@@ -112,11 +113,11 @@ func (u *Unknown) Legend() (all []string) {
 }
 
 // replaceIn gives an object its stand-ins.
-func (u *Unknown) replaceIn(o *object) {
+func (u *Placeholders) replaceIn(o *object) {
 	if o.kind == "Secret" || o.kind == "CustomResourceDefinition" || !sign.Match(o.json) {
 		return
 	}
-	fields := document.Lenient[map[string]any](o.json)
+	fields := document.DecodeLenient[map[string]any](o.json)
 	delete(fields, "sops")
 	if u.visit(o, "", fields); len(o.unknown) > 0 {
 		o.json, _ = json.Marshal(fields) // it came from JSON
@@ -124,7 +125,7 @@ func (u *Unknown) replaceIn(o *object) {
 }
 
 // visit returns a value with stand-ins, or nil if it cannot have one.
-func (u *Unknown) visit(o *object, field string, value any) any {
+func (u *Placeholders) visit(o *object, field string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
@@ -136,8 +137,8 @@ func (u *Unknown) visit(o *object, field string, value any) any {
 			}
 			if kept, ok := v[name]; ok && capitalVariable.MatchString(name) {
 				delete(v, name)
-				v[u.StandIn(name)] = kept
-				o.unknown = append(o.unknown, unknownValue{field + "." + u.StandIn(name), name, u.StandIn(name)})
+				v[u.Substitute(name)] = kept
+				o.unknown = append(o.unknown, unknownValue{field + "." + u.Substitute(name), name, u.Substitute(name)})
 			}
 		}
 	case []any:
@@ -155,12 +156,12 @@ func (u *Unknown) visit(o *object, field string, value any) any {
 }
 
 // text chooses the stand-in for a field. It removes one that may be a number, a switch or a quantity.
-func (u *Unknown) text(o *object, field, text string) any {
+func (u *Placeholders) text(o *object, field, text string) any {
 	pattern := variable
 	if settingField.MatchString(field) || pathField.MatchString(field) {
 		pattern = capitalVariable
 	}
-	if o.doc.Searched && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
+	if o.doc.Discovered && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
 		pattern = capitals
 	}
 	written := pattern.FindString(text)
@@ -213,15 +214,15 @@ func (o *object) redacted(field, text string) string {
 		return vendors.RedactRule(text)
 	}
 	if headerValueField.MatchString(field) {
-		name := document.Rendered(o.json, "", "", nil).At(strings.TrimSuffix(field, "value") + "name")
-		return redact.Value(document.Lenient[string](name), text)
+		name := document.NewRendered(o.json, "", "", nil).Field(strings.TrimSuffix(field, "value") + "name")
+		return redact.Value(document.DecodeLenient[string](name), text)
 	}
 	return redact.Text(text)
 }
 
 // unknownAt returns a variable in a field, or in what the field contains.
 func (o *object) unknownAt(field string) *unknownValue {
-	field = document.Dotted(field) + "."
+	field = document.DottedPath(field) + "."
 	for i, value := range o.unknown {
 		if field != "." && strings.HasPrefix(value.field+".", field) {
 			return &o.unknown[i]

@@ -18,17 +18,19 @@ func dependsOn(written string) string {
 	return "it depends on " + written + ": its value is not in the files"
 }
 
-// In says why an answer about a name is not known if the name has a variable; it is zero otherwise.
-func (u *Unknown) In(name string) model.Finding {
+// ExplainName says why an answer about a name is not known if the name has a variable; it is zero otherwise.
+func (u *Placeholders) ExplainName(name string) model.Finding {
 	if written := u.Restore(name); written != name {
 		return mayBe("the files have the name " + written)
 	}
 	return model.Finding{}
 }
 
-// Decides says why a finding about a field of an object may be wrong with the real values. It returns "" if no variable
-// can change the finding. Missing pods and Services are not its concern: see Elsewhere.
-func (u *Unknown) Decides(about model.ObjectRef, field string, code model.Code, cause model.ObjectRef) string {
+// UncertaintyReason says why a finding about a field of an object may be wrong with the real values. It returns "" if
+// no variable can change the finding. Missing pods and Services are not its concern: see Elsewhere.
+func (u *Placeholders) UncertaintyReason(
+	about model.ObjectRef, field string, code model.Code, cause model.ObjectRef,
+) string {
 	o := u.object(about)
 	if o == nil || len(u.written) == 0 {
 		return ""
@@ -53,12 +55,12 @@ func (u *Unknown) Decides(about model.ObjectRef, field string, code model.Code, 
 	return dependsOn(value.written)
 }
 
-func (u *Unknown) object(ref model.ObjectRef) *object {
+func (u *Placeholders) object(ref model.ObjectRef) *object {
 	return u.set.byKey[key{ref.Kind, ref.Namespace, ref.Name}]
 }
 
 // ofPort returns a variable in a port of a Service, or in the ports of its pods.
-func (u *Unknown) ofPort(service *object, port string) *unknownValue {
+func (u *Placeholders) ofPort(service *object, port string) *unknownValue {
 	if value := service.unknownAt(port + ".targetPort"); value != nil {
 		return value
 	}
@@ -74,11 +76,11 @@ func (u *Unknown) ofPort(service *object, port string) *unknownValue {
 
 // ofAttachment returns a variable that only a route has, or only its Gateway. If both have the same ones in their
 // hostnames, the stand-ins match as the real values do.
-func (u *Unknown) ofAttachment(route *object, field string) *unknownValue {
+func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
 	if value := route.unknownAt(field); value != nil {
 		return value
 	}
-	spec := document.Lenient[anyRoute](route.json).Spec
+	spec := document.DecodeLenient[anyRoute](route.json).Spec
 	var listeners []unknownValue
 	named := false // no hostname can repair a reference to a listener that does not exist
 	for i, p := range spec.ParentRefs {
@@ -87,9 +89,10 @@ func (u *Unknown) ofAttachment(route *object, field string) *unknownValue {
 			continue
 		}
 		listeners = g.unknown
-		named = slices.ContainsFunc(document.Lenient[listenerOwner](g.json).Spec.Listeners, func(l gatewayv1.Listener) bool {
-			return ptr.Deref(p.SectionName, l.Name) == l.Name
-		})
+		named = slices.ContainsFunc(document.DecodeLenient[listenerOwner](g.json).Spec.Listeners,
+			func(l gatewayv1.Listener) bool {
+				return ptr.Deref(p.SectionName, l.Name) == l.Name
+			})
 	}
 	isHost := func(v unknownValue) bool { return strings.Contains(v.field, ".hostname") }
 	for i, value := range listeners {
@@ -108,7 +111,7 @@ func (u *Unknown) ofAttachment(route *object, field string) *unknownValue {
 }
 
 // mayEqual reports whether two texts are equal for some values of their variables. It may err towards yes.
-func (u *Unknown) mayEqual(a, b string) bool {
+func (u *Placeholders) mayEqual(a, b string) bool {
 	matches := func(pattern, text string) bool {
 		if !strings.Contains(pattern, "unknown-") {
 			return false
@@ -124,7 +127,7 @@ func (u *Unknown) mayEqual(a, b string) bool {
 }
 
 // mayBeSelected says why a Service may select a pod with the real values.
-func (u *Unknown) mayBeSelected(svc *corev1.Service) model.Finding {
+func (u *Placeholders) mayBeSelected(svc *corev1.Service) model.Finding {
 	if len(u.written) == 0 {
 		return model.Finding{}
 	}
@@ -143,7 +146,7 @@ func (u *Unknown) mayBeSelected(svc *corev1.Service) model.Finding {
 }
 
 // mayExist says why an object of the files may have a name with the real values.
-func (u *Unknown) mayExist(k key) model.Finding {
+func (u *Placeholders) mayExist(k key) model.Finding {
 	if len(u.written) == 0 {
 		return model.Finding{}
 	}

@@ -19,19 +19,19 @@ func Errors(sets []*Set) (all []string) {
 	return all
 }
 
-// NotRendered counts the charts, remote bases and other sources of the Set's root.
-func (s *Set) NotRendered() int {
+// UnrenderedCount counts the charts, remote bases and other sources of the Set's root.
+func (s *Set) UnrenderedCount() int {
 	distinct := map[[3]string]bool{}
-	for _, m := range s.Elsewhere.root.Makers {
+	for _, m := range s.Unrendered.root.Unrendered {
 		distinct[[3]string{m.Name, m.Namespace, m.Release}] = true
 	}
 	return len(distinct)
 }
 
-// LeavesOut reports whether files or sources that may have objects were not read.
-func (s *Set) LeavesOut() bool {
-	return slices.ContainsFunc(s.Problems, func(p Problem) bool {
-		return p.Warning && (p.Kind == "" || p.Reason == document.Unrendered)
+// IsIncomplete reports whether files or sources that may have objects were not read.
+func (s *Set) IsIncomplete() bool {
+	return slices.ContainsFunc(s.Problems, func(p ObjectDiagnostic) bool {
+		return p.Warning && (p.Kind == "" || p.Reason == document.ReasonUnrendered)
 	})
 }
 
@@ -44,16 +44,16 @@ func (s *Set) problems(warnings bool) (all []string) {
 	return all
 }
 
-// Unread names the parts of the files that no answer has used.
-func (s *Set) Unread() []string {
+// UnusedParts names the parts of the files that no answer has used.
+func (s *Set) UnusedParts() []string {
 	all := s.problems(true)
-	for _, written := range s.Unknown.used() {
+	for _, written := range s.Placeholders.used() {
 		all = append(all, written+": this variable has no value in the files")
 	}
-	if kinds := s.Elsewhere.unknownKinds; len(kinds) > 0 {
+	if kinds := s.Unrendered.unknownKinds; len(kinds) > 0 {
 		all = append(all, "objects of other kinds: "+plural.List(kinds, 8))
 	}
-	if files := s.Skipped; len(files) > 0 {
+	if files := s.SkippedFiles; len(files) > 0 {
 		all = append(all, "files without a Kubernetes object: "+plural.List(files, 8))
 	}
 	return all

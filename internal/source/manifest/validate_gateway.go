@@ -23,7 +23,7 @@ func (f *faults) gatewayAPI(spec *field.Path, o *object) {
 		f.require(spec.Child("gatewayClassName"), t.Spec.GatewayClassName != "", "")
 		f.listeners(spec.Child("listeners"), t.Spec.Listeners)
 	case *gatewayv1.ListenerSet:
-		f.listeners(spec.Child("listeners"), document.Lenient[listenerOwner](o.json).Spec.Listeners)
+		f.listeners(spec.Child("listeners"), document.DecodeLenient[listenerOwner](o.json).Spec.Listeners)
 	case *gatewayv1.HTTPRoute:
 		for i, rule := range t.Spec.Rules {
 			f.httpRule(spec.Child("rules").Index(i), rule)
@@ -33,7 +33,7 @@ func (f *faults) gatewayAPI(spec *field.Path, o *object) {
 		f.require(spec.Child("to"), len(t.Spec.To) > 0, "")
 	}
 	if strings.HasSuffix(o.kind, "Route") {
-		f.route(spec, document.Lenient[anyRoute](o.json))
+		f.route(spec, document.DecodeLenient[anyRoute](o.json))
 	}
 }
 

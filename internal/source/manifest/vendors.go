@@ -12,7 +12,7 @@ import (
 // address or a port would be right.
 func (s *Set) readVendor(o *object, written []byte) {
 	v := vendors.NewObject(o.group(), o.kind, model.ObjectName{Namespace: o.namespace, Name: o.name}, written)
-	if v.Variables = len(o.unknown) > 0; !vendors.IsPolicyGroup(v.Group) {
+	if v.HasPlaceholders = len(o.unknown) > 0; !vendors.IsPolicyGroup(v.Group) {
 		v.JSON = o.json
 	}
 	o.kind, o.namespace, o.vendor = v.Ref.Kind, v.Ref.Namespace, &v
@@ -26,18 +26,18 @@ func collectVendors(all []*Set) {
 	for _, s := range all {
 		for _, o := range slices.Concat(s.objects, s.unread) {
 			if o.vendor != nil {
-				s.Vendors.Objects = append(s.Vendors.Objects, *o.vendor)
+				s.ThirdParty.Objects = append(s.ThirdParty.Objects, *o.vendor)
 			} else if strings.Contains(o.name, "traefik") {
 				traefik.Write(o.json)
 			}
 		}
-		for _, m := range s.Elsewhere.root.Makers {
+		for _, m := range s.Unrendered.root.Unrendered {
 			if strings.Contains(m.Name, "traefik") {
 				traefik.Write(m.Values)
 			}
 		}
 	}
 	for _, s := range all {
-		s.Vendors.Traefik = traefik.String()
+		s.ThirdParty.TraefikConfig = traefik.String()
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"minato/internal/source/manifest/document"
 )
 
-// Written returns the valid objects of the files, with their workloads and Secrets. Unlike Objects, it has nothing that
-// the files lack, and Services have only the load balancer addresses that are written.
-func (s *Set) Written() (all []runtime.Object) {
+// DeclaredObjects returns the valid objects of the files, with their workloads and Secrets. Unlike Objects, it has
+// nothing that the files lack, and Services have only the load balancer addresses that are written.
+func (s *Set) DeclaredObjects() (all []runtime.Object) {
 	for _, o := range s.objects {
 		switch svc, isService := o.typed.(*corev1.Service); {
 		case o.typed == nil || o.doc == nil:
 		case isService:
 			written := *svc
-			written.Status = document.Lenient[corev1.Service](o.json).Status
+			written.Status = document.DecodeLenient[corev1.Service](o.json).Status
 			all = append(all, &written)
 		default:
 			all = append(all, o.typed)

@@ -79,7 +79,7 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 	c.namespace = b.Namespace
 	pools := c.pools.follow(c, b.AddressPools)
 	c.poolsHere, c.poolsElsewhere = len(c.objects) > 0, len(c.ignored) > 0
-	advertisements := c.advertisements.follow(c, b.Advertisements)
+	advertisements := c.advertisements.follow(c, b.L2Advertisements)
 	c.problem = problemIn(c.notes)
 	// Of two pools with the same address, the older one keeps it.
 	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
@@ -123,8 +123,8 @@ func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
 	}
 }
 
-// NodeLabels returns the keys of the labels by which advertisements and peers select nodes.
-func (c *Configuration) NodeLabels() map[string]bool {
+// NodeLabelKeys returns the keys of the labels by which advertisements and peers select nodes.
+func (c *Configuration) NodeLabelKeys() map[string]bool {
 	selectors := slices.Clone(c.bgp.labels)
 	for _, o := range c.advertisements {
 		selectors = append(selectors, o.advertisement.Nodes...)

@@ -229,7 +229,7 @@ func countNodes(n *yaml.Node, limit int) int {
 }
 
 func (p *poolParser) fault(err error) {
-	if len(p.config.Faults) < model.MaxWarnings {
-		p.config.Faults = append(p.config.Faults, err.Error())
+	if len(p.config.BGPErrors) < model.MaxWarnings {
+		p.config.BGPErrors = append(p.config.BGPErrors, err.Error())
 	}
 }

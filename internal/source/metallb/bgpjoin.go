@@ -84,7 +84,7 @@ func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 	}
 	slices.SortStableFunc(named, byAge)
 	secrets := b.BGPSecrets
-	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).NamesSecret)
+	c.bgp.needsSecrets = slices.ContainsFunc(named, (*BGPObject).HasPasswordSecret)
 	for _, o := range named {
 		if lack := cmp.Or(c.addPassword(&o.peer, secrets, b), c.addProfile(&o.peer)); lack != "" {
 			last, known := before[o.peer.Name]
@@ -130,11 +130,11 @@ func (c *Configuration) aliases(all []*BGPObject) map[string]community {
 
 // noteRefused reports whether the account may not read one of the kinds for BGP.
 func (c *Configuration) noteRefused(b *Objects) bool {
-	if len(b.Refused) > 0 {
+	if len(b.ForbiddenResources) > 0 {
 		c.notef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
-			"install the manifests of this release", strings.Join(b.Refused, ", "))
+			"install the manifests of this release", strings.Join(b.ForbiddenResources, ", "))
 	}
-	return len(b.Refused) > 0
+	return len(b.ForbiddenResources) > 0
 }
 
 // addPassword gives a peer the password of the Secret that it names, if any. It returns what is lacking for that.
@@ -146,7 +146,7 @@ func (c *Configuration) addPassword(p *peerConfig, all map[model.ObjectName]BGPS
 		return ""
 	case b.AssumeBGPSecrets:
 		s.password = "unknown"
-	case b.SecretsRefused:
+	case b.SecretsForbidden:
 		return fmt.Sprintf("the account may not read the Secret %s; bind the ClusterRole minato-pool-namespace to it "+
 			"with a RoleBinding in that namespace", name)
 	case !exists:

@@ -27,8 +27,8 @@ func (c *Configuration) notePeersOf(o *BGPObject) {
 	var internal, external bool
 	for i := range c.bgp.joined {
 		p := &c.bgp.joined[i]
-		if a.For(p.Name) {
-			internal, external = internal || p.Session.Internal(), external || !p.Session.Internal()
+		if a.AppliesToPeer(p.Name) {
+			internal, external = internal || p.Session.IsIBGP(), external || !p.Session.IsIBGP()
 		}
 	}
 	exists := func(name string) bool { return c.bgp.names[name] }
@@ -47,7 +47,7 @@ func (c *Configuration) notePeersOf(o *BGPObject) {
 
 // noteNoNode notes a peer that selects no node, if all nodes are known.
 func (c *Configuration) noteNoNode(o *BGPObject, b *Objects) {
-	if len(o.peer.Nodes) == 0 || b.OneNode || len(b.Nodes) == 0 {
+	if len(o.peer.Nodes) == 0 || b.LocalNodeOnly || len(b.Nodes) == 0 {
 		return
 	}
 	for _, n := range b.Nodes {
@@ -63,7 +63,7 @@ func (c *Configuration) noteMinimumTTL(o *BGPObject) {
 	var near, far bool
 	for _, p := range c.bgp.joined {
 		if p.BFD == &o.profile {
-			distant := p.Session.MultiHop || p.Session.Internal()
+			distant := p.Session.MultiHop || p.Session.IsIBGP()
 			near, far = near || !distant, far || distant
 		}
 	}
@@ -117,8 +117,8 @@ func tooWide(a *model.BGPAdvertisement, p *model.Pool) string {
 		if r.First.Is6() {
 			field, length = "spec.aggregationLengthV6", a.Length6
 		}
-		if length < r.First.BitLen() && (model.RangeOf(netip.PrefixFrom(r.First, length)).First != r.First ||
-			model.RangeOf(netip.PrefixFrom(r.Last, length)).Last != r.Last) {
+		if length < r.First.BitLen() && (model.RangeFromPrefix(netip.PrefixFrom(r.First, length)).First != r.First ||
+			model.RangeFromPrefix(netip.PrefixFrom(r.Last, length)).Last != r.Last) {
 			return fmt.Sprintf("%s: a route of length %d would reach beyond %s of pool %q, so longer prefixes are "+
 				"advertised there", field, length, r, p.Name)
 		}
@@ -140,10 +140,10 @@ func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 		}
 		for _, peer := range c.bgp.joined {
 			field, differs := "spec.asPathPrepend", a.Prepend != b.Prepend
-			if peer.Session.Internal() {
+			if peer.Session.IsIBGP() {
 				field, differs = "spec.localPref", a.LocalPref != b.LocalPref
 			}
-			if differs && a.For(peer.Name) && b.For(peer.Name) {
+			if differs && a.AppliesToPeer(peer.Name) && b.AppliesToPeer(peer.Name) {
 				return fmt.Sprintf("%s differs from that of the advertisement %q for the same routes of pool %q to peer "+
 					"%q, so the higher value is used", field, b.Name, p.Name, peer.Name)
 			}
@@ -163,12 +163,12 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	}
 	reaches := func(ipv6 bool) bool {
 		return slices.ContainsFunc(c.bgp.joined, func(peer model.BGPPeer) bool {
-			return peer.Session.Carries(ipv6) &&
-				slices.ContainsFunc(p.BGP, func(a model.BGPAdvertisement) bool { return a.For(peer.Name) })
+			return peer.Session.CarriesFamily(ipv6) &&
+				slices.ContainsFunc(p.BGP, func(a model.BGPAdvertisement) bool { return a.AppliesToPeer(peer.Name) })
 		})
 	}
 	reason := model.NotServed
-	if p.OnlyRouted() {
+	if p.IsBGPOnly() {
 		reason = model.NotAdvertised
 	}
 	const family = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
@@ -190,5 +190,5 @@ func fewNames(all []string) string {
 	for _, name := range all {
 		quoted = append(quoted, fmt.Sprintf("%.60q", name))
 	}
-	return strings.Join(plural.Few(quoted, 5), ", ")
+	return strings.Join(plural.Truncate(quoted, 5), ", ")
 }

@@ -16,12 +16,12 @@ import (
 
 // BGPObject is an object of one of the kinds for BGP on its own: without the objects that it names.
 type BGPObject struct {
-	object   model.ConfigObject
-	created  time.Time
-	line     int // in the ConfigMap, if it is an entry of that
-	err      error
-	Misfit   error    // the fields that are unknown or have the wrong type
-	unserved []string // about the fields without effect
+	object    model.ConfigObject
+	created   time.Time
+	line      int // in the ConfigMap, if it is an entry of that
+	err       error
+	DecodeErr error    // the fields that are unknown or have the wrong type
+	unserved  []string // about the fields without effect
 
 	// The kind decides which of these is set.
 	peer          peerConfig
@@ -32,22 +32,25 @@ type BGPObject struct {
 
 func (o *BGPObject) config() (model.ConfigObject, error) { return o.object, o.err }
 
-// InvalidBGP stands for an object that cannot be read.
-func InvalidBGP(o model.ConfigObject, err error) *BGPObject { return &BGPObject{object: o, err: err} }
+// InvalidBGPObject stands for an object that cannot be read.
+func InvalidBGPObject(o model.ConfigObject, err error) *BGPObject {
+	return &BGPObject{object: o, err: err}
+}
 
 // Name returns the name of the object.
 func (o *BGPObject) Name() model.ObjectName { return o.object.Name }
 
-// NamesSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be read.
-func (o *BGPObject) NamesSecret() bool { return o.peer.secret != "" }
+// HasPasswordSecret reports whether the object is a BGPPeer with a passwordSecret. Without one, no Secret has to be
+// read.
+func (o *BGPObject) HasPasswordSecret() bool { return o.peer.secret != "" }
 
 func (o *BGPObject) notef(format string, v ...any) {
 	o.unserved = append(o.unserved, fmt.Sprintf(format, v...))
 }
 
-// ReadBGP converts an object of one of the kinds for BGP. It is pure. The fields of a BGPPeer in v1beta1 are a subset
-// of those in v1beta2.
-func ReadBGP(u *unstructured.Unstructured) *BGPObject {
+// DecodeBGPObject converts an object of one of the kinds for BGP. It is pure. The fields of a BGPPeer in v1beta1 are a
+// subset of those in v1beta2.
+func DecodeBGPObject(u *unstructured.Unstructured) *BGPObject {
 	o := &BGPObject{object: objectOf(u), created: u.GetCreationTimestamp().UTC()}
 	switch u.GetKind() {
 	case "BGPPeer":
@@ -69,7 +72,7 @@ func readSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) er
 		Spec S `json:"spec"`
 	}
 	unknown, err := decodeCustom(map[string]any{"spec": u.Object["spec"]}, &typed)
-	if o.Misfit, o.err = errors.Join(append(unknown, err)...), err; err != nil {
+	if o.DecodeErr, o.err = errors.Join(append(unknown, err)...), err; err != nil {
 		return
 	}
 	for _, e := range unknown[:min(len(unknown), model.MaxWarnings)] {
@@ -117,8 +120,8 @@ type BGPSecret struct {
 	found    bool // the Secret has the key
 }
 
-// BGPSecretOf converts a Secret; ok is false if it has another type. It is pure.
-func BGPSecretOf(o *corev1.Secret) (s BGPSecret, ok bool) {
+// ConvertBGPSecret converts a Secret; ok is false if it has another type. It is pure.
+func ConvertBGPSecret(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, found := o.Data[corev1.BasicAuthPasswordKey]
 	password = bytes.TrimRight(password, "\r\n") // from `echo` or an editor; FRR drops it too
 	password = password[:min(len(password), maxBGPPassword+1)]

@@ -56,7 +56,7 @@ type peerConfig struct {
 
 func (o *BGPObject) setPeer(spec *peerSpec) error {
 	o.peer = peerConfig{secret: spec.PasswordSecret.Name, profile: spec.BFDProfile,
-		BGPPeer: model.BGPPeer{Name: o.Name().Name, Object: o.object, OneFamily: spec.DisableMP, Session: model.BGPSession{
+		BGPPeer: model.BGPPeer{Name: o.Name().Name, Object: o.object, DisableMP: spec.DisableMP, Session: model.BGPSession{
 			Port: cmp.Or(spec.Port, bgpPort), Interface: spec.Interface, VRF: spec.VRF, Password: spec.Password,
 			MultiHop: spec.MultiHop, GracefulRestart: spec.Graceful, DualStack: spec.DualStack}}}
 	if spec.DisableMP {
@@ -85,7 +85,7 @@ func (o *BGPObject) setASNs(spec *peerSpec) error {
 	case spec.DynamicASN != "" && spec.DynamicASN != "external":
 		return fmt.Errorf("spec.dynamicASN is %.40q; it must be internal or external", spec.DynamicASN)
 	}
-	if s.MultiHop && s.Internal() {
+	if s.MultiHop && s.IsIBGP() {
 		s.MultiHop = false
 		o.notef("spec.ebgpMultiHop has no effect, because the session is iBGP")
 	}

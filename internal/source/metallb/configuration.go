@@ -18,21 +18,21 @@ import (
 
 // Objects are those that a Configuration is made of.
 type Objects struct {
-	Namespace      string      // objects in other namespaces are only reported
-	ConfigMap      *PoolConfig // nil if there is none
-	AddressPools   map[model.ObjectName]*PoolObject
-	Advertisements map[model.ObjectName]*AdvertisementObject
+	Namespace        string      // objects in other namespaces are only reported
+	ConfigMap        *PoolConfig // nil if there is none
+	AddressPools     map[model.ObjectName]*PoolObject
+	L2Advertisements map[model.ObjectName]*AdvertisementObject
 
 	BGPPeers, BGPAdvertisements, BFDProfiles, Communities map[model.ObjectName]*BGPObject
 
-	Refused          []string // the resources for BGP that RBAC hides
-	BGPSecrets       map[model.ObjectName]BGPSecret
-	SecretsRefused   bool
-	AssumeBGPSecrets bool // a peer counts without its Secret
+	ForbiddenResources []string // the resources for BGP that RBAC hides
+	BGPSecrets         map[model.ObjectName]BGPSecret
+	SecretsForbidden   bool
+	AssumeBGPSecrets   bool // a peer counts without its Secret
 
-	Nodes      map[model.ObjectName]*model.Node
-	OneNode    bool // Nodes has only the agent's own
-	Namespaces func(by model.Selectors) []string
+	Nodes         map[model.ObjectName]*model.Node
+	LocalNodeOnly bool // Nodes has only the agent's own
+	Namespaces    func(by model.Selectors) []string
 }
 
 // NewConfiguration returns one without objects.
@@ -41,8 +41,8 @@ func NewConfiguration() *Configuration {
 		bgp: newCustomBGP()}
 }
 
-// Join follows a change of the objects. Of an invalid one, the last valid version stays in force.
-func (c *Configuration) Join(o *Objects) {
+// Update follows a change of the objects. Of an invalid one, the last valid version stays in force.
+func (c *Configuration) Update(o *Objects) {
 	if c.newest = o.ConfigMap; c.newest.replaces(c.valid) {
 		c.valid = c.newest
 	}
@@ -55,8 +55,8 @@ func (c *Configuration) BGPSelectsNodes() bool { return len(c.bgp.labels) > 0 }
 // NeedsSecrets reports whether a peer in force names a Secret.
 func (c *Configuration) NeedsSecrets() bool { return c.bgp.needsSecrets }
 
-// Fill writes the pools, the peers and the notes into l. The defaults count if the namespace configures no pools.
-func (c *Configuration) Fill(l *model.LoadBalancing, namespace string, defaults []model.Pool) {
+// Populate writes the pools, the peers and the notes into l. The defaults count if the namespace configures no pools.
+func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defaults []model.Pool) {
 	config := c.newest
 	l.Peers = c.bgp.joined
 	if !c.poolsHere {
@@ -78,7 +78,7 @@ func (c *Configuration) Fill(l *model.LoadBalancing, namespace string, defaults 
 		}
 	}
 	if config != nil {
-		for _, text := range config.Faults {
+		for _, text := range config.BGPErrors {
 			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: config.object(), Reason: model.InvalidConfig,
 				Text: text})
 		}

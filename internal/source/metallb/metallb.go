@@ -15,9 +15,9 @@ import (
 	"minato/internal/model"
 )
 
-// Version is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
+// APIVersion is the API group and version of MetalLB's custom resources. Only those in the namespace of the pools
 // count, because whoever may write there may give away every address of the nodes' network.
-const Version = Group + "/v1beta1"
+const APIVersion = Group + "/v1beta1"
 
 // Group is the API group of Version.
 const Group = "metallb.io"
@@ -75,7 +75,7 @@ type PoolObject struct {
 // AdvertisementObject is an L2Advertisement on its own.
 type AdvertisementObject struct {
 	object        model.ConfigObject
-	advertisement model.Advertisement
+	advertisement model.L2Advertisement
 	poolChoice
 	err error
 }
@@ -83,8 +83,8 @@ type AdvertisementObject struct {
 func (o *PoolObject) config() (model.ConfigObject, error)          { return o.pool.Object, o.err }
 func (o *AdvertisementObject) config() (model.ConfigObject, error) { return o.object, o.err }
 
-// AddressPool converts an IPAddressPool. It is pure.
-func AddressPool(o *IPAddressPool) *PoolObject {
+// ConvertAddressPool converts an IPAddressPool. It is pure.
+func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 	spec := &o.Spec
 	out := &PoolObject{labels: o.Labels, created: o.CreationTimestamp.UTC(), pool: model.Pool{Name: o.Name,
 		AutoAssign: ptr.Deref(spec.AutoAssign, true), AvoidBuggyIPs: spec.AvoidBuggyIPs, Advertised: true,
@@ -116,12 +116,12 @@ func AddressPool(o *IPAddressPool) *PoolObject {
 	return out
 }
 
-// Advertisement converts an L2Advertisement. It is pure.
-func Advertisement(o *L2Advertisement) *AdvertisementObject {
+// ConvertL2Advertisement converts an L2Advertisement. It is pure.
+func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	spec := &o.Spec
 	out := &AdvertisementObject{object: configObject("L2Advertisement", o),
 		poolChoice:    poolChoice{pools: spec.IPAddressPools},
-		advertisement: model.Advertisement{Name: o.Name, Interfaces: spec.Interfaces}}
+		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces}}
 	a := &out.advertisement
 	var errs [3]error
 	out.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.IPAddressPoolSelectors)
@@ -134,29 +134,29 @@ func Advertisement(o *L2Advertisement) *AdvertisementObject {
 			out.err = cmp.Or(out.err, err)
 			break
 		}
-		a.Preferred = append(a.Preferred, model.Preference{Weight: p.Weight, Nodes: s[0]})
+		a.Preferred = append(a.Preferred, model.NodePreference{Weight: p.Weight, Nodes: s[0]})
 	}
 	return out
 }
 
-// ReadAddressPool is AddressPool for an object without a Go type. One that does not fit the type is invalid.
-func ReadAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
+// DecodeAddressPool is ConvertAddressPool for an object without a Go type. One that does not fit the type is invalid.
+func DecodeAddressPool(u *unstructured.Unstructured) (_ *PoolObject, misfit error) {
 	var o IPAddressPool
 	unknown, err := decodeCustom(u.Object, &o)
 	if err != nil {
 		return InvalidPool(objectOf(u), err), err
 	}
-	return AddressPool(&o), errors.Join(unknown...)
+	return ConvertAddressPool(&o), errors.Join(unknown...)
 }
 
-// ReadAdvertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
-func ReadAdvertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
+// DecodeL2Advertisement is Advertisement for an object without a Go type. One that does not fit the type is invalid.
+func DecodeL2Advertisement(u *unstructured.Unstructured) (_ *AdvertisementObject, misfit error) {
 	var o L2Advertisement
 	unknown, err := decodeCustom(u.Object, &o)
 	if err != nil {
 		return InvalidAdvertisement(objectOf(u), err), err
 	}
-	return Advertisement(&o), errors.Join(unknown...)
+	return ConvertL2Advertisement(&o), errors.Join(unknown...)
 }
 
 // selectors converts the label selectors of a field.

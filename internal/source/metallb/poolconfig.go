@@ -29,8 +29,8 @@ type PoolConfig struct {
 	Pools  []model.Pool
 	Unused []string // parts that are valid and have no effect
 	Err    error    // with the line, for the user
-	// Faults are the errors in the parts for BGP. Unlike Err, they leave the pools and the other entries usable.
-	Faults []string
+	// BGPErrors are the errors in the parts for BGP. Unlike Err, they leave the pools and the other entries usable.
+	BGPErrors []string
 
 	Name                    model.ObjectName // of the ConfigMap
 	UID                     string
@@ -40,7 +40,7 @@ type PoolConfig struct {
 // replaces reports whether c takes the place of the configuration in force; each may be nil. A mistake in an entry for
 // BGP must not end its session, so c then replaces no configuration that is free of errors.
 func (c *PoolConfig) replaces(valid *PoolConfig) bool {
-	return c == nil || c.Err == nil && (len(c.Faults) == 0 || valid == nil || len(valid.Faults) > 0)
+	return c == nil || c.Err == nil && (len(c.BGPErrors) == 0 || valid == nil || len(valid.BGPErrors) > 0)
 }
 
 func (c *PoolConfig) object() model.ConfigObject {
@@ -188,8 +188,9 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	return nil
 }
 
-// PoolsIn returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for any other.
-func PoolsIn(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
+// ConfigMapConverter returns a pure function that converts the ConfigMap PoolConfigName of a namespace; ok is false for
+// any other.
+func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig, ok bool) {
 	return func(o *corev1.ConfigMap) (*PoolConfig, bool) {
 		if o.Namespace != namespace || o.Name != PoolConfigName {
 			return nil, false

@@ -46,7 +46,7 @@ type Mirror struct {
 // scope is a resource in a namespace, or in the whole cluster if the namespace is empty.
 type scope struct{ resource, namespace string }
 
-func (s scope) String() string { return source.Scope(s.resource, s.namespace) }
+func (s scope) String() string { return source.DescribeScope(s.resource, s.namespace) }
 
 // New returns a Mirror for the cluster of a kubeconfig's context. Its watches end with ctx.
 func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
@@ -54,25 +54,25 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 	if err != nil {
 		return nil, err
 	}
-	direct, err := kube.CommandClient(cfg)
+	direct, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
 	cfg = rest.CopyConfig(cfg)
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return &responseCache{next: next} })
-	cached, err := kube.CommandClient(cfg)
+	cached, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err
 	}
-	return Of(ctx, direct, cached), nil
+	return NewFromClients(ctx, direct, cached), nil
 }
 
-// Of returns a Mirror that lists and watches through direct, and sends all other requests to rest.
-func Of(ctx context.Context, direct, rest kubernetes.Interface) *Mirror {
+// NewFromClients returns a Mirror that lists and watches through direct, and sends all other requests to rest.
+func NewFromClients(ctx context.Context, direct, rest kubernetes.Interface) *Mirror {
 	return &Mirror{ctx: ctx, direct: direct, rest: rest, copies: map[scope]*watched{}}
 }
 
-// Client returns a client whose kube.ReaderOf answers from memory. Use a new one for each read of the cluster.
+// Client returns a client whose kube.ClientReader answers from memory. Use a new one for each read of the cluster.
 func (m *Mirror) Client() kubernetes.Interface {
 	return kube.WithReader(m.rest, reader{m, kube.NewReader(m.rest)})
 }
@@ -88,7 +88,7 @@ func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield f
 	if _, err := q.Matcher(); err != nil || !isLarge(k) {
 		return r.api.Each(ctx, k, q, yield)
 	}
-	return r.api.InBestVersion(k, func(k source.Kind) error {
+	return r.api.TryVersions(k, func(k source.Kind) error {
 		c, err := r.mirror.copyOf(ctx, k, "")
 		if apierrors.IsForbidden(err) && q.Namespace != "" {
 			c, err = r.mirror.copyOf(ctx, k, q.Namespace)
@@ -102,12 +102,12 @@ func (r reader) Each(ctx context.Context, k source.Kind, q source.Query, yield f
 
 // isLarge reports whether a kind is worth a watch.
 func isLarge(k source.Kind) bool {
-	return k.Group == model.GatewayGroup || k.Is(source.ServiceKind, source.SliceKind, source.EndpointsKind,
+	return k.Group == model.GatewayGroup || k.IsOneOf(source.ServiceKind, source.EndpointSliceKind, source.EndpointsKind,
 		source.PodKind, source.NodeKind, source.NamespaceKind, source.IngressKind, source.NetworkPolicyKind)
 }
 
-// Changes returns a number that grows whenever a copy changes.
-func (m *Mirror) Changes() uint64 { return m.changes.Load() }
+// Generation returns a number that grows whenever a copy changes.
+func (m *Mirror) Generation() uint64 { return m.changes.Load() }
 
 // Ping returns an error if the API does not answer, or if a copy cannot be kept current. A watch alone would notice a
 // silent API only after a minute.
@@ -154,7 +154,7 @@ func (m *Mirror) copyOf(ctx context.Context, k source.Kind, namespace string) (*
 	m.mu.Lock()
 	c := m.copies[s]
 	if c == nil {
-		api := kube.ResourceOf(m.direct, k, source.Query{Namespace: namespace})
+		api := kube.NewResourceClient(m.direct, k, source.Query{Namespace: namespace})
 		c = &watched{scope: s, api: api, changes: &m.changes, listed: make(chan struct{})}
 		m.copies[s] = c
 		go m.keep(c)

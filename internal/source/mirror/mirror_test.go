@@ -38,7 +38,7 @@ func pod(namespace, name, app, node string) *corev1.Pod {
 func cluster(t *testing.T) (*fake.Clientset, *Mirror) {
 	api := fake.NewSimpleClientset(pod("shop", "web-2", "web", "node2"), pod("shop", "web-1", "web", "node1"),
 		pod("shop", "cart", "cart", "node1"), pod("bank", "web-1", "web", "node1"))
-	return api, Of(t.Context(), api, api)
+	return api, NewFromClients(t.Context(), api, api)
 }
 
 // listed lists pods after all goroutines have come to rest.
@@ -48,7 +48,7 @@ func listed(t *testing.T, m *Mirror, namespace string, o metav1.ListOptions) str
 	synctest.Wait()
 	var names []string
 	q := source.Query{Namespace: namespace, Labels: o.LabelSelector, Fields: o.FieldSelector}
-	if err := kube.ReaderOf(m.Client()).Each(t.Context(), source.PodKind, q, func(p source.Object) {
+	if err := kube.ClientReader(m.Client()).Each(t.Context(), source.PodKind, q, func(p source.Object) {
 		names = append(names, model.NameOf(p).String())
 	}); err != nil {
 		return "error " + string(apierrors.ReasonForError(err))
@@ -88,9 +88,9 @@ func TestOneListAnswersAllSelectionsAndFollowsChanges(t *testing.T) {
 				t.Errorf("%+v: %q", c, got)
 			}
 		}
-		before := m.Changes()
+		before := m.Generation()
 		time.Sleep(time.Hour)
-		if m.Changes() != before {
+		if m.Generation() != before {
 			t.Error("a quiet cluster has changed")
 		}
 		add(t, api, pod("shop", "new", "new", ""))
@@ -98,8 +98,8 @@ func TestOneListAnswersAllSelectionsAndFollowsChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect(t, m, "shop", "shop/new shop/web-1 shop/web-2")
-		if m.Changes() == before || lists(api) != 1 {
-			t.Errorf("%d changes after %d, %d lists", m.Changes(), before, lists(api))
+		if m.Generation() == before || lists(api) != 1 {
+			t.Errorf("%d changes after %d, %d lists", m.Generation(), before, lists(api))
 		}
 	})
 }
@@ -112,9 +112,9 @@ func TestRoutesAreListedOnceAndWatched(t *testing.T) {
 		core := fake.NewSimpleClientset()
 		core.Resources = []*metav1.APIResourceList{{GroupVersion: routes.GroupVersion().String(),
 			APIResources: []metav1.APIResource{{Name: routes.Resource}}}}
-		api := kube.WithCustom(core, custom)
-		r := kube.ReaderOf(Of(t.Context(), api, api).Client())
-		in, _ := source.InputOf(routes.GroupVersion().WithKind("HTTPRoute"))
+		api := kube.WithDynamicClient(core, custom)
+		r := kube.ClientReader(NewFromClients(t.Context(), api, api).Client())
+		in, _ := source.LookupInput(routes.GroupVersion().WithKind("HTTPRoute"))
 		for want := range 3 {
 			got := 0
 			err := r.Each(t.Context(), in.Kind, source.Query{Namespace: "shop"}, func(source.Object) { got++ })

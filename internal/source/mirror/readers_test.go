@@ -67,15 +67,15 @@ func compareReaders(t *testing.T, f txtar.File) {
 	if err := objects.Parse(f.Name, f.Data); err != nil {
 		t.Fatal(err)
 	}
-	filled, watching, memory := source.NewBuilder(), source.NewBuilder(), source.MemoryOf(objects.All())
-	objects.Fill(filled)
+	filled, watching, memory := source.NewBuilder(), source.NewBuilder(), source.NewMemoryReader(objects.All())
+	objects.Populate(filled)
 	api := apiOf(t, memory)
-	go func() { _ = kube.Run(t.Context(), api, watching, kube.Everything) }() // it returns no error
+	go func() { _ = kube.Run(t.Context(), api, watching, kube.WatchAll) }() // it returns no error
 	synctest.Wait()
 	got := map[string]*model.Snapshot{"the watch": watching.Current()}
-	for name, r := range map[string]source.Reader{"memory": memory, "the API": kube.ReaderOf(api),
-		"the mirror": kube.ReaderOf(Of(t.Context(), api, api).Client())} {
-		s, unread, err := source.Load(t.Context(), r, source.Options{Jobs: source.AllJobs})
+	for name, r := range map[string]source.Reader{"memory": memory, "the API": kube.ClientReader(api),
+		"the mirror": kube.ClientReader(NewFromClients(t.Context(), api, api).Client())} {
+		s, unread, err := source.Load(t.Context(), r, source.LoadOptions{Components: source.AllComponents})
 		if got[name] = s; err != nil || unread != nil {
 			t.Fatal(name, unread, err)
 		}
@@ -93,16 +93,16 @@ func textOf(s *model.Snapshot) string {
 	content := *s
 	content.Revision = 0
 	_ = content.WriteText(&text) // a Builder takes everything
-	return fmt.Sprint(&text, s.Complete, s.DNSKnown, s.IngressesKnown, s.GatewayAPI.Known)
+	return fmt.Sprint(&text, s.Complete, s.DNSSynced, s.IngressesSynced, s.GatewayAPI.Synced)
 }
 
 // apiOf returns an API that has every kind of the table. Unlike a plain fake, it selects objects by their fields.
-func apiOf(t *testing.T, objects source.Memory) kube.API {
+func apiOf(t *testing.T, objects source.MemoryReader) kube.API {
 	kinds, lists := map[string]source.Kind{}, map[schema.GroupVersionResource]string{}
 	core, served := fake.NewSimpleClientset(), map[string][]metav1.APIResource{}
 	for _, in := range source.DefaultInputs() {
-		r := in.In(in.Versions[0])
-		if kinds[r.Resource] = in.Kind; in.Custom() {
+		r := in.GroupVersionResource(in.Versions[0])
+		if kinds[r.Resource] = in.Kind; in.IsCustomResource() {
 			lists[r] = in.Name + "List"
 			served[r.GroupVersion().String()] = append(served[r.GroupVersion().String()], metav1.APIResource{Name: r.Resource})
 		}
@@ -134,5 +134,5 @@ func apiOf(t *testing.T, objects source.Memory) kube.API {
 	custom := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
 	core.PrependReactor("*", "*", react(core.Tracker()))
 	custom.PrependReactor("*", "*", react(custom.Tracker()))
-	return kube.WithCustom(core, custom)
+	return kube.WithDynamicClient(core, custom)
 }

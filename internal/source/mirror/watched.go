@@ -29,14 +29,14 @@ const (
 // seconds if the account may not watch.
 type watched struct {
 	scope    scope
-	api      kube.Resource
+	api      kube.ResourceClient
 	changes  *atomic.Uint64
 	listed   chan struct{} // closed after the first list, when firstErr is set
 	firstErr error
 	version  string // the resourceVersion of the copy
 
 	mu      sync.Mutex // guards all below
-	objects source.Memory
+	objects source.MemoryReader
 	polled  bool  // the account may not watch
 	err     error // why the copy is out of date
 }
@@ -75,7 +75,7 @@ func (c *watched) each(ctx context.Context, k source.Kind, q source.Query, yield
 
 // list replaces the copy.
 func (c *watched) list(ctx context.Context) error {
-	all := source.Memory{}
+	all := source.MemoryReader{}
 	version, err := c.api.Each(ctx, func(o source.Object) { all.Put(trimmed(o)) })
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (c *watched) empty() {
 	if len(c.objects) > 0 {
 		c.changes.Add(1)
 	}
-	c.objects, c.err = source.Memory{}, nil
+	c.objects, c.err = source.MemoryReader{}, nil
 }
 
 // watch applies events until the watch or ctx ends.

@@ -36,7 +36,7 @@ func (r *reader) cors() {
 	}
 	c := &model.CORS{
 		Methods: names("cors-allow-methods", corsMethods), Headers: names("cors-allow-headers", corsHeaders),
-		Expose: names("cors-expose-headers", ""), MaxAge: r.number("cors-max-age", maxSeconds, corsMaxAge),
+		ExposeHeaders: names("cors-expose-headers", ""), MaxAge: r.number("cors-max-age", maxSeconds, corsMaxAge),
 		Credentials: r.flagOr("cors-allow-credentials", true),
 	}
 	all := r.text("cors-allow-origin") == ""
@@ -61,9 +61,9 @@ func (r *reader) cors() {
 
 func (r *reader) limits() {
 	const most, kilobyte = 1_000_000, 1 << 10
-	r.Policy.Rate = r.number("limit-rate", most, 0) * kilobyte
-	r.Policy.RateAfter = r.number("limit-rate-after", most, 0) * kilobyte
-	l := &model.Limits{Burst: r.number("limit-burst-multiplier", most, burst)}
+	r.Policy.ResponseRate = r.number("limit-rate", most, 0) * kilobyte
+	r.Policy.ResponseRateAfter = r.number("limit-rate-after", most, 0) * kilobyte
+	l := &model.RateLimits{Burst: r.number("limit-burst-multiplier", most, burst)}
 	l.PerSecond, l.PerMinute = r.number("limit-rps", most, 0), r.number("limit-rpm", most, 0)
 	l.Connections = r.number("limit-connections", most, 0)
 	if name := r.renamed("limit-allowlist", "limit-whitelist"); r.written(name) != "" {
@@ -79,7 +79,7 @@ func (r *reader) limits() {
 
 // access reads who may send requests. What it cannot read closes the Ingress.
 func (r *reader) access() {
-	var a model.Access
+	var a model.AccessControl
 	a.Allow = r.ranges(r.renamed("allowlist-source-range", "whitelist-source-range"))
 	a.Deny = r.ranges("denylist-source-range")
 	a.Basic = r.basic()
@@ -88,7 +88,7 @@ func (r *reader) access() {
 	switch strings.Trim(r.written("satisfy"), " \t\r") {
 	case "", "all":
 	case "any":
-		a.Any = true
+		a.SatisfyAny = true
 	default:
 		r.hint("satisfy", `all checks must pass; write "any" or "all"`)
 	}
@@ -107,7 +107,7 @@ func (r *reader) basic() *model.BasicAuth {
 	switch secretType {
 	case "", "auth-file":
 	case "auth-map":
-		b.Map = true
+		b.KeyPerUser = true
 	default:
 		r.close("auth-secret-type", `write "auth-file" or "auth-map"`)
 	}

@@ -12,9 +12,9 @@ import (
 func readPairs(pairs ...string) Settings {
 	all := map[string]string{}
 	for i := 0; i < len(pairs); i += 2 {
-		all[Prefix+pairs[i]] = pairs[i+1]
+		all[AnnotationPrefix+pairs[i]] = pairs[i+1]
 	}
-	return ReadFor(nil, "default", all)
+	return ParseAnnotations(nil, "default", all)
 }
 
 // TestOddValuesOfProtection has the results of the parsers of ingress-nginx 1.15.
@@ -68,11 +68,12 @@ func TestOddValuesOfProtection(t *testing.T) {
 		if len(s.Findings) > 0 {
 			got += "!"
 		}
-		if len(s.Closed) > 0 {
+		if len(s.FailClosed) > 0 {
 			got = closed
 		}
-		if got != c.want || len(s.Read) != len(c.pairs)/2 {
-			t.Errorf("%q: %q, want %q; read %v, problems %q, closed %q", c.pairs, got, c.want, s.Read, s.Findings, s.Closed)
+		if got != c.want || len(s.Handled) != len(c.pairs)/2 {
+			t.Errorf("%q: %q, want %q; read %v, problems %q, closed %q", c.pairs, got, c.want,
+				s.Handled, s.Findings, s.FailClosed)
 		}
 	}
 }
@@ -82,7 +83,7 @@ func TestAnInvalidBooleanKeepsTheRedirectToHTTPS(t *testing.T) {
 		"False": model.RedirectNever, "0": model.RedirectNever,
 		"false ": model.RedirectTLSHosts, "false\n": model.RedirectTLSHosts, "no": model.RedirectTLSHosts,
 	} {
-		if got := readPairs("ssl-redirect", value).Policy.HTTPS; got != want {
+		if got := readPairs("ssl-redirect", value).Policy.HTTPSRedirect; got != want {
 			t.Errorf("%q: %v, want %v", value, got, want)
 		}
 	}
@@ -100,7 +101,7 @@ func TestOnlyOneListIsExemptFromLimits(t *testing.T) {
 // TestAnInvalidLimitIsADifference: ingress-nginx rejects the whole Ingress, so the result is not the same.
 func TestAnInvalidLimitIsADifference(t *testing.T) {
 	for _, name := range []string{"limit-rps", "limit-rpm", "limit-connections"} {
-		s := ReadFor(ReadInstallation(Installation{}), "default", map[string]string{Prefix + name: "5/s"})
+		s := ParseAnnotations(ParseInstallation(Installation{}), "default", map[string]string{AnnotationPrefix + name: "5/s"})
 		if len(s.Findings) != 2 || s.Findings[1].Shared {
 			t.Errorf("%s: %#v", name, s.Findings)
 		}

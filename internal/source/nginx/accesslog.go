@@ -30,8 +30,8 @@ var (
 )
 
 // readAccessLog reads the keys for the access log.
-func (g *Global) readAccessLog(keys *reader) {
-	log := &model.AccessLog{UnknownHosts: keys.flag("enable-access-log-for-default-backend")}
+func (g *GlobalConfig) readAccessLog(keys *reader) {
+	log := &model.AccessLog{LogUnknownHosts: keys.flag("enable-access-log-for-default-backend")}
 	switch none, json := keys.flag("log-format-escape-none"), keys.flag("log-format-escape-json"); {
 	case none:
 		log.Escape = model.EscapeNone
@@ -41,15 +41,15 @@ func (g *Global) readAccessLog(keys *reader) {
 	if unknown := parseLogFormat(cmp.Or(keys.text("log-format-upstream"), defaultLogFormat), log); len(unknown) > 0 {
 		keys.hint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
-	var skipped Global // the list has the same syntax as that of blocked headers
+	var skipped GlobalConfig // the list has the same syntax as that of blocked headers
 	if err := skipped.block("request_uri", keys.text("skip-access-log-urls")); err != nil {
 		keys.hint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
 	}
-	for _, b := range skipped.Blocks {
-		log.Skip = append(log.Skip, b.Pattern)
+	for _, b := range skipped.BlockedHeaders {
+		log.SkipURLs = append(log.SkipURLs, b.Pattern)
 	}
 	if all, http := keys.flag("disable-access-log"), keys.flag("disable-http-access-log"); !all && !http {
-		g.Log = log
+		g.AccessLog = log
 	}
 	const onlyStdout = "minato writes the access log to its standard output; collect it there"
 	for _, key := range []string{"access-log-path", "http-access-log-path"} {
@@ -71,18 +71,18 @@ func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
 		name := strings.ToLower(strings.Trim(format[at[0]:at[1]], "${}"))
 		switch _, err := new(reader).parse("${" + name + "}"); {
 		case strings.HasPrefix(name, "upstream_http_"):
-			log.BackendHeaders = true
+			log.UsesBackendHeaders = true
 		case strings.HasPrefix(name, "sent_http_"):
-			log.SentHeaders = true
+			log.UsesSentHeaders = true
 		case err != nil && !listed(logVariables, name):
 			if !slices.Contains(unknown, name) {
 				unknown = append(unknown, name)
 			}
-			name = model.NoVariable
+			name = model.UnknownVariable
 		}
-		log.Format = append(log.Format, model.TextPart{Literal: format[end:at[0]]}, model.TextPart{Variable: name})
+		log.Format = append(log.Format, model.TemplatePart{Literal: format[end:at[0]]}, model.TemplatePart{Variable: name})
 		end = at[1]
 	}
-	log.Format = append(log.Format, model.TextPart{Literal: format[end:]})
+	log.Format = append(log.Format, model.TemplatePart{Literal: format[end:]})
 	return unknown
 }

@@ -18,14 +18,14 @@ func TestKeysForTheAccessLogWorkOrAreReported(t *testing.T) {
 		{"enable-syslog", "true", "${remote_addr} - ", "to its standard output"},
 		{"skip-access-log-urls", "~(", "${remote_addr} - ", "is not a regular expression"},
 	} {
-		g := ReadInstallation(Installation{Data: map[string]string{c.key: c.value}})
+		g := ParseInstallation(Installation{Data: map[string]string{c.key: c.value}})
 		format, problems := "off", strings.Join(g.Findings.Texts(), "\n")
-		if g.Log != nil {
-			format = g.Log.Format.String()
+		if g.AccessLog != nil {
+			format = g.AccessLog.Format.String()
 		}
 		if !strings.HasPrefix(format, c.format) || !strings.Contains(problems, c.problem) ||
-			(problems == "") != (c.problem == "") || len(g.Ignored) > 0 {
-			t.Errorf("%s %q: format %q, problems %q, ignored %q", c.key, c.value, format, problems, g.Ignored)
+			(problems == "") != (c.problem == "") || len(g.IgnoredKeys) > 0 {
+			t.Errorf("%s %q: format %q, problems %q, ignored %q", c.key, c.value, format, problems, g.IgnoredKeys)
 		}
 	}
 }

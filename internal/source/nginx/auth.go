@@ -18,8 +18,12 @@ func (r *reader) external() *model.ExternalAuth {
 	// The connections to the server are always kept.
 	r.satisfied("auth-keepalive", "auth-keepalive-requests", "auth-keepalive-timeout", "auth-keepalive-share-vars")
 	e := &model.ExternalAuth{
-		SignIn: r.signIn(), Redirect: r.variables("auth-request-redirect"), Method: r.text("auth-method"),
-		Headers: r.list("auth-response-headers"), Set: r.authSnippet(), Cookies: r.flag("auth-always-set-cookie"),
+		SignInURL:       r.signIn(),
+		RequestRedirect: r.variables("auth-request-redirect"),
+		Method:          r.text("auth-method"),
+		ResponseHeaders: r.list("auth-response-headers"),
+		RequestHeaders:  r.authSnippet(),
+		AlwaysSetCookie: r.flag("auth-always-set-cookie"),
 	}
 	address := r.text("auth-url")
 	if strings.Trim(r.written("auth-url"), " ") == "" { // with a line break alone, ingress-nginx serves nothing
@@ -29,7 +33,7 @@ func (r *reader) external() *model.ExternalAuth {
 		}
 		return nil
 	}
-	e.Cache, e.HeaderMap = r.authCache(), r.authHeaderMap()
+	e.Cache, e.HeadersConfigMap = r.authCache(), r.authHeaderMap()
 	m := authAddress.FindStringSubmatch(address)
 	if m == nil {
 		r.close("auth-url", "it is not an address that begins with http:// or https://")
@@ -55,7 +59,7 @@ func (r *reader) external() *model.ExternalAuth {
 	if e.Method != "" && !authMethod.MatchString(e.Method) {
 		r.close("auth-method", "it is not a method")
 	}
-	for _, h := range e.Headers {
+	for _, h := range e.ResponseHeaders {
 		if !headerName.MatchString(h) {
 			r.close("auth-response-headers", "%q is not the name of a header", h)
 		}
@@ -64,7 +68,7 @@ func (r *reader) external() *model.ExternalAuth {
 }
 
 // signIn returns the address at which clients sign in. If its query does not say where they return to, that is added.
-func (r *reader) signIn() model.Text {
+func (r *reader) signIn() model.Template {
 	parameter, to := cmp.Or(r.text("auth-signin-redirect-param"), "rd"), r.variables("auth-signin")
 	_, query, has := strings.Cut(r.text("auth-signin"), "?")
 	if len(to) == 0 || strings.Contains("&"+query, "&"+parameter+"=") {

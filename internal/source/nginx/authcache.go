@@ -22,7 +22,7 @@ func (r *reader) authCache() *model.AuthCache {
 		} else if !ok {
 			r.problem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
 		}
-		if c.Times = append(c.Times, times...); !ok {
+		if c.TTLs = append(c.TTLs, times...); !ok {
 			return nil
 		}
 	}
@@ -35,7 +35,7 @@ func (r *reader) authCache() *model.AuthCache {
 var cacheEntry = regexp.MustCompile(`^((?:(?:[1-5]\d\d|any) +)*)((?:\d+(?:ms|[yMwdhms]) *)+)$`)
 
 // cacheTimes reads the arguments of proxy_cache_valid.
-func cacheTimes(entry string) (all []model.CacheTime, ok bool) {
+func cacheTimes(entry string) (all []model.StatusTTL, ok bool) {
 	m := cacheEntry.FindStringSubmatch(entry)
 	if m == nil {
 		return nil, false
@@ -43,7 +43,7 @@ func cacheTimes(entry string) (all []model.CacheTime, ok bool) {
 	valid, _, ok := parseTimeSpan(m[2])
 	for word := range strings.FieldsSeq(cmp.Or(m[1], "200 301 302")) {
 		status, _ := strconv.Atoi(word) // 0 for "any"
-		all = append(all, model.CacheTime{Status: status, Time: valid})
+		all = append(all, model.StatusTTL{Status: status, TTL: valid})
 	}
 	return all, ok
 }
@@ -63,7 +63,7 @@ func (r *reader) authHeaderMap() model.ObjectName {
 	switch {
 	case err != nil:
 		r.close(annotation, "%v", err)
-	case name.Namespace != r.namespace && (r.class == nil || !r.class.TLS.OtherNamespaces):
+	case name.Namespace != r.namespace && (r.class == nil || !r.class.TLS.AllowCrossNamespace):
 		r.close(annotation, "it names a ConfigMap of another namespace")
 	default:
 		return name
@@ -71,8 +71,8 @@ func (r *reader) authHeaderMap() model.ObjectName {
 	return model.ObjectName{}
 }
 
-// AuthHeaders reads the data of the ConfigMap of auth-proxy-set-headers. Its values may have variables.
-func AuthHeaders(data map[string]string) (all []model.Header, err error) {
+// ParseAuthHeaders reads the data of the ConfigMap of auth-proxy-set-headers. Its values may have variables.
+func ParseAuthHeaders(data map[string]string) (all []model.Header, err error) {
 	var r reader
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		text := strings.TrimSpace(data[name])

@@ -2,7 +2,7 @@ package nginx
 
 // bodies reads how requests and responses pass. Responses are always streamed, so their buffers need no settings.
 func (r *reader) bodies() {
-	p := &r.Policy.Proxying
+	p := &r.Policy.ProxyOptions
 	options, limit := []string{"off", "on"}, int64(0)
 	if r.class != nil { // the defaults of ingress-nginx
 		options, limit = []string{"on", "off"}, 1<<20
@@ -14,12 +14,12 @@ func (r *reader) bodies() {
 	r.number("proxy-buffers-number", 1<<20, 0)
 	r.option("proxy-buffering", "off", "on")
 	if memory := r.size("client-body-buffer-size", 0); r.option("proxy-request-buffering", options...) == "on" {
-		p.Buffer, p.BufferMemory = true, memory
+		p.BufferRequest, p.BufferMemory = true, memory
 	}
 	if r.option("proxy-http-version", "1.1", "1.0") == "1.0" {
 		r.problem("proxy-http-version", "minato uses HTTP/1.1")
 	}
-	p.CloseBackend = r.option("connection-proxy-header", "keep-alive", "close") == "close"
+	p.DisableKeepAlive = r.option("connection-proxy-header", "keep-alive", "close") == "close"
 	r.replacements()
 	r.redirectForms()
 }

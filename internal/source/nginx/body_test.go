@@ -8,12 +8,12 @@ import (
 
 func TestProxying(t *testing.T) {
 	type values = map[string]string
-	class := func(keys values, flags ...string) *Global {
-		return ReadInstallation(Installation{Class: "nginx", Data: keys, Flags: flags})
+	class := func(keys values, flags ...string) *GlobalConfig {
+		return ParseInstallation(Installation{Class: "nginx", Data: keys, Flags: flags})
 	}
 	const from, to, buffering = "proxy-redirect-from", "proxy-redirect-to", "proxy-request-buffering"
 	for name, c := range map[string]struct {
-		class         *Global
+		class         *GlobalConfig
 		annotations   values
 		want, problem string
 	}{
@@ -45,11 +45,11 @@ func TestProxying(t *testing.T) {
 	} {
 		annotations := values{}
 		for name, value := range c.annotations {
-			annotations[Prefix+name] = value
+			annotations[AnnotationPrefix+name] = value
 		}
-		s := ReadFor(c.class, "default", annotations)
+		s := ParseAnnotations(c.class, "default", annotations)
 		got, problems := strings.Join(s.Policy.Attributes(), " "), strings.Join(s.Findings.Texts(), "\n")
-		if p := s.Policy.Proxying; p.Buffer {
+		if p := s.Policy.ProxyOptions; p.BufferRequest {
 			got = strings.TrimSpace(fmt.Sprint("buffer=", p.BufferMemory, " ", got))
 		}
 		if got != c.want || !strings.Contains(problems, c.problem) || c.problem == "" && problems != "" {
@@ -59,9 +59,10 @@ func TestProxying(t *testing.T) {
 }
 
 func TestInvalidKeysForCompressionAndRedirectsAreReported(t *testing.T) {
-	g := ReadInstallation(Installation{Data: map[string]string{"use-gzip": "true", "gzip-level": "12",
+	g := ParseInstallation(Installation{Data: map[string]string{"use-gzip": "true", "gzip-level": "12",
 		"gzip-disable": `MSIE(?!.*SV1)`, "http-redirect-code": "303"}})
-	if c := g.Compression; len(g.Findings) != 3 || c.Gzip.Level != 1 || c.NoGzip != nil || g.RedirectCode() != 308 {
+	if c := g.Compression; len(g.Findings) != 3 || c.Gzip.Level != 1 || c.NoGzipUserAgents != nil ||
+		g.RedirectCode() != 308 {
 		t.Errorf("%+v, status %d, problems %q", c, g.RedirectCode(), g.Findings)
 	}
 }

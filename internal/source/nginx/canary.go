@@ -21,12 +21,12 @@ var canarySetting = regexp.MustCompile(`^(canary.*|` + canaryBehavior +
 // AppliesToCanary reports whether an annotation has an effect on a canary. A canary inherits all other settings from
 // its main Ingress.
 func AppliesToCanary(annotation string) bool {
-	name, ours := strings.CutPrefix(annotation, Prefix)
+	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
 	return ours && canarySetting.MatchString(name)
 }
 
 func isCanary(annotations map[string]string) bool {
-	value := annotations[Prefix+"canary"]
+	value := annotations[AnnotationPrefix+"canary"]
 	if value == "" {
 		return false
 	}

@@ -38,7 +38,7 @@ type compiled struct {
 	maxBody                   *int64
 	listsAddresses            bool
 	buffering                 string
-	errorRedirects            map[int]*model.Answer
+	errorRedirects            map[int]*model.StaticResponse
 	satisfy                   string
 	maps                      map[string]*model.VariableMap
 	upstreams                 []string
@@ -52,7 +52,7 @@ type compiler struct {
 	needless, lacking       []string
 	regexSize, backtracking int
 	steps                   int
-	passes                  []*model.SnippetPass
+	passes                  []*model.ProxyPass
 }
 
 // maxSteps bounds the work for a request: the steps, locations, headers and address rules of a snippet.
@@ -68,13 +68,13 @@ func (r *reader) compile(name string, at place) compiled {
 	}
 	all, err := nginxconf.Parse(text)
 	if err != nil {
-		return compiled{Snippet: &model.Snippet{Closed: err.Error()}}
+		return compiled{Snippet: &model.Snippet{FailClosedReason: err.Error()}}
 	}
 	c := compiler{r: r, name: name}
 	c.Snippet = c.block(all, at)
-	c.Written, c.Passes = text, c.passes
+	c.Raw, c.ProxyPasses = text, c.passes
 	if c.steps > maxSteps {
-		return compiled{Snippet: &model.Snippet{Closed: fmt.Sprintf("it has more than %d directives", maxSteps)}}
+		return compiled{Snippet: &model.Snippet{FailClosedReason: fmt.Sprintf("it has more than %d directives", maxSteps)}}
 	}
 	list := func(names []string) string {
 		slices.Sort(names)
@@ -97,7 +97,7 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 	s := new(model.Snippet)
 	all, err := c.pass(s, all, at)
 	if err != nil {
-		s.Closed = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
+		s.FailClosedReason = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
 	}
 	for _, d := range all {
 		if c.steps > maxSteps { // compile refuses the whole snippet
@@ -106,9 +106,11 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 		ignored := len(c.needless) + len(c.lacking)
 		switch err := c.directive(s, d, at); {
 		case errors.Is(err, errUnknown):
-			s.Closed = cmp.Or(s.Closed, fmt.Sprintf("minato does not support its directive %.50s here", d.Name))
+			s.FailClosedReason = cmp.Or(s.FailClosedReason,
+				fmt.Sprintf("minato does not support its directive %.50s here", d.Name))
 		case err != nil:
-			s.Closed = cmp.Or(s.Closed, fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
+			s.FailClosedReason = cmp.Or(s.FailClosedReason,
+				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
 		if d.HasBlock || d.Name != "expires" && ignored == len(c.needless)+len(c.lacking) {
 			c.steps++
@@ -121,19 +123,19 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 func (c *compiler) inner(all []nginxconf.Directive, at place, written string) *model.Snippet {
 	passes := len(c.passes)
 	s := c.block(all, at)
-	if s.Pass != nil && s.Pass.Path != "" && strings.HasPrefix(written, "location ~") {
-		s.Closed = "its proxy_pass cannot have a path beside a regular expression"
+	if s.ProxyPass != nil && s.ProxyPass.Path != "" && strings.HasPrefix(written, "location ~") {
+		s.FailClosedReason = "its proxy_pass cannot have a path beside a regular expression"
 	}
-	if s.Closed == "" {
+	if s.FailClosedReason == "" {
 		return s
 	}
 	c.passes = c.passes[:passes]
-	whose := "annotation " + Prefix + c.name
+	whose := "annotation " + AnnotationPrefix + c.name
 	if c.r.configMap != "" {
 		whose = "key " + c.name + " of " + c.r.configMap
 	}
-	return &model.Snippet{Closed: fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
-		"everybody may have access", written, whose, s.Closed)}
+	return &model.Snippet{FailClosedReason: fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
+		"everybody may have access", written, whose, s.FailClosedReason)}
 }
 
 func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) error {
@@ -173,7 +175,7 @@ func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) 
 
 // expression compiles a regular expression, within the limits for one snippet.
 func (c *compiler) expression(written string, anyCase bool) (*pcre.Regexp, error) {
-	if c.regexSize += regexsize.Of(written); c.regexSize > regexsize.Max/5 {
+	if c.regexSize += regexsize.Estimate(written); c.regexSize > regexsize.Max/5 {
 		return nil, errors.New("its regular expressions are too large")
 	}
 	if anyCase {
@@ -202,8 +204,8 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 	case c.r.class == nil && c.r.configMap == "" && harmless([]nginxconf.Directive{d}):
 		return errUnknown // its requests go to the backends; nginx would look for files
 	}
-	l := model.SnippetLocation{Type: model.PathStart, Path: m[2], NoRegex: m[1] == "^~",
-		Written: fmt.Sprintf("location %.200s", strings.Join(d.Args, " "))}
+	l := model.SnippetLocation{Type: model.PathStringPrefix, Path: m[2], NoRegex: m[1] == "^~",
+		Raw: fmt.Sprintf("location %.200s", strings.Join(d.Args, " "))}
 	if m[1] == "=" {
 		l.Type = model.PathExact
 	} else if strings.HasPrefix(m[1], "~") {
@@ -214,7 +216,7 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 		l.Type, l.Pattern = model.PathRegex, pattern
 	}
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
-	l.Internal, l.Snippet = len(body) < len(d.Block), c.inner(body, inLocation, l.Written)
+	l.Internal, l.Snippet = len(body) < len(d.Block), c.inner(body, inLocation, l.Raw)
 	s.Locations = append(s.Locations, l)
 	return nil
 }
@@ -237,12 +239,12 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if err != nil {
 		return err
 	}
-	out := &model.SnippetIf{Variable: subject[0].Variable, Written: conditionText(words)}
+	out := &model.SnippetIf{Variable: subject[0].Variable, Raw: conditionText(words)}
 	if len(words) == 3 {
 		var operator string
 		switch operator, out.Negated = strings.CutPrefix(words[1], "!"); operator {
 		case "=":
-			out.Compares = true
+			out.HasValue = true
 			out.Value, err = c.text(words[2], at)
 		case "~", "~*":
 			out.Pattern, err = c.expression(words[2], operator == "~*")
@@ -254,7 +256,7 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if err != nil || !allowed {
 		return cmp.Or(err, errUnknown)
 	}
-	out.Then = c.inner(d.Block, body, out.Written)
+	out.Then = c.inner(d.Block, body, out.Raw)
 	s.Steps = append(s.Steps, model.SnippetStep{If: out})
 	return nil
 }
@@ -273,7 +275,7 @@ func conditionText(words []string) string {
 }
 
 // text reads the text of a step. In nginx, the question to the server of auth-url has a path and a query of its own.
-func (c *compiler) text(written string, at place) (model.Text, error) {
+func (c *compiler) text(written string, at place) (model.Template, error) {
 	t, err := c.r.parse(written)
 	for _, part := range t {
 		if at >= inAuth && ofQuestion.MatchString(part.Variable) {

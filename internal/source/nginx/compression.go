@@ -21,9 +21,9 @@ const (
 )
 
 // readCompression reads the keys for gzip and brotli.
-func (g *Global) readCompression(keys *reader) {
-	encoding := func(on, name string, level, highest, length int, types string) *model.Encoding {
-		e := &model.Encoding{Level: keys.number(name+"-level", highest, level),
+func (g *GlobalConfig) readCompression(keys *reader) {
+	encoding := func(on, name string, level, highest, length int, types string) *model.CompressionOptions {
+		e := &model.CompressionOptions{Level: keys.number(name+"-level", highest, level),
 			MinLength: int64(keys.number(name+"-min-length", 1<<30, length)),
 			Types:     strings.Fields("text/html " + strings.ToLower(cmp.Or(keys.text(name+"-types"), types)))}
 		for i, t := range e.Types {
@@ -41,7 +41,7 @@ func (g *Global) readCompression(keys *reader) {
 			agents = `MSIE [4-6]\.`
 		}
 		var err error
-		if c.NoGzip, err = regexp.Compile("(?i)" + strings.ReplaceAll(agents, `\\`, `\`)); err != nil {
+		if c.NoGzipUserAgents, err = regexp.Compile("(?i)" + strings.ReplaceAll(agents, `\\`, `\`)); err != nil {
 			keys.problem("gzip-disable", "it has no effect, because minato does not support this regular expression")
 		}
 	}

@@ -14,24 +14,24 @@ import (
 	"minato/internal/model"
 )
 
-// Global is what the ConfigMap of ingress-nginx asks for to protect all Ingresses.
-type Global struct {
-	model.Controller
-	Allow, Deny []netip.Prefix // for Ingresses without a list of their own
-	External    *model.ExternalAuth
-	// Closed has protection that cannot be given. Each entry is a key with the reason.
-	Closed struct {
+// GlobalConfig is what the ConfigMap of ingress-nginx asks for to protect all Ingresses.
+type GlobalConfig struct {
+	model.ProxyConfig
+	Allow, Deny  []netip.Prefix // for Ingresses without a list of their own
+	ExternalAuth *model.ExternalAuth
+	// FailClosed has protection that cannot be given. Each entry is a key with the reason.
+	FailClosed struct {
 		All                                []string
 		Allow, Deny, External, ModSecurity []string // for the Ingresses that do not override this part
 		Lists                              []string // for the Ingresses with any list of addresses
 	}
 
-	// Foreign says that the class may have belonged to another program than ingress-nginx.
-	Foreign bool
+	// MaybeOtherController says that the class may have belonged to another program than ingress-nginx.
+	MaybeOtherController bool
 
 	snippets  classSnippets
 	data      map[string]string // of the ConfigMap
-	named     NamedMaps         // only while it is read
+	named     ConfigMapLookup   // only while it is read
 	inherited map[string]string // values for the annotations that an Ingress lacks
 
 	restrictions
@@ -40,35 +40,43 @@ type Global struct {
 
 // Installation is what an ingress-nginx was started with.
 type Installation struct {
-	Class     string
-	ConfigMap model.ObjectName // zero: it had none
-	Data      map[string]string
-	Flags     []string
-	Named     NamedMaps // nil: no other ConfigMap is known
+	Class           string
+	ConfigMap       model.ObjectName // zero: it had none
+	Data            map[string]string
+	Flags           []string
+	LookupConfigMap ConfigMapLookup // nil: no other ConfigMap is known
 }
 
-// NamedMaps returns the data of a ConfigMap, or why it has none. refused says that it may exist all the same.
-type NamedMaps func(model.ObjectName) (data map[string]string, problem string, refused bool)
+// ConfigMapLookup returns the data of a ConfigMap, or why it has none. refused says that it may exist all the same.
+type ConfigMapLookup func(model.ObjectName) (data map[string]string, problem string, refused bool)
 
-// ReadConfigMap reads a ConfigMap whose class is not known yet.
-func ReadConfigMap(name model.ObjectName, data map[string]string) *Global {
-	return ReadInstallation(Installation{ConfigMap: name, Data: data})
+// ParseConfigMap reads a ConfigMap whose class is not known yet.
+func ParseConfigMap(name model.ObjectName, data map[string]string) *GlobalConfig {
+	return ParseInstallation(Installation{ConfigMap: name, Data: data})
 }
 
-// For returns the settings for a class with this ConfigMap. defaults has values for the keys that it lacks.
-func (g *Global) For(class string, flags []string, defaults map[string]string, named NamedMaps) *Global {
+// ForClass returns the settings for a class with this ConfigMap. defaults has values for the keys that it lacks.
+func (g *GlobalConfig) ForClass(
+	class string, flags []string, defaults map[string]string, named ConfigMapLookup,
+) *GlobalConfig {
 	data := map[string]string{}
 	maps.Copy(data, defaults)
 	maps.Copy(data, g.data)
-	out := ReadInstallation(Installation{Class: class, ConfigMap: g.ConfigMap, Data: data, Flags: flags, Named: named})
+	out := ParseInstallation(Installation{
+		Class:           class,
+		ConfigMap:       g.ConfigMap,
+		Data:            data,
+		Flags:           flags,
+		LookupConfigMap: named,
+	})
 	if g.data == nil { // a fallback is closed without a key
-		out.Closed.All = append(out.Closed.All, g.Closed.All...)
+		out.FailClosed.All = append(out.FailClosed.All, g.FailClosed.All...)
 	}
-	out.Unprotected = out.Closed.All
+	out.FailClosedSettings = out.FailClosed.All
 	return out
 }
 
-func (g *Global) title() string {
+func (g *GlobalConfig) title() string {
 	if g.ConfigMap == (model.ObjectName{}) {
 		return "--take-over-default"
 	}
@@ -84,16 +92,24 @@ const inheritedKeys = "client-body-buffer-size custom-http-errors disable-proxy-
 	"proxy-send-timeout relative-redirects service-upstream ssl-redirect upstream-hash-by upstream-hash-by-subset " +
 	"upstream-hash-by-subset-size use-port-in-redirects"
 
-// ReadInstallation reads the ConfigMap and the flags. Like ReadFor, it never fails.
-func ReadInstallation(in Installation) *Global {
+// ParseInstallation reads the ConfigMap and the flags. Like ParseAnnotations, it never fails.
+func ParseInstallation(in Installation) *GlobalConfig {
 	data := in.Data
-	g := &Global{data: data, inherited: map[string]string{}, Controller: model.Controller{Class: in.Class,
-		ConfigMap: in.ConfigMap, NoAuth: []string{model.ACMEChallenge}, NoRedirect: []string{model.ACMEChallenge}}}
+	g := &GlobalConfig{
+		data:      data,
+		inherited: map[string]string{},
+		ProxyConfig: model.ProxyConfig{
+			Class:              in.Class,
+			ConfigMap:          in.ConfigMap,
+			NoAuthPrefixes:     []string{model.ACMEChallengePath},
+			NoRedirectPrefixes: []string{model.ACMEChallengePath},
+		},
+	}
 	keys := keyReader(g.title(), data)
 	for key := range strings.FieldsSeq(inheritedKeys) {
 		g.inherited[key] = keys.written(key)
 	}
-	g.named = in.Named
+	g.named = in.LookupConfigMap
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
 	g.named = nil
@@ -102,14 +118,14 @@ func ReadInstallation(in Installation) *Global {
 		value := strings.TrimSpace(data[key])
 		switch on, _ := strconv.ParseBool(value); {
 		case key == "no-auth-locations":
-			g.NoAuth = locations(data[key])
+			g.NoAuthPrefixes = locations(data[key])
 		case key == "no-tls-redirect-locations":
-			g.NoRedirect = locations(data[key])
+			g.NoRedirectPrefixes = locations(data[key])
 		case len(elements(value)) == 0:
 		case key == "enable-modsecurity" && !on:
 		case g.protect(key, value):
-			g.Protecting = append(g.Protecting, key)
-		case !strings.HasPrefix(key, "global-auth-") && !keys.Read[Prefix+key]:
+			g.AccessControlKeys = append(g.AccessControlKeys, key)
+		case !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key]:
 			g.ignore(key, value)
 		}
 	}
@@ -118,7 +134,7 @@ func ReadInstallation(in Installation) *Global {
 }
 
 // readKeys reads the keys that are neither defaults for annotations nor protection.
-func (g *Global) readKeys(keys *reader) {
+func (g *GlobalConfig) readKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
 	g.readStreams(keys)
@@ -130,7 +146,7 @@ func (g *Global) readKeys(keys *reader) {
 	g.readRestrictions(keys)
 	g.readSnippets(keys)
 	g.readHeaders(keys)
-	g.RateStatus, g.ConnectionsStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
+	g.RateLimitStatus, g.ConnLimitStatus = keys.status("limit-req-status-code"), keys.status("limit-conn-status-code")
 }
 
 // status reads the status for requests beyond a limit.
@@ -144,11 +160,11 @@ func (r *reader) status(name string) int {
 }
 
 // namedMap returns the data of a ConfigMap that a key or a flag names. If there is none, the class has a problem.
-func (g *Global) namedMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
+func (g *GlobalConfig) namedMap(by string, name model.ObjectName) (data map[string]string, refused bool) {
 	if name == (model.ObjectName{}) {
 		return nil, false
 	}
-	if g.Maps = append(g.Maps, name); g.named == nil {
+	if g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, name); g.named == nil {
 		return nil, false
 	}
 	data, problem, refused := g.named(name)
@@ -165,9 +181,9 @@ const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelem
 	"main-snippet stream-snippet retry-non-idempotent use-geoip2"
 
 // ignore records a key that nobody has read.
-func (g *Global) ignore(key, value string) {
+func (g *GlobalConfig) ignore(key, value string) {
 	if on, err := strconv.ParseBool(value); !listed(unsupportedKeys, key) || err == nil && !on {
-		g.Ignored = append(g.Ignored, key)
+		g.IgnoredKeys = append(g.IgnoredKeys, key)
 		return
 	}
 	g.Findings.Add(model.SettingIgnored.Findingf("key %s of %s has no effect, because minato does not support it", key,
@@ -195,30 +211,30 @@ const protectionKeys = "whitelist-source-range denylist-source-range block-cidrs
 	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
 
 // protect reads a key, and reports whether it may keep requests out.
-func (g *Global) protect(key, value string) bool {
+func (g *GlobalConfig) protect(key, value string) bool {
 	if !listed(protectionKeys, key) {
 		return false
 	}
 	var err error
-	closed, ranges := &g.Closed.All, strings.Join(elements(value), ",")
+	closed, ranges := &g.FailClosed.All, strings.Join(elements(value), ",")
 	switch key {
 	case "whitelist-source-range":
 		g.Allow, err = ParseRanges(ranges)
-		closed = &g.Closed.Allow
+		closed = &g.FailClosed.Allow
 	case "denylist-source-range":
 		g.Deny, err = ParseRanges(ranges)
-		closed = &g.Closed.Deny
+		closed = &g.FailClosed.Deny
 	case "block-cidrs":
-		g.Block, err = ParseRanges(ranges)
+		g.BlockedCIDRs, err = ParseRanges(ranges)
 	case "block-user-agents":
 		err = g.block("http_user_agent", value)
 	case "block-referers":
 		err = g.block("http_referer", value)
 	case "global-auth-url": // see readAuth
 	case "enable-modsecurity":
-		g.Closed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
+		g.FailClosed.ModSecurity = []string{key + " (minato has no ModSecurity)"}
 	case "http-snippet", "server-snippet", "location-snippet":
-		return !Harmless(value) // see readSnippets
+		return !IsHarmlessSnippet(value) // see readSnippets
 	}
 	if err != nil {
 		*closed = append(*closed, fmt.Sprintf("%s (%v)", key, err))
@@ -228,7 +244,7 @@ func (g *Global) protect(key, value string) bool {
 
 // block reads values of a header that are refused. They are keys of a map of nginx: "~" begins a regular expression,
 // "~*" one that ignores case, and other keys are whole values in any case.
-func (g *Global) block(variable, list string) error {
+func (g *GlobalConfig) block(variable, list string) error {
 	for _, element := range elements(list) {
 		key := element
 		if n := len(key); n > 1 && key[0] == key[n-1] && (key[0] == '"' || key[0] == '\'') {
@@ -247,54 +263,56 @@ func (g *Global) block(variable, list string) error {
 		if err != nil {
 			return fmt.Errorf("%.50q is not a regular expression that minato supports", element)
 		}
-		g.Blocks = append(g.Blocks, model.HeaderBlock{Variable: variable, Pattern: pattern})
+		g.BlockedHeaders = append(g.BlockedHeaders, model.HeaderDenyRule{Variable: variable, Pattern: pattern})
 	}
 	return nil
 }
 
 // readAuth reads the keys global-auth-*, which mean the same as the annotations auth-*.
-func (g *Global) readAuth(data map[string]string) {
-	if !slices.Contains(g.Protecting, "global-auth-url") {
+func (g *GlobalConfig) readAuth(data map[string]string) {
+	if !slices.Contains(g.AccessControlKeys, "global-auth-url") {
 		return
 	}
-	r := reader{annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
+	r := reader{annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
 	for key, value := range data {
 		if name, ok := strings.CutPrefix(key, "global-"); ok {
-			r.annotations[Prefix+name] = value
+			r.annotations[AnnotationPrefix+name] = value
 		}
 	}
 	r.readAuthVariables()
-	g.External = r.external()
-	for _, reason := range r.Closed {
-		g.Closed.External = append(g.Closed.External, "global-"+strings.TrimPrefix(reason, Prefix))
+	g.ExternalAuth = r.external()
+	for _, reason := range r.FailClosed {
+		g.FailClosed.External = append(g.FailClosed.External, "global-"+strings.TrimPrefix(reason, AnnotationPrefix))
 	}
 }
 
-// Inherit returns the access control of an Ingress whose annotations ask for own, which may be nil. closed has the keys
-// for protection that it should have and cannot get.
-func (g *Global) Inherit(own *model.Access, o model.Overrides) (access *model.Access, closed []string) {
-	a := model.Access{Any: o.SatisfyAny}
+// EffectiveAccess returns the access control of an Ingress whose annotations ask for own, which may be nil. closed has
+// the keys for protection that it should have and cannot get.
+func (g *GlobalConfig) EffectiveAccess(
+	own *model.AccessControl, o model.IngressOverrides,
+) (access *model.AccessControl, closed []string) {
+	a := model.AccessControl{SatisfyAny: o.SatisfyAny}
 	if own != nil {
 		a = *own
 	}
-	closed = slices.Clone(g.Closed.All)
+	closed = slices.Clone(g.FailClosed.All)
 	if len(a.Allow) == 0 {
-		a.Allow, closed = g.Allow, append(closed, g.Closed.Allow...)
+		a.Allow, closed = g.Allow, append(closed, g.FailClosed.Allow...)
 	}
 	if len(a.Deny) == 0 {
-		a.Deny, closed = g.Deny, append(closed, g.Closed.Deny...)
+		a.Deny, closed = g.Deny, append(closed, g.FailClosed.Deny...)
 	}
-	if len(g.Block) > 0 {
-		a.Deny = slices.Concat(a.Deny, g.Block)
+	if len(g.BlockedCIDRs) > 0 {
+		a.Deny = slices.Concat(a.Deny, g.BlockedCIDRs)
 	}
 	if len(a.Allow)+len(a.Deny) > 0 {
-		closed = append(closed, g.Closed.Lists...)
+		closed = append(closed, g.FailClosed.Lists...)
 	}
 	if a.External == nil && !o.NoGlobalAuth {
-		a.External, closed = g.External, append(closed, g.Closed.External...)
+		a.External, closed = g.ExternalAuth, append(closed, g.FailClosed.External...)
 	}
 	if !o.NoModSecurity {
-		closed = append(closed, g.Closed.ModSecurity...)
+		closed = append(closed, g.FailClosed.ModSecurity...)
 	}
 	if len(a.Allow)+len(a.Deny) == 0 && a.Basic == nil && a.External == nil {
 		return nil, closed
@@ -304,9 +322,9 @@ func (g *Global) Inherit(own *model.Access, o model.Overrides) (access *model.Ac
 
 // keyReader reads the keys of a ConfigMap as if they were annotations. Those that nobody asks it for have no effect.
 func keyReader(title string, data map[string]string) *reader {
-	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Read: map[string]bool{}}}
+	keys := &reader{configMap: title, annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
 	for key, value := range data {
-		keys.annotations[Prefix+key] = value
+		keys.annotations[AnnotationPrefix+key] = value
 	}
 	return keys
 }

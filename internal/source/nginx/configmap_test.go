@@ -20,19 +20,19 @@ func FuzzConfigMap(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, n uint8, value, snippet string) {
 		key := protectingKeys[int(n)%len(protectingKeys)]
-		ReadConfigMap(model.ObjectName{}, map[string]string{key: value, "global-auth-snippet": snippet,
+		ParseConfigMap(model.ObjectName{}, map[string]string{key: value, "global-auth-snippet": snippet,
 			"global-auth-signin": snippet, "http-snippet": snippet})
-		g := ReadConfigMap(model.ObjectName{}, map[string]string{key: value})
-		access, closed := g.Inherit(nil, model.Overrides{})
-		if len(elements(value)) > 0 && access == nil && len(closed)+len(g.Blocks) == 0 {
+		g := ParseConfigMap(model.ObjectName{}, map[string]string{key: value})
+		access, closed := g.EffectiveAccess(nil, model.IngressOverrides{})
+		if len(elements(value)) > 0 && access == nil && len(closed)+len(g.BlockedHeaders) == 0 {
 			t.Errorf("%s %q has no effect", key, value)
 		}
 	})
 }
 
 func TestPathsWithoutAuthenticationCanBeChosen(t *testing.T) {
-	g := ReadConfigMap(model.ObjectName{}, map[string]string{"no-auth-locations": ""})
-	if len(g.NoAuth) > 0 || !slices.Equal(g.NoRedirect, []string{model.ACMEChallenge}) {
-		t.Errorf("no authentication for %q, no redirect for %q", g.NoAuth, g.NoRedirect)
+	g := ParseConfigMap(model.ObjectName{}, map[string]string{"no-auth-locations": ""})
+	if len(g.NoAuthPrefixes) > 0 || !slices.Equal(g.NoRedirectPrefixes, []string{model.ACMEChallengePath}) {
+		t.Errorf("no authentication for %q, no redirect for %q", g.NoAuthPrefixes, g.NoRedirectPrefixes)
 	}
 }

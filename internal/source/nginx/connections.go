@@ -11,18 +11,18 @@ import (
 const maxHead = 36 << 10
 
 // readConnections reads the keys for the connections of clients.
-func (g *Global) readConnections(keys *reader) {
-	c := &g.Connections
+func (g *GlobalConfig) readConnections(keys *reader) {
+	c := &g.ClientTimeouts
 	for _, k := range []struct {
 		name string
 		to   *time.Duration
-	}{{"keep-alive", &c.Idle}, {"client-header-timeout", &c.Head}, {"client-body-timeout", &c.Body}} {
+	}{{"keep-alive", &c.Idle}, {"client-header-timeout", &c.Header}, {"client-body-timeout", &c.Body}} {
 		seconds := keys.number(k.name, math.MaxInt32, -1)
 		if *k.to = time.Duration(max(seconds, 0)) * time.Second; seconds == 0 {
 			keys.problem(k.name, "minato needs at least one second, and uses its default")
 		}
 	}
-	c.NoHTTP2 = !keys.flagOr("use-http2", true)
+	c.DisableHTTP2 = !keys.flagOr("use-http2", true)
 
 	const timeout = "proxy-protocol-header-timeout"
 	if text := keys.written(timeout); text != "" {

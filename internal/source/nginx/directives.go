@@ -80,23 +80,23 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 		}
 	case name == "more_set_input_headers", name == "more_clear_input_headers":
 		headers, err := c.headers(d)
-		s.Input = append(s.Input, headers...)
+		s.InputHeaders = append(s.InputHeaders, headers...)
 		return err
 	case name == "proxy_hide_header" && headerName.MatchString(one):
-		s.Hidden = append(s.Hidden, one)
+		s.HiddenHeaders = append(s.HiddenHeaders, one)
 	case strings.HasPrefix(name, "sub_filter") && at != inIf:
 		return c.substitution(s, d)
 	case name == "expires":
 		s.Expires, err = parseExpires(one)
 	case name == "default_type" && headerValue.MatchString(one):
-		s.Type = one
+		s.DefaultType = one
 	case name == "access_log" && one == "off":
-		s.Unlogged = true
+		s.SkipAccessLog = true
 	case (name == "allow" || name == "deny") && at != inIf:
 		rule := model.AddressRule{Allow: name == "allow"}
 		if one != "all" {
-			if g := c.r.class; g != nil && len(g.Closed.Lists) > 0 {
-				return errors.New("the addresses of clients are not known, because of the key " + g.Closed.Lists[0])
+			if g := c.r.class; g != nil && len(g.FailClosed.Lists) > 0 {
+				return errors.New("the addresses of clients are not known, because of the key " + g.FailClosed.Lists[0])
 			}
 			ranges, err := ParseRanges(one)
 			if err != nil || len(ranges) > 1 {
@@ -104,7 +104,7 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 			}
 			rule.Range, c.listsAddresses = ranges[0], true
 		}
-		s.Addresses = append(s.Addresses, rule)
+		s.AddressRules = append(s.AddressRules, rule)
 	case at == inRule && name == "error_page":
 		return c.errorRedirect(d.Args)
 	case at == inRule:
@@ -125,14 +125,14 @@ func (c *compiler) errorRedirect(words []string) error {
 	if err != nil {
 		return err
 	}
-	to, statuses := &model.Answer{Status: http.StatusFound, Location: location}, words[:last]
+	to, statuses := &model.StaticResponse{Status: http.StatusFound, Location: location}, words[:last]
 	if code, has := strings.CutPrefix(words[last-1], "="); has {
 		if statuses = words[:last-1]; listed("301 303 307 308", code) {
 			to.Status, _ = strconv.Atoi(code)
 		}
 	}
 	if c.errorRedirects == nil {
-		c.errorRedirects = map[int]*model.Answer{}
+		c.errorRedirects = map[int]*model.StaticResponse{}
 	}
 	for _, text := range statuses {
 		status, err := strconv.Atoi(text)
@@ -242,7 +242,7 @@ func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error
 		if clears {
 			value = ""
 		}
-		add(model.Header{Name: strings.TrimSpace(name), Only: only}, strings.TrimSpace(value))
+		add(model.Header{Name: strings.TrimSpace(name), Match: only}, strings.TrimSpace(value))
 	}
 	return all, err
 }

@@ -14,36 +14,39 @@ import (
 )
 
 // readEdge reads what the class believes of the proxies in front of it.
-func (g *Global) readEdge(keys *reader) {
+func (g *GlobalConfig) readEdge(keys *reader) {
 	forwarding := func(key string) bool {
 		on := keys.flag(key)
 		if on {
-			g.Forwarding = append(g.Forwarding, key)
+			g.ClientIPKeys = append(g.ClientIPKeys, key)
 		}
 		return on
 	}
 	realIP, forwarded := forwarding("enable-real-ip"), forwarding("use-forwarded-headers")
 	proxyProtocol := forwarding("use-proxy-protocol")
-	g.Edge = model.Edge{
-		Trusted: []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}, ProxyProtocol: proxyProtocol,
-		RealIP: forwarded || realIP && !proxyProtocol, Forwarded: forwarded,
-		ForHeader:   keys.headerName("forwarded-for-header", "X-Forwarded-For"),
-		HostHeader:  keys.headerName("forwarded-host-header", "X-Forwarded-Host"),
-		FullFor:     keys.flag("compute-full-forwarded-for") && forwarded,
-		OriginalURI: keys.flag("proxy-add-original-uri-header"), NoRequestID: !keys.flagOr("generate-request-id", true),
-		Dots: !keys.flagOr("ignore-invalid-headers", true),
+	g.TrustedProxies = model.TrustedProxies{
+		Ranges:              []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
+		ProxyProtocol:       proxyProtocol,
+		UseRealIP:           forwarded || realIP && !proxyProtocol,
+		TrustForwarded:      forwarded,
+		ForwardedForHeader:  keys.headerName("forwarded-for-header", "X-Forwarded-For"),
+		ForwardedHostHeader: keys.headerName("forwarded-host-header", "X-Forwarded-Host"),
+		FullForwardedFor:    keys.flag("compute-full-forwarded-for") && forwarded,
+		SendOriginalURI:     keys.flag("proxy-add-original-uri-header"),
+		NoRequestID:         !keys.flagOr("generate-request-id", true),
+		AllowDots:           !keys.flagOr("ignore-invalid-headers", true),
 	}
-	g.Edge.Underscores = keys.flag("enable-underscores-in-headers") || g.Edge.Dots
+	g.TrustedProxies.AllowUnderscores = keys.flag("enable-underscores-in-headers") || g.TrustedProxies.AllowDots
 	const key = "proxy-real-ip-cidr"
 	if _, set := g.data[key]; !set {
 		return
 	}
-	g.Edge.Trusted = nil
+	g.TrustedProxies.Ranges = nil
 	if list := elements(keys.text(key)); len(list) > 0 {
 		var err error
-		if g.Edge.Trusted, err = ParseRanges(strings.Join(list, ",")); err != nil && len(g.Forwarding) > 0 {
+		if g.TrustedProxies.Ranges, err = ParseRanges(strings.Join(list, ",")); err != nil && len(g.ClientIPKeys) > 0 {
 			// The lists of addresses would see the proxy in front, which they may allow.
-			g.Closed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
+			g.FailClosed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
 			keys.problem(key, "no proxy in front is trusted, because %v", err)
 		}
 	}
@@ -60,7 +63,7 @@ func (r *reader) headerName(name, otherwise string) string {
 }
 
 // readHeaders reads the changes of headers for all requests.
-func (g *Global) readHeaders(keys *reader) {
+func (g *GlobalConfig) readHeaders(keys *reader) {
 	h := &g.Headers
 	const year = "31536000"
 	age := cmp.Or(keys.text("hsts-max-age"), year)
@@ -88,13 +91,13 @@ func (g *Global) readHeaders(keys *reader) {
 	h.Response, _ = g.headerMap(keys, "add-headers")
 	var refused bool
 	if h.Request, refused = g.headerMap(keys, "proxy-set-headers"); refused { // backends may trust these headers
-		g.Closed.All = append(g.Closed.All, "proxy-set-headers (minato may not read its ConfigMap)")
+		g.FailClosed.All = append(g.FailClosed.All, "proxy-set-headers (minato may not read its ConfigMap)")
 	}
 }
 
 // headerMap reads the ConfigMap with headers that a key names. A header whose value cannot be read gets none, so that a
 // client cannot set it instead.
-func (g *Global) headerMap(keys *reader, key string) (all []model.Header, refused bool) {
+func (g *GlobalConfig) headerMap(keys *reader, key string) (all []model.Header, refused bool) {
 	name, err := model.ParseObjectName(keys.text(key))
 	if err != nil {
 		keys.hint(key, "write the namespace and the name of a ConfigMap, as in default/headers")

@@ -30,8 +30,8 @@ const processFlags = "apiserver-host certificate-authority kubeconfig ingress-cl
 
 func listed(list, name string) bool { return slices.Contains(strings.Fields(list), name) }
 
-// ProcessFlag reports whether a flag, without its dashes, changes nothing for the requests that minato serves.
-func ProcessFlag(name string) bool { return listed(processFlags, name) }
+// IsProcessOnlyFlag reports whether a flag, without its dashes, changes nothing for the requests that minato serves.
+func IsProcessOnlyFlag(name string) bool { return listed(processFlags, name) }
 
 // Flag is a flag of ingress-nginx, without its dashes.
 type Flag struct{ Name, Value string }
@@ -49,8 +49,8 @@ func (all Flags) Value(name string) (value string) {
 	return value
 }
 
-// Is reports whether a switch is given with this value, in any spelling.
-func (all Flags) Is(name string, want bool) bool {
+// HasBool reports whether a switch is given with this value, in any spelling.
+func (all Flags) HasBool(name string, want bool) bool {
 	on, err := strconv.ParseBool(all.Value(name))
 	return err == nil && on == want
 }
@@ -64,8 +64,8 @@ func (all Flags) Port(name string, usual int32) int32 {
 	return usual
 }
 
-// SplitFlags returns the flags among the arguments of a container. It skips other words, such as the program's name.
-func SplitFlags(args []string) (all Flags) {
+// ParseFlags returns the flags among the arguments of a container. It skips other words, such as the program's name.
+func ParseFlags(args []string) (all Flags) {
 	for n := 0; n < len(args); n++ {
 		if !strings.HasPrefix(args[n], "-") {
 			continue
@@ -87,19 +87,19 @@ func SplitFlags(args []string) (all Flags) {
 }
 
 // readFlags reads the flags of ingress-nginx. One that limits which Ingresses are served is never ignored.
-func (g *Global) readFlags(args []string) {
+func (g *GlobalConfig) readFlags(args []string) {
 	f, m := &g.Flags, &g.Flags.Metrics
 	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
 		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
 		"udp-services-configmap": &f.UDPServices, "publish-service": &f.PublishService}
 	perHost, validates := true, true
 	booleans := map[string]*bool{"enable-ssl-passthrough": &f.SSLPassthrough, "disable-catch-all": &f.NoCatchAll,
-		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WithoutClass,
+		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WatchWithoutClass,
 		"enable-metrics": &m.Enabled, "metrics-per-undefined-host": &m.UndefinedHosts, "metrics-per-host": &perHost,
 		"report-status-classes": &m.StatusClasses, "enable-annotation-validation": &validates}
 	buckets := map[string]*[]float64{"time-buckets": &m.TimeBuckets, "length-buckets": &m.LengthBuckets,
 		"size-buckets": &m.SizeBuckets}
-	for _, flag := range SplitFlags(args) {
+	for _, flag := range ParseFlags(args) {
 		var err error
 		switch name, value := flag.Name, flag.Value; {
 		case objects[name] != nil:
@@ -117,23 +117,23 @@ func (g *Global) readFlags(args []string) {
 		case name == "controller-class":
 			f.ControllerClass = value
 		case name == "watch-namespace":
-			f.Namespace = value
+			f.WatchNamespace = value
 		case name == "annotations-prefix" && value != "":
 			f.AnnotationsPrefix = value + "/"
 		case name == "watch-namespace-selector" && value != "":
-			g.Closed.All = append(g.Closed.All, "--"+name+" (minato does not read the labels of namespaces)")
-		case ProcessFlag(name), value == "", name == "update-status" && value == "true":
+			g.FailClosed.All = append(g.FailClosed.All, "--"+name+" (minato does not read the labels of namespaces)")
+		case IsProcessOnlyFlag(name), value == "", name == "update-status" && value == "true":
 		case value == "false" && name != "update-status" && listed(switches, name):
 		default:
 			g.Findings.Add(model.SettingIgnored.Findingf("flag --%s of ingress-nginx has no effect", name))
 		}
 		if err != nil && flag.Name == "disable-catch-all" {
-			g.Closed.All = append(g.Closed.All, "--"+flag.Name+" (write true or false)")
+			g.FailClosed.All = append(g.FailClosed.All, "--"+flag.Name+" (write true or false)")
 		} else if err != nil {
 			g.Findings.Add(model.ValueInvalid.Findingf("flag --%s of ingress-nginx has no effect: %v", flag.Name, err))
 		}
 	}
-	m.NoHosts, f.NoValidation = !perHost, !validates
+	m.NoHosts, f.NoAnnotationValidation = !perHost, !validates
 }
 
 // parseBuckets reads the upper bounds of a histogram.

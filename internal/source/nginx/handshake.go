@@ -11,24 +11,25 @@ import (
 
 // readTLS reads the keys of the ConfigMap about TLS. They only narrow what minato agrees to, so the settings of one
 // class never make a connection weaker than another class allows.
-func (g *Global) readTLS(keys *reader) {
+func (g *GlobalConfig) readTLS(keys *reader) {
 	t := &g.TLS
-	t.OtherNamespaces, t.OwnPathsOnly = keys.flag("allow-cross-namespace-resources"), keys.flag("proxy-ssl-location-only")
-	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientSuites), keys.curves("ssl-ecdh-curve")
-	t.RejectUnknown, t.Staple = keys.flag("ssl-reject-handshake"), keys.flag("enable-ocsp")
+	t.AllowCrossNamespace, t.BackendTLSPerIngress = keys.flag("allow-cross-namespace-resources"),
+		keys.flag("proxy-ssl-location-only")
+	t.Suites, t.Curves = keys.suites("ssl-ciphers", model.ClientCipherSuites), keys.curves("ssl-ecdh-curve")
+	t.RejectUnknownSNI, t.OCSPStapling = keys.flag("ssl-reject-handshake"), keys.flag("enable-ocsp")
 	// minato has no cache of sessions, so tickets take its place unless they are turned off.
-	t.NoTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
+	t.NoSessionTickets = !keys.flagOr("ssl-session-tickets", keys.flagOr("ssl-session-cache", true))
 	var ok bool
 	if t.Versions, ok = keys.versions("ssl-protocols"); !ok {
-		g.Closed.All = append(g.Closed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
+		g.FailClosed.All = append(g.FailClosed.All, "ssl-protocols (it is not a list like \"TLSv1.2 TLSv1.3\")")
 	}
-	if TurnsOff(keys.annotations[Prefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
+	if IsOff(keys.annotations[AnnotationPrefix+"ssl-early-data"]) { // if it is on, it is reported as without effect
 		keys.satisfied("ssl-early-data")
 	}
 }
 
 // versions reads a list of versions of TLS; ok is false if it has another word.
-func (r *reader) versions(name string) (v model.Versions, ok bool) {
+func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
 	var has12, has13, old bool
 	for word := range strings.FieldsSeq(strings.ToLower(r.text(name))) {
 		switch word {
@@ -81,8 +82,8 @@ func (r *reader) curves(name string) (all []tls.CurveID) {
 
 // suites reads a list in the language of `openssl ciphers`, and returns those of the usable suites that it allows.
 // Their order is lost, because crypto/tls has its own.
-func (r *reader) suites(name string, usable model.Suites) model.Suites {
-	var allowed, banned model.Suites
+func (r *reader) suites(name string, usable model.CipherSuites) model.CipherSuites {
+	var allowed, banned model.CipherSuites
 	var unknown []string
 	words := strings.FieldsFunc(r.text(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
 	for _, word := range words {
@@ -116,7 +117,7 @@ func rarelyUsed(word string) bool {
 
 // reportMissing reports the words of a list that minato does not support. left says that it supports others.
 func (r *reader) reportMissing(name string, unknown []string, left bool) {
-	unknown = plural.Few(unknown, 3)
+	unknown = plural.Truncate(unknown, 3)
 	if !left && !r.noFallback {
 		r.problem(name, "minato supports none of these, and uses its usual ones")
 	} else if left && len(unknown) > 0 {
@@ -125,8 +126,8 @@ func (r *reader) reportMissing(name string, unknown []string, left bool) {
 }
 
 // suitesNamed returns the suites for a name, a keyword, or keywords that are joined by "+".
-func suitesNamed(word string) (all model.Suites) {
-	for i, suite := range model.KnownSuites {
+func suitesNamed(word string) (all model.CipherSuites) {
+	for i, suite := range model.KnownCipherSuites {
 		lacks := func(keyword string) bool { return !hasKeyword(suite, keyword) }
 		if !slices.ContainsFunc(strings.Split(word, "+"), lacks) {
 			all |= 1 << i
@@ -135,7 +136,7 @@ func suitesNamed(word string) (all model.Suites) {
 	return all
 }
 
-func hasKeyword(suite model.Suite, keyword string) bool {
+func hasKeyword(suite model.CipherSuite, keyword string) bool {
 	has := func(part string) bool { return strings.Contains(suite.Name, part) }
 	cbc := strings.HasSuffix(suite.Name, "-SHA")
 	switch keyword {

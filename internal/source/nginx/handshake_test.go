@@ -19,28 +19,29 @@ func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
 		"ECDHE-RSA-AES128-GCM-SHA256:AES128-SHA", "kEECDH:!TLSv1", "ECDH+AES:!CBC", "ALL:!RSA:!SSLv3",
 		"ALL:!aNULL:!EXPORT56:RC4+RSA:+HIGH:+MEDIUM:+LOW:+SSLv2:+EXP",
 	} {
-		out, err := exec.Command(need.Program(t, "openssl"), "ciphers", list).Output()
+		out, err := exec.Command(need.RequireBinary(t, "openssl"), "ciphers", list).Output()
 		if err != nil {
 			t.Fatalf("openssl ciphers %s: %v", list, err)
 		}
-		var want model.Suites
-		for i, suite := range model.KnownSuites {
+		var want model.CipherSuites
+		for i, suite := range model.KnownCipherSuites {
 			if slices.Contains(strings.Split(strings.TrimSpace(string(out)), ":"), suite.Name) {
 				want |= 1 << i
 			}
 		}
-		r := reader{annotations: map[string]string{Prefix + "list": list}, Settings: Settings{Read: map[string]bool{}}}
-		if got := r.suites("list", model.BackendSuites); got != want {
+		r := reader{annotations: map[string]string{AnnotationPrefix + "list": list},
+			Settings: Settings{Handled: map[string]bool{}}}
+		if got := r.suites("list", model.BackendCipherSuites); got != want {
 			t.Errorf("%s: %010b, want %010b", list, got, want)
 		}
 	}
 }
 
 func TestKeysAboutTLS(t *testing.T) {
-	type is = model.Handshake
+	type is = model.TLSOptions
 	for _, c := range []struct {
 		key, value string
-		want       model.Handshake
+		want       model.TLSOptions
 		says       string // a part of its problem, or its name if it has no effect
 	}{
 		{"ssl-protocols", "TLSv1.2 TLSv1.3", is{}, ""},
@@ -53,19 +54,19 @@ func TestKeysAboutTLS(t *testing.T) {
 		{"ssl-ecdh-curve", "auto", is{}, ""},
 		{"ssl-ecdh-curve", "X448:prime256v1", is{Curves: []tls.CurveID{tls.CurveP256}}, "without X448"},
 		{"ssl-session-tickets", "true", is{}, ""},
-		{"ssl-session-tickets", "false", is{NoTickets: true}, ""},
-		{"ssl-session-cache", "false", is{NoTickets: true}, ""},
-		{"ssl-reject-handshake", "true", is{RejectUnknown: true}, ""},
+		{"ssl-session-tickets", "false", is{NoSessionTickets: true}, ""},
+		{"ssl-session-cache", "false", is{NoSessionTickets: true}, ""},
+		{"ssl-reject-handshake", "true", is{RejectUnknownSNI: true}, ""},
 		{"enable-ocsp", "false", is{}, ""},
-		{"enable-ocsp", "true", is{Staple: true}, ""},
+		{"enable-ocsp", "true", is{OCSPStapling: true}, ""},
 		{"ssl-early-data", "false", is{}, ""},
 		{"ssl-early-data", "true", is{}, "ssl-early-data"},
 		{"ssl-dh-param", "default/dh", is{}, "ssl-dh-param"},
 	} {
-		g := ReadConfigMap(model.ObjectName{Name: "m"}, map[string]string{c.key: c.value})
-		said := strings.Join(slices.Concat(g.Findings.Texts(), g.Ignored, g.Closed.All), " ")
-		if !reflect.DeepEqual(g.TLS.Handshake, c.want) || !strings.Contains(said, c.says) || c.says == "" && said != "" {
-			t.Errorf("%s %q: %+v, %q", c.key, c.value, g.TLS.Handshake, said)
+		g := ParseConfigMap(model.ObjectName{Name: "m"}, map[string]string{c.key: c.value})
+		said := strings.Join(slices.Concat(g.Findings.Texts(), g.IgnoredKeys, g.FailClosed.All), " ")
+		if !reflect.DeepEqual(g.TLS.TLSOptions, c.want) || !strings.Contains(said, c.says) || c.says == "" && said != "" {
+			t.Errorf("%s %q: %+v, %q", c.key, c.value, g.TLS.TLSOptions, said)
 		}
 	}
 }

@@ -32,29 +32,29 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Prefix begins the names of the annotations.
-const Prefix = "nginx.ingress.kubernetes.io/"
+// AnnotationPrefix begins the names of the annotations.
+const AnnotationPrefix = "nginx.ingress.kubernetes.io/"
 
 // Settings is what the annotations of an Ingress ask for.
 type Settings struct {
-	Policy  model.RoutePolicy
-	Regex   bool // the paths are regular expressions
-	Canary  *model.Canary
-	Aliases []string // more names of the hosts
-	WWW     bool     // requests for the host with "www." are redirected to the one without it, or the reverse
+	Policy      model.RoutePolicy
+	Regex       bool // the paths are regular expressions
+	Canary      *model.Canary
+	Aliases     []string // more names of the hosts
+	WWWRedirect bool     // requests for the host with "www." are redirected to the one without it, or the reverse
 	// Passthrough says that the backend ends TLS. In ingress-nginx, this needs the flag --enable-ssl-passthrough.
-	Passthrough bool
-	Closed      []string        // annotations for protection that cannot be given, each with the reason
-	ClosesHosts bool            // some of Closed are for all paths of the hosts
-	Server      *model.Snippet  // the server-snippet; nil: none
-	Findings    model.Findings  // worded for the owner of the Ingress
-	Read        map[string]bool // names of the annotations that are dealt with
+	Passthrough     bool
+	FailClosed      []string        // annotations for protection that cannot be given, each with the reason
+	FailClosedHosts bool            // some of Closed are for all paths of the hosts
+	ServerSnippet   *model.Snippet  // the server-snippet; nil: none
+	Findings        model.Findings  // worded for the owner of the Ingress
+	Handled         map[string]bool // names of the annotations that are dealt with
 }
 
-// ReadFor reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is nil, for
-// one of minato's own. Those that are not in Settings.Read are not known to this package.
-func ReadFor(class *Global, namespace string, annotations map[string]string) Settings {
-	r := reader{class: class, namespace: namespace, Settings: Settings{Read: map[string]bool{}}}
+// ParseAnnotations reads all annotations of an Ingress in a namespace, for a class that was taken over or, if class is
+// nil, for one of minato's own. Those that are not in Settings.Handled are not known to this package.
+func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[string]string) Settings {
+	r := reader{class: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
 	r.annotations = effectiveAnnotations(annotations)
 	r.readAuthVariables()
 	r.paths()
@@ -70,7 +70,7 @@ func ReadFor(class *Global, namespace string, annotations map[string]string) Set
 	r.cors()
 	r.limits()
 	r.access()
-	r.Policy.Unlogged = !r.flagOr("enable-access-log", true)
+	r.Policy.SkipAccessLog = !r.flagOr("enable-access-log", true)
 	r.snippets()
 
 	r.annotations = annotations // ingress-nginx may drop a canary for a value that it would never use
@@ -85,18 +85,18 @@ const unsupported = " " +
 	"enable-opentelemetry enable-rewrite-log fastcgi-index fastcgi-params-configmap " +
 	"http2-push-preload opentelemetry-operation-name opentelemetry-trust-incoming-span "
 
-// Unsupported reports whether an annotation has an effect only in ingress-nginx.
-func Unsupported(annotation string) bool {
-	name, ours := strings.CutPrefix(annotation, Prefix)
+// IsUnsupported reports whether an annotation has an effect only in ingress-nginx.
+func IsUnsupported(annotation string) bool {
+	name, ours := strings.CutPrefix(annotation, AnnotationPrefix)
 	return ours && strings.Contains(unsupported, " "+name+" ")
 }
 
 // reader collects the Settings. Its methods mark every annotation that they ask for as read.
 type reader struct {
 	Settings
-	class         *Global // nil unless the class was taken over
-	configMap     string  // its name, if the annotations are the keys of a ConfigMap
-	noFallback    bool    // a list of which minato supports nothing is refused by the caller, which says so
+	class         *GlobalConfig // nil unless the class was taken over
+	configMap     string        // its name, if the annotations are the keys of a ConfigMap
+	noFallback    bool          // a list of which minato supports nothing is refused by the caller, which says so
 	namespace     string
 	annotations   map[string]string
 	reported      []string            // the names that have a finding
@@ -113,9 +113,9 @@ func (r *reader) written(name string) string {
 	if len(r.annotations) == 0 { // the key would be allocated, for each of a hundred names
 		return r.inherited(name)
 	}
-	value, given := r.annotations[Prefix+name]
+	value, given := r.annotations[AnnotationPrefix+name]
 	if given {
-		r.Read[Prefix+name] = true
+		r.Handled[AnnotationPrefix+name] = true
 	}
 	return cmp.Or(value, r.inherited(name))
 }
@@ -136,10 +136,10 @@ func (r *reader) satisfied(names ...string) {
 }
 
 func (r *reader) problem(name, format string, v ...any) {
-	what := "annotation " + Prefix + name
+	what := "annotation " + AnnotationPrefix + name
 	if r.configMap != "" {
 		what = "key " + name + " of " + r.configMap
-	} else if r.class != nil && r.annotations[Prefix+name] == "" {
+	} else if r.class != nil && r.annotations[AnnotationPrefix+name] == "" {
 		what = "key " + name + " of " + r.class.title()
 	}
 	value := r.displayValue(name)
@@ -194,7 +194,7 @@ func (r *reader) hint(name, format string, v ...any) {
 
 // close refuses all requests, because the protection by an annotation cannot be given.
 func (r *reader) close(name, format string, v ...any) {
-	r.Closed = append(r.Closed, Prefix+name+" ("+redact.Text(fmt.Sprintf(format, v...))+")")
+	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+redact.Text(fmt.Sprintf(format, v...))+")")
 }
 
 // flag returns false if the annotation is not set.

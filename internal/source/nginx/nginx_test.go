@@ -14,7 +14,7 @@ func policy(get func(*model.RoutePolicy) any) func(Settings) any {
 }
 
 // access, cors, limits, affinity and canary read a part that may be absent.
-func access(get func(*model.Access) any) func(Settings) any {
+func access(get func(*model.AccessControl) any) func(Settings) any {
 	return func(s Settings) any {
 		if s.Policy.Access == nil {
 			return nil
@@ -24,7 +24,7 @@ func access(get func(*model.Access) any) func(Settings) any {
 }
 
 func external(get func(*model.ExternalAuth) any) func(Settings) any {
-	return access(func(a *model.Access) any { return get(a.External) })
+	return access(func(a *model.AccessControl) any { return get(a.External) })
 }
 
 func cors(get func(*model.CORS) any) func(Settings) any {
@@ -36,7 +36,7 @@ func cors(get func(*model.CORS) any) func(Settings) any {
 	})
 }
 
-func limits(get func(*model.Limits) any) func(Settings) any {
+func limits(get func(*model.RateLimits) any) func(Settings) any {
 	return policy(func(p *model.RoutePolicy) any {
 		if p.Limits == nil {
 			return nil
@@ -45,7 +45,7 @@ func limits(get func(*model.Limits) any) func(Settings) any {
 	})
 }
 
-func affinity(get func(*model.Affinity) any) func(Settings) any {
+func affinity(get func(*model.CookieAffinity) any) func(Settings) any {
 	return policy(func(p *model.RoutePolicy) any {
 		if p.Affinity == nil {
 			return nil
@@ -73,7 +73,7 @@ func mirror(get func(model.Mirror) any) func(Settings) any {
 }
 
 func answer(s Settings) any {
-	if a := s.Policy.Answer; a != nil {
+	if a := s.Policy.StaticResponse; a != nil {
 		return fmt.Sprintf("%d %s%s", a.Status, a.Location, a.Body)
 	}
 	return nil
@@ -96,10 +96,10 @@ func TestAnnotations(t *testing.T) {
 		{name: "rewrite-target", valid: "/new/$2", invalid: "/new#$1",
 			get: policy(func(p *model.RoutePolicy) any { return p.Rewrite.String() }), want: "/new/${2}", absent: ""},
 		{name: "ssl-redirect", valid: "false", invalid: "never",
-			get: policy(func(p *model.RoutePolicy) any { return p.HTTPS }), want: model.RedirectNever,
+			get: policy(func(p *model.RoutePolicy) any { return p.HTTPSRedirect }), want: model.RedirectNever,
 			absent: model.RedirectTLSHosts},
 		{name: "force-ssl-redirect", valid: "true", invalid: "always",
-			get: policy(func(p *model.RoutePolicy) any { return p.HTTPS }), want: model.RedirectAlways,
+			get: policy(func(p *model.RoutePolicy) any { return p.HTTPSRedirect }), want: model.RedirectAlways,
 			absent: model.RedirectTLSHosts},
 		{name: "app-root", valid: "/app", invalid: "https://example.com/app",
 			get: policy(func(p *model.RoutePolicy) any { return p.AppRoot }), want: "/app", absent: ""},
@@ -111,12 +111,14 @@ func TestAnnotations(t *testing.T) {
 			want: "302 https://example.com", closed: true},
 		{name: "temporal-redirect-code", valid: "307", invalid: "x", with: "temporal-redirect=https://example.com",
 			get: answer, want: "307 https://example.com", absent: "302 https://example.com"},
-		{name: "from-to-www-redirect", valid: "true", invalid: "x", get: func(s Settings) any { return s.WWW }, want: true,
+		{name: "from-to-www-redirect", valid: "true", invalid: "x", get: func(s Settings) any {
+			return s.WWWRedirect
+		}, want: true,
 			absent: false},
 		{name: "server-alias", valid: "B.example.com, *.example.org", invalid: `~^www\d+\.example\.com$`,
 			get: func(s Settings) any { return strings.Join(s.Aliases, " ") }, want: "b.example.com *.example.org", absent: ""},
 		{name: "enable-access-log", valid: "false", invalid: "never",
-			get: policy(func(p *model.RoutePolicy) any { return p.Unlogged }), want: true, absent: false},
+			get: policy(func(p *model.RoutePolicy) any { return p.SkipAccessLog }), want: true, absent: false},
 		{name: "backend-protocol", valid: "grpcs", invalid: "SPDY",
 			get: policy(func(p *model.RoutePolicy) any { return p.Upstream.Protocol }), want: model.GRPCS, absent: model.HTTP},
 		{name: "proxy-ssl-name", valid: "db.example.com", with: "proxy-ssl-server-name=on",
@@ -124,18 +126,18 @@ func TestAnnotations(t *testing.T) {
 		{name: "proxy-ssl-server-name", valid: "on", invalid: "yes", with: "proxy-ssl-name=db.example.com",
 			get: policy(func(p *model.RoutePolicy) any { return p.Upstream.ServerName }), want: "db.example.com", absent: ""},
 		{name: "proxy-connect-timeout", valid: "30", invalid: "30s",
-			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.Connect }),
+			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.ConnectTimeout }),
 			want: 30 * time.Second, absent: time.Duration(0)},
 		{name: "proxy-read-timeout", valid: "3600", invalid: "-1",
-			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.Read }),
+			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.ReadTimeout }),
 			want: time.Hour, absent: time.Duration(0)},
 		{name: "proxy-send-timeout", valid: "3600", invalid: "99999999999999999999",
-			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.Send }),
+			get:  policy(func(p *model.RoutePolicy) any { return p.Upstream.SendTimeout }),
 			want: time.Hour, absent: time.Duration(0)},
 		{name: "proxy-next-upstream-tries", valid: "5", invalid: "many",
-			get: policy(func(p *model.RoutePolicy) any { return p.Tries }), want: 5, absent: 0},
+			get: policy(func(p *model.RoutePolicy) any { return p.MaxAttempts }), want: 5, absent: 0},
 		{name: "proxy-next-upstream", valid: "off", invalid: "http_418",
-			get: policy(func(p *model.RoutePolicy) any { return p.Tries }), want: 1, absent: 0},
+			get: policy(func(p *model.RoutePolicy) any { return p.MaxAttempts }), want: 1, absent: 0},
 		{name: "upstream-hash-by", valid: "$request_uri", invalid: "$pid",
 			get: policy(func(p *model.RoutePolicy) any { return p.HashBy.String() }), want: "${request_uri}", absent: ""},
 		{name: "proxy-body-size", valid: "8m", invalid: "8x",
@@ -145,7 +147,7 @@ func TestAnnotations(t *testing.T) {
 		{name: "x-forwarded-prefix", valid: "/app", invalid: "$pid",
 			get: policy(func(p *model.RoutePolicy) any { return len(p.RequestHeaders) }), want: 1, absent: 0},
 		{name: "custom-headers", valid: "shared/security", invalid: "default/security/x",
-			get: func(s Settings) any { return s.Policy.HeaderMap.String() }, want: "shared/security",
+			get: func(s Settings) any { return s.Policy.HeadersConfigMap.String() }, want: "shared/security",
 			absent: model.ObjectName{}.String()},
 		{name: "mirror-target", valid: "https://test.example.com:8443/a", invalid: "$host",
 			get:  mirror(func(m model.Mirror) any { return m.Server + m.Path.String() + " " + m.Host }),
@@ -157,7 +159,7 @@ func TestAnnotations(t *testing.T) {
 		{name: "default-backend", valid: "errors", invalid: "other/errors",
 			get: policy(func(p *model.RoutePolicy) any { return p.DefaultBackend.Service }), want: "errors", absent: ""},
 		{name: "custom-http-errors", valid: "404, 503", invalid: "404,200", with: "default-backend=errors",
-			get: policy(func(p *model.RoutePolicy) any { return p.ErrorList() }), want: "404,503", absent: ""},
+			get: policy(func(p *model.RoutePolicy) any { return p.CustomErrorList() }), want: "404,503", absent: ""},
 		{name: "enable-cors", valid: "true", invalid: "on", get: cors(func(c *model.CORS) any { return c.Origins[0] }),
 			want: "*"},
 		{name: "cors-allow-origin", valid: "https://*.Example.com", invalid: "example.com", with: "enable-cors=true",
@@ -168,81 +170,87 @@ func TestAnnotations(t *testing.T) {
 		{name: "cors-allow-headers", valid: "X-A,X-B", invalid: "X-A;", with: "enable-cors=true",
 			get: cors(func(c *model.CORS) any { return c.Headers }), want: "X-A,X-B", absent: corsHeaders},
 		{name: "cors-expose-headers", valid: "*", invalid: "a:b", with: "enable-cors=true",
-			get: cors(func(c *model.CORS) any { return c.Expose }), want: "*", absent: ""},
+			get: cors(func(c *model.CORS) any { return c.ExposeHeaders }), want: "*", absent: ""},
 		{name: "cors-allow-credentials", valid: "false", invalid: "no", with: "enable-cors=true",
 			get: cors(func(c *model.CORS) any { return c.Credentials }), want: false, absent: true},
 		{name: "cors-max-age", valid: "600", invalid: "10m", with: "enable-cors=true",
 			get: cors(func(c *model.CORS) any { return c.MaxAge }), want: 600, absent: corsMaxAge},
-		{name: "limit-rps", valid: "5", invalid: "5/s", get: limits(func(l *model.Limits) any { return l.PerSecond }), want: 5},
-		{name: "limit-rpm", valid: "60", invalid: "x", get: limits(func(l *model.Limits) any { return l.PerMinute }), want: 60},
+		{name: "limit-rps", valid: "5", invalid: "5/s", get: limits(func(l *model.RateLimits) any { return l.PerSecond }),
+			want: 5},
+		{name: "limit-rpm", valid: "60", invalid: "x", get: limits(func(l *model.RateLimits) any { return l.PerMinute }),
+			want: 60},
 		{name: "limit-connections", valid: "2", invalid: "x",
-			get: limits(func(l *model.Limits) any { return l.Connections }), want: 2},
+			get: limits(func(l *model.RateLimits) any { return l.Connections }), want: 2},
 		{name: "limit-burst-multiplier", valid: "2", invalid: "x", with: "limit-rps=5",
-			get: limits(func(l *model.Limits) any { return l.Burst }), want: 2, absent: burst},
+			get: limits(func(l *model.RateLimits) any { return l.Burst }), want: 2, absent: burst},
 		{name: "limit-whitelist", valid: "10.0.0.0/8", invalid: "10.0.0.0/99", with: "limit-rps=5",
-			get: limits(func(l *model.Limits) any { return len(l.Except) }), want: 1, absent: 0},
-		{name: "limit-rate", valid: "100", invalid: "100k", get: policy(func(p *model.RoutePolicy) any { return p.Rate }),
+			get: limits(func(l *model.RateLimits) any { return len(l.Except) }), want: 1, absent: 0},
+		{name: "limit-rate", valid: "100", invalid: "100k",
+			get:  policy(func(p *model.RoutePolicy) any { return p.ResponseRate }),
 			want: 100 << 10, absent: 0},
 		{name: "limit-rate-after", valid: "5", invalid: "-1",
-			get: policy(func(p *model.RoutePolicy) any { return p.RateAfter }), want: 5 << 10, absent: 0},
+			get: policy(func(p *model.RoutePolicy) any { return p.ResponseRateAfter }), want: 5 << 10, absent: 0},
 		{name: "limit-allowlist", valid: "10.0.0.0/8", invalid: "x", with: "limit-rps=5",
-			get: limits(func(l *model.Limits) any { return len(l.Except) }), want: 1, absent: 0},
+			get: limits(func(l *model.RateLimits) any { return len(l.Except) }), want: 1, absent: 0},
 		{name: "whitelist-source-range", valid: "10.1.2.3/8, 2001:db8::1", invalid: "10.0.0.0/8,office",
-			get:  access(func(a *model.Access) any { return fmt.Sprint(a.Allow) }),
+			get:  access(func(a *model.AccessControl) any { return fmt.Sprint(a.Allow) }),
 			want: "[10.0.0.0/8 2001:db8::1/128]", closed: true},
 		{name: "allowlist-source-range", valid: "10.0.0.0/8", invalid: "x",
-			get: access(func(a *model.Access) any { return fmt.Sprint(a.Allow) }), want: "[10.0.0.0/8]", closed: true},
+			get: access(func(a *model.AccessControl) any { return fmt.Sprint(a.Allow) }), want: "[10.0.0.0/8]", closed: true},
 		{name: "denylist-source-range", valid: "10.0.0.0/8", invalid: "x",
-			get: access(func(a *model.Access) any { return fmt.Sprint(a.Deny) }), want: "[10.0.0.0/8]", closed: true},
+			get: access(func(a *model.AccessControl) any { return fmt.Sprint(a.Deny) }), want: "[10.0.0.0/8]", closed: true},
 		{name: "satisfy", valid: "any", invalid: "some", with: "denylist-source-range=10.0.0.0/8",
-			get: access(func(a *model.Access) any { return a.Any }), want: true, absent: false},
+			get: access(func(a *model.AccessControl) any { return a.SatisfyAny }), want: true, absent: false},
 		{name: "auth-secret", valid: "default/users", invalid: "other/users", with: "auth-type=basic",
-			get: access(func(a *model.Access) any { return a.Basic.Secret }), want: "users", absent: "", closed: true},
+			get: access(func(a *model.AccessControl) any { return a.Basic.Secret }), want: "users", absent: "", closed: true},
 		{name: "auth-type", valid: "basic", invalid: "digest", with: "auth-secret=users",
-			get: func(s Settings) any { return len(s.Closed) }, want: 0, absent: 1, closed: true},
+			get: func(s Settings) any { return len(s.FailClosed) }, want: 0, absent: 1, closed: true},
 		{name: "auth-secret-type", valid: "auth-map", invalid: "file", with: basic,
-			get: access(func(a *model.Access) any { return a.Basic.Map }), want: true, absent: false, closed: true},
+			get: access(func(a *model.AccessControl) any { return a.Basic.KeyPerUser }), want: true,
+			absent: false, closed: true},
 		{name: "auth-realm", valid: `Staff "only"`, with: basic,
-			get: access(func(a *model.Access) any { return a.Basic.Realm }), want: "Staff only", absent: ""},
+			get: access(func(a *model.AccessControl) any { return a.Basic.Realm }), want: "Staff only", absent: ""},
 		{name: "auth-url", valid: "https://$host/oauth2/auth?x=$request_uri", invalid: "https://$arg_x/",
 			get:  external(func(e *model.ExternalAuth) any { return fmt.Sprint(e.HTTPS, e.Host, e.Path) }),
 			want: "true/oauth2/auth?x=${request_uri}", closed: true},
 		{name: "auth-method", valid: "POST", invalid: "post it", with: auth,
 			get: external(func(e *model.ExternalAuth) any { return e.Method }), want: "POST", absent: "", closed: true},
 		{name: "auth-signin", valid: "https://example.com/start", invalid: "$pid", with: auth,
-			get:    external(func(e *model.ExternalAuth) any { return e.SignIn.String() }),
+			get:    external(func(e *model.ExternalAuth) any { return e.SignInURL.String() }),
 			want:   "https://example.com/start?rd=${pass_access_scheme}://${http_host}${escaped_request_uri}",
 			absent: ""},
 		{name: "auth-signin-redirect-param", valid: "back", with: auth + " auth-signin=https://example.com",
-			get:  external(func(e *model.ExternalAuth) any { return e.SignIn[0].Literal + e.SignIn[1].Literal }),
+			get:  external(func(e *model.ExternalAuth) any { return e.SignInURL[0].Literal + e.SignInURL[1].Literal }),
 			want: "https://example.com?back=", absent: "https://example.com?rd="},
 		{name: "auth-request-redirect", valid: "/start$uri", invalid: "$pid", with: auth,
-			get: external(func(e *model.ExternalAuth) any { return e.Redirect.String() }), want: "/start${uri}", absent: ""},
+			get:  external(func(e *model.ExternalAuth) any { return e.RequestRedirect.String() }),
+			want: "/start${uri}", absent: ""},
 		{name: "auth-response-headers", valid: "X-User, X-Mail", invalid: "X User:", with: auth,
-			get: external(func(e *model.ExternalAuth) any { return len(e.Headers) }), want: 2, absent: 0, closed: true},
+			get: external(func(e *model.ExternalAuth) any { return len(e.ResponseHeaders) }), want: 2, absent: 0, closed: true},
 		{name: "auth-always-set-cookie", valid: "true", invalid: "x", with: auth,
-			get: external(func(e *model.ExternalAuth) any { return e.Cookies }), want: true, absent: false},
+			get: external(func(e *model.ExternalAuth) any { return e.AlwaysSetCookie }), want: true, absent: false},
 		{name: "auth-snippet", valid: "proxy_set_header X-Forwarded-Host $http_host;", with: auth,
 			invalid: "proxy_set_header Host $http_host;", closed: true,
-			get: external(func(e *model.ExternalAuth) any { return len(e.Set) }), want: 1, absent: 0},
-		{name: "affinity", valid: "cookie", invalid: "ip", get: affinity(func(a *model.Affinity) any { return a.Cookie }),
+			get: external(func(e *model.ExternalAuth) any { return len(e.RequestHeaders) }), want: 1, absent: 0},
+		{name: "affinity", valid: "cookie", invalid: "ip",
+			get:  affinity(func(a *model.CookieAffinity) any { return a.Cookie }),
 			want: "INGRESSCOOKIE"},
 		{name: "session-cookie-name", valid: "route", invalid: "a b", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.Cookie }), want: "route", absent: "INGRESSCOOKIE"},
+			get: affinity(func(a *model.CookieAffinity) any { return a.Cookie }), want: "route", absent: "INGRESSCOOKIE"},
 		{name: "session-cookie-max-age", valid: "3600", invalid: "1h", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.MaxAge }), want: 3600, absent: 0},
+			get: affinity(func(a *model.CookieAffinity) any { return a.MaxAge }), want: 3600, absent: 0},
 		{name: "session-cookie-samesite", valid: "lax", invalid: "x", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.SameSite }), want: "Lax", absent: ""},
+			get: affinity(func(a *model.CookieAffinity) any { return a.SameSite }), want: "Lax", absent: ""},
 		{name: "session-cookie-expires", valid: "3600", invalid: "1h", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.MaxAge }), want: 3600, absent: 0},
+			get: affinity(func(a *model.CookieAffinity) any { return a.MaxAge }), want: 3600, absent: 0},
 		{name: "session-cookie-path", valid: "/app", invalid: "/; Domain=example.com", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.Path }), want: "/app", absent: ""},
+			get: affinity(func(a *model.CookieAffinity) any { return a.Path }), want: "/app", absent: ""},
 		{name: "session-cookie-domain", valid: "example.com", invalid: "a b", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.Domain }), want: "example.com", absent: ""},
+			get: affinity(func(a *model.CookieAffinity) any { return a.Domain }), want: "example.com", absent: ""},
 		{name: "session-cookie-secure", valid: "true", invalid: "x", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.Secure }), want: true, absent: false},
+			get: affinity(func(a *model.CookieAffinity) any { return a.Secure }), want: true, absent: false},
 		{name: "session-cookie-change-on-failure", valid: "true", invalid: "x", with: "affinity=cookie",
-			get: affinity(func(a *model.Affinity) any { return a.FollowFailure }), want: true, absent: false},
+			get: affinity(func(a *model.CookieAffinity) any { return a.ChangeOnFailure }), want: true, absent: false},
 		{name: "affinity-canary-behavior", valid: "legacy", invalid: "x", with: "canary=true",
 			get: canary(func(c *model.Canary) any { return c.IgnoreAffinity }), want: true, absent: false},
 		{name: "canary", valid: "true", invalid: "yes", get: canary(func(*model.Canary) any { return true }), want: true},
@@ -262,25 +270,25 @@ func TestAnnotations(t *testing.T) {
 		set := map[string]string{}
 		for pair := range strings.FieldsSeq(c.with) {
 			name, value, _ := strings.Cut(pair, "=")
-			set[Prefix+name] = value
+			set[AnnotationPrefix+name] = value
 		}
-		if got := c.get(ReadFor(nil, "default", set)); got != c.absent {
+		if got := c.get(ParseAnnotations(nil, "default", set)); got != c.absent {
 			t.Errorf("without %s: %v, want %v", c.name, got, c.absent)
 		}
-		set[Prefix+c.name] = c.valid
-		if s := ReadFor(nil, "default", set); c.get(s) != c.want || len(s.Findings)+len(s.Closed) > 0 ||
-			!s.Read[Prefix+c.name] {
-			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.Closed)
+		set[AnnotationPrefix+c.name] = c.valid
+		if s := ParseAnnotations(nil, "default", set); c.get(s) != c.want || len(s.Findings)+len(s.FailClosed) > 0 ||
+			!s.Handled[AnnotationPrefix+c.name] {
+			t.Errorf("%s %q: %v, want %v; problems %q %q", c.name, c.valid, c.get(s), c.want, s.Findings, s.FailClosed)
 		}
-		if set[Prefix+c.name] = c.invalid; c.invalid == "" {
+		if set[AnnotationPrefix+c.name] = c.invalid; c.invalid == "" {
 			continue
 		}
-		s := ReadFor(nil, "default", set)
-		if c.closed != (len(s.Closed) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
+		s := ParseAnnotations(nil, "default", set)
+		if c.closed != (len(s.FailClosed) > 0) || !c.closed && (len(s.Findings) == 0 || c.get(s) != c.absent) &&
 			!strings.HasPrefix(c.name, "session-cookie-") && c.name != "cors-allow-origin" {
-			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.Closed)
+			t.Errorf("%s %q: %v, problems %q, closed %q", c.name, c.invalid, c.get(s), s.Findings, s.FailClosed)
 		}
-		if len(s.Findings)+len(s.Closed) == 0 {
+		if len(s.Findings)+len(s.FailClosed) == 0 {
 			t.Errorf("%s %q: nobody is told", c.name, c.invalid)
 		}
 	}
@@ -291,7 +299,8 @@ func TestOrigins(t *testing.T) {
 	for value, want := range map[string]string{
 		"https://a.example.com, b.example.com": "https://a.example.com", "https://a.example.com/": "*", "$http_origin": "*",
 	} {
-		s := ReadFor(nil, "default", map[string]string{Prefix + "enable-cors": "true", Prefix + "cors-allow-origin": value})
+		s := ParseAnnotations(nil, "default",
+			map[string]string{AnnotationPrefix + "enable-cors": "true", AnnotationPrefix + "cors-allow-origin": value})
 		if got := strings.Join(s.Policy.CORS.Origins, " "); got != want || len(s.Findings) != 1 {
 			t.Errorf("%q: %q, want %q; problems %q", value, got, want, s.Findings)
 		}
@@ -307,9 +316,9 @@ func TestSatisfiedAnnotations(t *testing.T) {
 		"preserve-trailing-slash": "true", "auth-cache-key": "$remote_user", "proxy-ssl-verify": "off",
 		"disable-proxy-intercept-errors": "true",
 	} {
-		s := ReadFor(nil, "default", map[string]string{Prefix + name: value})
-		if !s.Read[Prefix+name] || len(s.Findings) > 0 {
-			t.Errorf("%s %q: read %t, problems %q", name, value, s.Read[Prefix+name], s.Findings)
+		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + name: value})
+		if !s.Handled[AnnotationPrefix+name] || len(s.Findings) > 0 {
+			t.Errorf("%s %q: read %t, problems %q", name, value, s.Handled[AnnotationPrefix+name], s.Findings)
 		}
 	}
 }
@@ -350,7 +359,7 @@ func TestSnippets(t *testing.T) {
 		{snippet: "proxy_set_header X-Minato-Passes '';", closed: true},
 		{snippet: `add_header X a\nb;`, want: "X=a b"}, {snippet: `proxy_set_header X a\nb;`, closed: true},
 	} {
-		s := ReadFor(nil, "default", map[string]string{Prefix + "configuration-snippet": c.snippet})
+		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + "configuration-snippet": c.snippet})
 		var got []string
 		for _, h := range s.Policy.ResponseHeaders {
 			got = append(got, h.Name+"="+h.Value.String())
@@ -361,8 +370,8 @@ func TestSnippets(t *testing.T) {
 		if a := answer(s); a != nil {
 			got = append(got, a.(string))
 		}
-		if strings.Join(got, " ") != c.want || c.closed != (len(s.Closed) > 0) {
-			t.Errorf("%q: %q, closed %q", c.snippet, got, s.Closed)
+		if strings.Join(got, " ") != c.want || c.closed != (len(s.FailClosed) > 0) {
+			t.Errorf("%q: %q, closed %q", c.snippet, got, s.FailClosed)
 		}
 	}
 }
@@ -373,34 +382,35 @@ func TestARewriteKeepsTheQuery(t *testing.T) {
 		"https://new/$1": "https://new/${1}${is_args}${args}", "https://new/$1?": "https://new/${1}",
 		"https://new/?a=$1": "https://new/?a=${1}${and_args}", "$scheme://new/": "${scheme}://new/${is_args}${args}",
 	} {
-		s := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": target})
-		if a := s.Policy.Answer; a == nil || a.Status != 302 || a.Location.String() != want {
+		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + "rewrite-target": target})
+		if a := s.Policy.StaticResponse; a == nil || a.Status != 302 || a.Location.String() != want {
 			t.Errorf("%s: %+v", target, a)
 		}
 	}
 	for target, want := range map[string]string{
 		"/$1": "/${1}", "/$1?": "/${1}", "/x.php?a=$1": "/x.php?a=${1}${and_args}", "/x.php?a=$1?": "/x.php?a=${1}",
 	} {
-		p := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": target}).Policy
+		p := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + "rewrite-target": target}).Policy
 		if got := p.Rewrite.String() + p.RewriteQuery.String(); got != want {
 			t.Errorf("%s is read as %s", target, got)
 		}
 	}
-	if s := ReadFor(nil, "default", map[string]string{Prefix + "rewrite-target": "https://$pid"}); len(s.Closed) == 0 {
+	if s := ParseAnnotations(nil, "default",
+		map[string]string{AnnotationPrefix + "rewrite-target": "https://$pid"}); len(s.FailClosed) == 0 {
 		t.Error("an address that cannot be read does not close the Ingress")
 	}
 }
 
 // TestSignInWithAnAnswer is the documented configuration of vouch-proxy.
 func TestSignInWithAnAnswer(t *testing.T) {
-	s := ReadFor(nil, "default", map[string]string{
-		Prefix + "auth-url":     "https://vouch.example.com/validate",
-		Prefix + "auth-signin":  "https://vouch.example.com/login?url=$request_uri&error=$auth_resp_err",
-		Prefix + "auth-snippet": "auth_request_set $auth_resp_err $upstream_http_x_vouch_err;",
+	s := ParseAnnotations(nil, "default", map[string]string{
+		AnnotationPrefix + "auth-url":     "https://vouch.example.com/validate",
+		AnnotationPrefix + "auth-signin":  "https://vouch.example.com/login?url=$request_uri&error=$auth_resp_err",
+		AnnotationPrefix + "auth-snippet": "auth_request_set $auth_resp_err $upstream_http_x_vouch_err;",
 	})
-	if a := s.Policy.Access; a == nil || len(s.Closed)+len(s.Findings) > 0 ||
-		!strings.Contains(a.External.SignIn.String(), "&error=${upstream_http_x_vouch_err}") {
-		t.Errorf("%+v, closed %q, problems %q", a, s.Closed, s.Findings)
+	if a := s.Policy.Access; a == nil || len(s.FailClosed)+len(s.Findings) > 0 ||
+		!strings.Contains(a.External.SignInURL.String(), "&error=${upstream_http_x_vouch_err}") {
+		t.Errorf("%+v, closed %q, problems %q", a, s.FailClosed, s.Findings)
 	}
 }
 
@@ -410,7 +420,7 @@ func FuzzRead(f *testing.F) {
 	f.Add("auth-url", "https://$host/x")
 	f.Add("rewrite-target", "/$1${2}")
 	f.Fuzz(func(t *testing.T, name, value string) {
-		s := ReadFor(nil, "default", map[string]string{Prefix + name: value})
+		s := ParseAnnotations(nil, "default", map[string]string{AnnotationPrefix + name: value})
 		for _, h := range s.Policy.ResponseHeaders {
 			if !headerName.MatchString(h.Name) {
 				t.Errorf("%q gives the header %q", value, h.Name)

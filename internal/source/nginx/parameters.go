@@ -14,58 +14,60 @@ import (
 )
 
 // The keys that parameters may have. They mean the same as in the ConfigMap of ingress-nginx, which lacks use-http3
-// and model.InternalKey.
+// and model.InternalParameter.
 const (
-	// TrustKeys say who may name the client.
-	TrustKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
+	// TrustedProxyKeys say who may name the client.
+	TrustedProxyKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
 	// ConnectionKeys count before the proxy knows the host of a request.
 	ConnectionKeys = "client-header-timeout keep-alive use-http3 use-proxy-protocol"
 
-	parameterKeys = TrustKeys + " " + ConnectionKeys + " " + model.InternalKey + " client-body-timeout " +
+	parameterKeys = TrustedProxyKeys + " " + ConnectionKeys + " " + model.InternalParameter + " client-body-timeout " +
 		"proxy-connect-timeout proxy-read-timeout proxy-send-timeout ssl-ciphers ssl-protocols " +
 		"hsts hsts-include-subdomains hsts-max-age hsts-preload " +
 		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
 )
 
 // ceilings are the defaults of the keys that spend connections and CPU time, which all Gateways share.
-var ceilings = map[string]int{"keep-alive": int(model.DefaultIdle.Seconds()),
-	"client-header-timeout": int(model.DefaultSilence.Seconds()),
-	"client-body-timeout":   int(model.DefaultSilence.Seconds()), "gzip-level": gzipLevel, "brotli-level": brotliLevel}
+var ceilings = map[string]int{"keep-alive": int(model.DefaultIdleTimeout.Seconds()),
+	"client-header-timeout": int(model.DefaultReadTimeout.Seconds()),
+	"client-body-timeout":   int(model.DefaultReadTimeout.Seconds()), "gzip-level": gzipLevel, "brotli-level": brotliLevel}
 
 // ParameterMap is a ConfigMap that a class or a Gateway names as its parameters.
 type ParameterMap struct {
 	Name    model.ObjectName
 	Data    map[string]string
 	Problem string // why it has no data
-	// Tenant says that its writer is not the administrator, and may only lower the limits of the maps before it.
-	Tenant bool
-	Barred []Barred
+	// TenantOwned says that its writer is not the administrator, and may only lower the limits of the maps before it.
+	TenantOwned bool
+	Ignored     []IgnoredKeys
 }
 
-// Barred are keys that have no effect in a ParameterMap.
-type Barred struct {
-	Keys string // with spaces between them
-	Why  string
+// IgnoredKeys are keys that have no effect in a ParameterMap.
+type IgnoredKeys struct {
+	Keys   string // with spaces between them
+	Reason string
 }
 
-// TrustByFlags bars the TrustKeys if the administrator has chosen the proxies in front for the whole process.
-var TrustByFlags = Barred{TrustKeys, "--trusted-proxies or --proxy-protocol is given, and decides instead"}
+// IgnoreTrustedProxyKeys bars the TrustedProxyKeys if the administrator has chosen the proxies in front for the whole
+// process.
+var IgnoreTrustedProxyKeys = IgnoredKeys{TrustedProxyKeys,
+	"--trusted-proxies or --proxy-protocol is given, and decides instead"}
 
-// BalancedByFlag bars HTTP/3 behind the load balancers of --proxy-protocol.
-var BalancedByFlag = Barred{"use-http3", "--proxy-protocol is given, and " + noProxyHeader}
+// IgnoreHTTP3Key bars HTTP/3 behind the load balancers of --proxy-protocol.
+var IgnoreHTTP3Key = IgnoredKeys{"use-http3", "--proxy-protocol is given, and " + noProxyHeader}
 
 const noProxyHeader = "QUIC cannot carry the header of the PROXY protocol"
 
-// ReadParameters reads ConfigMaps whose keys override those of the ones before. It never fails: Unprotected of the
+// ParseParameters reads ConfigMaps whose keys override those of the ones before. It never fails: Unprotected of the
 // result says why nothing may be served, and Findings has the other keys that do not work as they are written.
-func ReadParameters(all ...ParameterMap) *model.Controller {
-	g := &Global{data: map[string]string{}}
+func ParseParameters(all ...ParameterMap) *model.ProxyConfig {
+	g := &GlobalConfig{data: map[string]string{}}
 	for _, m := range all {
 		g.addParameters(m)
 	}
 	keys, p := g.readParameters("the parameters"), new(model.Parameters)
-	p.Backends, p.HTTP3 = p.Backends.OrTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
-	p.Internal = keys.flag(model.InternalKey)
+	p.BackendTimeouts, p.HTTP3 = p.BackendTimeouts.WithDefaultTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
+	p.Internal = keys.flag(model.InternalParameter)
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
 		if why := g.whyIdle(key, p.HTTP3); why == "" {
 			p.Keys = append(p.Keys, key+"="+strings.Join(strings.Fields(g.data[key]), " "))
@@ -76,15 +78,21 @@ func ReadParameters(all ...ParameterMap) *model.Controller {
 	}
 
 	// The readers also fill in the defaults of ingress-nginx, so only these parts are taken.
-	c := &model.Controller{Parameters: p, Maps: g.Maps, Placement: model.AtOnlyAddress, Connections: g.Connections,
-		Compression: g.Compression, TLS: g.TLS}
-	if len(g.Forwarding) > 0 && g.knowsProxies(keys) { // other classes at the same address stay open
-		c.Edge = g.Edge
+	c := &model.ProxyConfig{
+		Parameters:           p,
+		ReferencedConfigMaps: g.ReferencedConfigMaps,
+		Placement:            model.AtExclusiveAddress,
+		ClientTimeouts:       g.ClientTimeouts,
+		Compression:          g.Compression,
+		TLS:                  g.TLS,
+	}
+	if len(g.ClientIPKeys) > 0 && g.knowsProxies(keys) { // other classes at the same address stay open
+		c.TrustedProxies = g.TrustedProxies
 	}
 	if keys.flag("hsts") {
 		c.Headers.HSTS = g.Headers.HSTS
 	}
-	c.Unprotected = append(g.Closed.All, g.unsafeParameters(keys)...)
+	c.FailClosedSettings = append(g.FailClosed.All, g.unsafeParameters(keys)...)
 	c.Findings = slices.Clone(g.Findings)
 	c.Findings.Add(keys.Findings...)
 	return c
@@ -98,13 +106,13 @@ var enablers = []struct{ prefix, keys string }{{"hsts-", "hsts"}, {"gzip-min", "
 	{"proxy-real-ip-cidr", "enable-real-ip use-forwarded-headers use-proxy-protocol"}}
 
 // whyIdle says why the other keys leave a valid one without an effect; empty if they do not.
-func (g *Global) whyIdle(key string, http3 bool) string {
+func (g *GlobalConfig) whyIdle(key string, http3 bool) string {
 	switch {
-	case key == "use-http3" && http3 && g.Edge.ProxyProtocol:
+	case key == "use-http3" && http3 && g.TrustedProxies.ProxyProtocol:
 		return "use-proxy-protocol is on, and " + noProxyHeader
 	case key == "use-http3" && http3 && g.TLS.Versions == model.OnlyTLS12:
 		return "HTTP/3 needs TLSv1.3 in ssl-protocols"
-	case key == "enable-real-ip" && g.isOn(key) && !g.Edge.RealIP:
+	case key == "enable-real-ip" && g.isOn(key) && !g.TrustedProxies.UseRealIP:
 		return "use-proxy-protocol is on, and names the client instead"
 	}
 	for _, s := range enablers {
@@ -116,10 +124,10 @@ func (g *Global) whyIdle(key string, http3 bool) string {
 	return ""
 }
 
-func (g *Global) isOn(key string) bool { return keyReader("", g.data).flag(key) }
+func (g *GlobalConfig) isOn(key string) bool { return keyReader("", g.data).flag(key) }
 
 // readParameters runs the readers of all keys that parameters may have.
-func (g *Global) readParameters(title string) *reader {
+func (g *GlobalConfig) readParameters(title string) *reader {
 	keys := keyReader(title, g.data)
 	keys.noFallback = true
 	g.readEdge(keys)
@@ -129,13 +137,13 @@ func (g *Global) readParameters(title string) *reader {
 	g.readHeaders(keys)
 	keys.backends()
 	keys.flag("use-http3") // it reports an invalid value
-	keys.flag(model.InternalKey)
+	keys.flag(model.InternalParameter)
 	return keys
 }
 
 // knowsProxies reports whether the ranges of the proxies in front are given and valid.
-func (g *Global) knowsProxies(keys *reader) bool {
-	return keys.text("proxy-real-ip-cidr") != "" && len(g.Edge.Trusted) > 0 && len(g.Closed.Lists) == 0
+func (g *GlobalConfig) knowsProxies(keys *reader) bool {
+	return keys.text("proxy-real-ip-cidr") != "" && len(g.TrustedProxies.Ranges) > 0 && len(g.FailClosed.Lists) == 0
 }
 
 // The limits of a ParameterMap. All Gateways share the time for reading it, and for passing its lists in each request.
@@ -145,13 +153,13 @@ const (
 )
 
 // addParameters takes the keys of a ConfigMap that its writer may set, and reports the others.
-func (g *Global) addParameters(m ParameterMap) {
+func (g *GlobalConfig) addParameters(m ParameterMap) {
 	if len(m.Data) > mostParameters || slices.ContainsFunc(slices.Collect(maps.Values(m.Data)),
 		func(value string) bool { return len(value) > longestParameter }) {
 		m.Data, m.Problem = nil, fmt.Sprintf("it may have %d keys, and %d KB for each", mostParameters, longestParameter>>10)
 	}
-	if g.Maps = append(g.Maps, m.Name); m.Problem != "" {
-		g.Closed.All = append(g.Closed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
+	if g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, m.Name); m.Problem != "" {
+		g.FailClosed.All = append(g.FailClosed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
 	written := m.Data
 	m.Data = map[string]string{}
@@ -163,17 +171,18 @@ func (g *Global) addParameters(m ParameterMap) {
 		case why == "":
 			if faults := faultsOf(m, key); len(faults) == 0 {
 				g.data[key] = m.Data[key]
-			} else if key == model.InternalKey { // without it, the Gateway would get a load balancer
-				g.Closed.All = append(g.Closed.All,
+			} else if key == model.InternalParameter { // without it, the Gateway would get a load balancer
+				g.FailClosed.All = append(g.FailClosed.All,
 					fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, m.Name))
-			} else if listed(TrustKeys, key) && m.Data[key] != "" { // without it, another address would pass for the client's
-				g.Closed.All = append(g.Closed.All, faults.Texts()...)
+			} else if listed(TrustedProxyKeys, key) && m.Data[key] != "" { // without it, another address would pass for the client's
+				g.FailClosed.All = append(g.FailClosed.All, faults.Texts()...)
 			} else {
 				g.Findings.Add(faults...) // an earlier value stays
 			}
 		case mayProtect(key, m.Data[key]):
-			g.Closed.All = append(g.Closed.All, fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
-				key, m.Name, why))
+			g.FailClosed.All = append(g.FailClosed.All,
+				fmt.Sprintf("key %s of ConfigMap %s (%s, and it may be meant to protect)",
+					key, m.Name, why))
 		default:
 			g.Findings.Add(model.SettingIgnored.Findingf("key %s of ConfigMap %s has no effect, because %s", key, m.Name, why))
 		}
@@ -189,21 +198,21 @@ func meantKey(keys, key string) string {
 	}
 	for known := range strings.FieldsSeq(keys) {
 		if key == strings.ReplaceAll(known, "-", "") || // without separators
-			typo.Similar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
+			typo.IsSimilar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
 			return known
 		}
 	}
 	return ""
 }
 
-// guardKeys may protect too, but ReadConfigMap does not count them as Protecting.
+// guardKeys may protect too, but ParseConfigMap does not count them as Protecting.
 const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration-snippet " +
 	"annotation-value-word-blocklist auth-url auth-type auth-secret"
 
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
-	if key == model.InternalKey || value == "" && meantKey(model.InternalKey, key) != "" {
+	if key == model.InternalParameter || value == "" && meantKey(model.InternalParameter, key) != "" {
 		return !isFalse(value)
 	}
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
@@ -231,10 +240,10 @@ func looksProtecting(key, value string) bool {
 		return false
 	case strings.HasPrefix(key, "ssl-"), strings.HasPrefix(key, "tls"), strings.Contains(key, "-source-range"),
 		strings.HasPrefix(key, "block-"), strings.HasPrefix(strings.TrimPrefix(key, "global-"), "auth-"),
-		strings.Contains(key, "snippet"), listed(TrustKeys, key), listed(guardKeys, key):
+		strings.Contains(key, "snippet"), listed(TrustedProxyKeys, key), listed(guardKeys, key):
 		return true
 	}
-	return len(ReadConfigMap(model.ObjectName{}, map[string]string{key: value}).Protecting) > 0
+	return len(ParseConfigMap(model.ObjectName{}, map[string]string{key: value}).AccessControlKeys) > 0
 }
 
 // faultsOf says why a value cannot be used. It leaves the lists that protect to unsafeParameters.
@@ -251,26 +260,26 @@ func faultsOf(m ParameterMap, key string) model.Findings {
 	case listed("ssl-protocols ssl-ciphers proxy-real-ip-cidr", key):
 		return nil
 	}
-	alone := Global{data: map[string]string{key: m.Data[key]}}
+	alone := GlobalConfig{data: map[string]string{key: m.Data[key]}}
 	return alone.readParameters("ConfigMap " + m.Name.String()).Findings
 }
 
 // whyUnused says why a key does not count; empty if it does.
-func (g *Global) whyUnused(m ParameterMap, key string) string {
+func (g *GlobalConfig) whyUnused(m ParameterMap, key string) string {
 	if meant := meantKey(parameterKeys, key); meant == "" {
 		return "parameters have no such key"
 	} else if meant != key {
 		return "parameters have no such key, but they have " + meant
 	}
-	for _, b := range m.Barred {
+	for _, b := range m.Ignored {
 		if listed(b.Keys, key) {
-			return b.Why
+			return b.Reason
 		}
 	}
-	if key == model.InternalKey && m.Tenant && g.isOn(key) && isFalse(m.Data[key]) {
+	if key == model.InternalParameter && m.TenantOwned && g.isOn(key) && isFalse(m.Data[key]) {
 		return "the GatewayClass makes all its Gateways internal"
 	}
-	if most, limited := ceilings[key]; limited && m.Tenant {
+	if most, limited := ceilings[key]; limited && m.TenantOwned {
 		if ofClass, err := strconv.Atoi(g.data[key]); err == nil && (ofClass > 0 || strings.HasSuffix(key, "-level")) {
 			most = max(ofClass, 1)
 		}
@@ -282,18 +291,18 @@ func (g *Global) whyUnused(m ParameterMap, key string) string {
 }
 
 // unsafeParameters lists the values for which ingress-nginx falls back to something weaker than they ask for.
-func (g *Global) unsafeParameters(keys *reader) (all []string) {
+func (g *GlobalConfig) unsafeParameters(keys *reader) (all []string) {
 	versions := strings.ToLower(keys.text("ssl-protocols"))
-	if len(g.Closed.All) == 0 && versions != "" && !strings.Contains(versions, "tlsv1.2") &&
+	if len(g.FailClosed.All) == 0 && versions != "" && !strings.Contains(versions, "tlsv1.2") &&
 		!strings.Contains(versions, "tlsv1.3") {
 		all = append(all, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
 	}
 	if keys.text("ssl-ciphers") != "" && g.TLS.Suites == 0 {
 		all = append(all, "ssl-ciphers (it has no cipher of TLS 1.2 that minato supports)")
 	}
-	if len(g.Forwarding) > 0 && !g.knowsProxies(keys) {
+	if len(g.ClientIPKeys) > 0 && !g.knowsProxies(keys) {
 		all = append(all, fmt.Sprintf("%s (it needs proxy-real-ip-cidr with the ranges of the proxies in front, such as "+
-			"192.0.2.0/24, but that has %.60q)", g.Forwarding[0], keys.text("proxy-real-ip-cidr")))
+			"192.0.2.0/24, but that has %.60q)", g.ClientIPKeys[0], keys.text("proxy-real-ip-cidr")))
 	}
 	return all
 }

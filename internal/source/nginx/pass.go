@@ -63,22 +63,22 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 		outer = c.r.Policy.Upstream
 	}
 	u := &p.Upstream
-	u.Connect, u.Read = cmp.Or(own.connect, outer.Connect), cmp.Or(own.read, outer.Read)
-	u.Send, p.MaxBody, p.Blocked = cmp.Or(own.send, outer.Send), own.maxBody, c.r.class.Block
-	if sendName && u.Protocol.TLS() {
+	u.ConnectTimeout, u.ReadTimeout = cmp.Or(own.connect, outer.ConnectTimeout), cmp.Or(own.read, outer.ReadTimeout)
+	u.SendTimeout, p.MaxBody, p.BlockedCIDRs = cmp.Or(own.send, outer.SendTimeout), own.maxBody, c.r.class.BlockedCIDRs
+	if sendName && u.Protocol.UsesTLS() {
 		u.ServerName = name
 	}
-	s.Pass, c.passes = p, append(c.passes, p)
+	s.ProxyPass, c.passes = p, append(c.passes, p)
 	return rest, nil
 }
 
-func parsePass(words []string) (*model.SnippetPass, error) {
+func parsePass(words []string) (*model.ProxyPass, error) {
 	m := passAddress.FindStringSubmatch(strings.Join(words, " "))
 	if m == nil {
 		return nil, errors.New("it needs an address such as http://NAME.NAMESPACE.svc:PORT/PATH, without variables")
 	}
-	p := &model.SnippetPass{Host: strings.ToLower(strings.Trim(m[2], "[]")), Port: 80, Authority: m[2], Path: m[4],
-		Written: fmt.Sprintf("proxy_pass %.200s", m[0])}
+	p := &model.ProxyPass{Host: strings.ToLower(strings.Trim(m[2], "[]")), Port: 80, Authority: m[2], Path: m[4],
+		Raw: fmt.Sprintf("proxy_pass %.200s", m[0])}
 	if m[1] != "" {
 		p.Port, p.Upstream.Protocol = 443, model.HTTPS
 	}
@@ -98,18 +98,18 @@ func parsePass(words []string) (*model.SnippetPass, error) {
 }
 
 // allowPass says why requests must not go to a server. The proxy checks the addresses behind a name when it gets them.
-func (c *compiler) allowPass(p *model.SnippetPass, at place) error {
+func (c *compiler) allowPass(p *model.ProxyPass, at place) error {
 	g := c.r.class
 	switch addr, err := netip.ParseAddr(strings.TrimSuffix(p.Host, ".")); {
 	case g.Flags.NoExternalNames:
 		return errors.New("the flag --disable-svc-external-name forbids it")
-	case err == nil && !model.MayReach(addr):
+	case err == nil && !model.IsAllowedUpstreamAddr(addr):
 		return errors.New("only the node itself may reach " + p.Host)
 	case slices.Contains(g.snippets.upstreams, p.Host):
 		return errors.New("it names an upstream of the key http-snippet")
-	case len(g.Closed.All)+len(g.Closed.ModSecurity) > 0, len(g.Block) > 0 && len(g.Closed.Lists) > 0:
+	case len(g.FailClosed.All)+len(g.FailClosed.ModSecurity) > 0, len(g.BlockedCIDRs) > 0 && len(g.FailClosed.Lists) > 0:
 		return errors.New("the class asks for a protection that minato cannot give")
-	case p.Upstream.Protocol.TLS() && c.r.annotations[Prefix+"proxy-ssl-secret"] != "":
+	case p.Upstream.Protocol.UsesTLS() && c.r.annotations[AnnotationPrefix+"proxy-ssl-secret"] != "":
 		return errors.New("it cannot use the annotation proxy-ssl-secret")
 	case p.Path != "" && at == inIf:
 		return errors.New("it cannot have a path within a condition")
@@ -126,8 +126,8 @@ func (c *compiler) passHeader(s *model.Snippet, d nginxconf.Directive, name stri
 		return
 	}
 	value, err := c.r.parse(d.Args[1])
-	if err != nil && s.Pass != nil {
+	if err != nil && s.ProxyPass != nil {
 		c.lacking = append(c.lacking, "proxy_set_header ("+err.Error()+")")
 	}
-	s.PassHeaders = append(s.PassHeaders, model.Header{Name: name, Value: value})
+	s.ProxyPassHeaders = append(s.ProxyPassHeaders, model.Header{Name: name, Value: value})
 }

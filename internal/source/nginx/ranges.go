@@ -24,7 +24,7 @@ func (r *reader) renamed(name, old string) string {
 
 // ranges reads a list that keeps clients out. If it is set but empty or invalid, the Ingress is closed.
 func (r *reader) ranges(name string) []netip.Prefix {
-	if _, set := r.annotations[Prefix+name]; !set {
+	if _, set := r.annotations[AnnotationPrefix+name]; !set {
 		return nil
 	}
 	all, err := ParseRanges(r.written(name))

@@ -17,12 +17,12 @@ var (
 
 // replacements reads how the redirects and the cookies of backends are changed.
 func (r *reader) replacements() {
-	p := &r.Policy.Proxying
+	p := &r.Policy.ProxyOptions
 	switch from, to := r.validated("proxy-redirect-from"), r.validated("proxy-redirect-to"); {
 	case from == "" || from == "off":
 	case from == "default" || to == "" || to == "off": // the address that ingress-nginx gives all backends
 		scheme := "http"
-		if r.Policy.Upstream.Protocol.TLS() {
+		if r.Policy.Upstream.Protocol.UsesTLS() {
 			scheme = "https"
 		}
 		if p.Location = r.replacement("proxy-redirect-from", scheme+"://upstream_balancer/ /"); from != "default" {
@@ -38,7 +38,7 @@ func (r *reader) replacements() {
 // validated returns a value for a replacement. If the ingress-nginx of the class has ignored it, its default counts.
 func (r *reader) validated(name string) string {
 	value := r.text(name)
-	if !r.validates() || isURL(r.annotations[Prefix+name]) {
+	if !r.validates() || isURL(r.annotations[AnnotationPrefix+name]) {
 		return value
 	}
 	r.hint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
@@ -89,7 +89,7 @@ func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacem
 
 // redirectForms reads how the addresses of the proxy's own redirects are written.
 func (r *reader) redirectForms() {
-	p := &r.Policy.Proxying
+	p := &r.Policy.ProxyOptions
 	p.PortInRedirects = r.flag("use-port-in-redirects")
 	p.TrimSlash = !r.flag("preserve-trailing-slash") && r.class != nil
 	if p.RelativeRedirects = r.flag("relative-redirects"); r.class != nil && !p.RelativeRedirects {
@@ -98,6 +98,6 @@ func (r *reader) redirectForms() {
 }
 
 // readRedirectStatus reads the status of the redirects to HTTPS and for "www.".
-func (g *Global) readRedirectStatus(keys *reader) {
+func (g *GlobalConfig) readRedirectStatus(keys *reader) {
 	g.RedirectStatus, _ = strconv.Atoi(keys.option("http-redirect-code", "308", "301", "302", "307"))
 }

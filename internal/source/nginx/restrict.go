@@ -18,7 +18,7 @@ type restrictions struct {
 const allowSnippets = "allow-snippet-annotations"
 
 // readRestrictions reads the keys that limit annotations. If the ConfigMap is unknown, snippets count as allowed.
-func (g *Global) readRestrictions(keys *reader) {
+func (g *GlobalConfig) readRestrictions(keys *reader) {
 	g.noSnippets = !keys.flagOr(allowSnippets, g.ConfigMap == model.ObjectName{})
 	words := strings.Split(keys.text("annotation-value-word-blocklist"), ",")
 	g.blockedWords = slices.DeleteFunc(words, func(word string) bool { return word == "" })
@@ -30,7 +30,7 @@ func (r *reader) restricted() {
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
-		name, ours := strings.CutPrefix(key, Prefix)
+		name, ours := strings.CutPrefix(key, AnnotationPrefix)
 		has := func(word string) bool { return strings.Contains(r.annotations[key], word) }
 		if at := slices.IndexFunc(r.class.blockedWords, has); ours && at >= 0 {
 			r.close(name, "annotation-value-word-blocklist forbids %.50q", r.class.blockedWords[at])

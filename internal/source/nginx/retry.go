@@ -15,7 +15,7 @@ func (r *reader) nextUpstream() {
 	const name = "proxy-next-upstream"
 	words := strings.Fields(cmp.Or(r.text(name), "error timeout"))
 	within := time.Duration(r.number(name+"-timeout", maxSeconds, 0)) * time.Second
-	retry := model.Retry{Attempts: cmp.Or(r.Policy.Tries, 3) - 1, Nginx: true, Within: within,
+	retry := model.RetryPolicy{Attempts: cmp.Or(r.Policy.MaxAttempts, 3) - 1, NginxSemantics: true, Timeout: within,
 		NoErrors: !slices.Contains(words, "error"), NoTimeouts: !slices.Contains(words, "timeout")}
 	if r.class != nil {
 		retry.AnyMethod = r.class.retryAnyMethod
@@ -23,7 +23,7 @@ func (r *reader) nextUpstream() {
 	for _, word := range words {
 		switch word {
 		case "off":
-			r.Policy.Tries = 1
+			r.Policy.MaxAttempts = 1
 			return
 		case "error", "timeout", "invalid_header": // an invalid response counts as an error
 		case "non_idempotent":
@@ -36,7 +36,7 @@ func (r *reader) nextUpstream() {
 			return
 		}
 	}
-	if len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts || retry.Within > 0 {
+	if len(retry.Codes) > 0 || retry.AnyMethod || retry.NoErrors || retry.NoTimeouts || retry.Timeout > 0 {
 		r.Policy.Retry = &retry
 	}
 }

@@ -39,10 +39,13 @@ func (r *reader) paths() {
 	case webAddress.MatchString(target) && len(t) == 0:
 		r.close("rewrite-target", "minato cannot read its address")
 	case webAddress.MatchString(target):
-		r.Regex, r.Policy.Answer = true, &model.Answer{Status: http.StatusFound, Location: withQuery(t, target)}
+		r.Regex, r.Policy.StaticResponse = true, &model.StaticResponse{
+			Status:   http.StatusFound,
+			Location: withQuery(t, target),
+		}
 	case strings.ContainsAny(target, "# \t\r\n"):
 		r.problem("rewrite-target", "write a path without spaces")
-	case slices.ContainsFunc(t, func(p model.TextPart) bool { return len(p.Variable) > 1 }):
+	case slices.ContainsFunc(t, func(p model.TemplatePart) bool { return len(p.Variable) > 1 }):
 		r.problem("rewrite-target", "it can only have groups of the path, such as $1")
 	case len(t) > 0:
 		path, query, has := strings.Cut(target, "?")
@@ -56,23 +59,23 @@ func (r *reader) paths() {
 
 // withQuery adds the query of the request to the address of a redirect, as nginx's rewrite does: after the address's
 // own one, and not if the address ends with "?".
-func withQuery(address model.Text, written string) model.Text {
+func withQuery(address model.Template, written string) model.Template {
 	switch last := &address[len(address)-1]; {
 	case strings.HasSuffix(written, "?"):
 		last.Literal = strings.TrimSuffix(last.Literal, "?")
 		return address
 	case strings.Contains(written, "?"):
-		return append(address, model.TextPart{Variable: "and_args"})
+		return append(address, model.TemplatePart{Variable: "and_args"})
 	}
-	return append(address, model.TextPart{Variable: "is_args"}, model.TextPart{Variable: "args"})
+	return append(address, model.TemplatePart{Variable: "is_args"}, model.TemplatePart{Variable: "args"})
 }
 
 func (r *reader) redirects() {
 	if !r.flagOr("ssl-redirect", true) {
-		r.Policy.HTTPS = model.RedirectNever
+		r.Policy.HTTPSRedirect = model.RedirectNever
 	}
 	if r.flag("force-ssl-redirect") {
-		r.Policy.HTTPS = model.RedirectAlways
+		r.Policy.HTTPSRedirect = model.RedirectAlways
 	}
 	if root := r.text("app-root"); root != "" {
 		if u, err := url.ParseRequestURI(root); err != nil || u.IsAbs() || strings.ContainsAny(root, "$ \r\n") {
@@ -85,7 +88,7 @@ func (r *reader) redirects() {
 		http.StatusPermanentRedirect)
 	r.redirect("temporal-redirect", r.number("temporal-redirect-code", 999, 0), http.StatusFound,
 		http.StatusTemporaryRedirect)
-	r.WWW = r.flag("from-to-www-redirect")
+	r.WWWRedirect = r.flag("from-to-www-redirect")
 	for _, name := range r.list("server-alias") {
 		if name = strings.ToLower(name); hostName.MatchString(name) {
 			r.Aliases = append(r.Aliases, name)
@@ -114,7 +117,7 @@ func (r *reader) redirect(name string, code, usual, highest int) {
 	if code < http.StatusMultipleChoices || code > highest {
 		code = usual
 	}
-	r.Policy.Answer = &model.Answer{Status: code, Location: t}
+	r.Policy.StaticResponse = &model.StaticResponse{Status: code, Location: t}
 }
 
 // backends reads how the proxy talks to the backends, and how it chooses one.
@@ -132,13 +135,15 @@ func (r *reader) backends() {
 	}
 	r.Passthrough = r.flag("ssl-passthrough")
 	for name, d := range map[string]*time.Duration{
-		"proxy-connect-timeout": &u.Connect, "proxy-read-timeout": &u.Read, "proxy-send-timeout": &u.Send,
+		"proxy-connect-timeout": &u.ConnectTimeout,
+		"proxy-read-timeout":    &u.ReadTimeout,
+		"proxy-send-timeout":    &u.SendTimeout,
 	} {
 		*d = time.Duration(r.number(name, maxSeconds, 0)) * time.Second
 	}
-	r.Policy.Tries = r.number("proxy-next-upstream-tries", maxTries, 0)
+	r.Policy.MaxAttempts = r.number("proxy-next-upstream-tries", maxTries, 0)
 	if r.text("proxy-next-upstream-tries") == "0" {
-		r.Policy.Tries = maxTries
+		r.Policy.MaxAttempts = maxTries
 	}
 	r.nextUpstream()
 	if r.Policy.HashBy = r.hashBy(); r.flag("upstream-hash-by-subset") {
@@ -146,7 +151,7 @@ func (r *reader) backends() {
 	}
 	r.satisfied("upstream-hash-by-subset-size")
 	r.option("load-balance", "round_robin", "ewma") // minato prefers backends with fewer requests, which suits both
-	u.ClusterIP = r.flag("service-upstream") && r.class != nil
+	u.UseClusterIP = r.flag("service-upstream") && r.class != nil
 }
 
 // nginxVariable matches the names that the modules of ingress-nginx may define.
@@ -155,7 +160,7 @@ var nginxVariable = regexp.MustCompile(`^(binary|body|bytes|connection|content|d
 	`upstream)(_|$)`)
 
 // hashBy reads the text that chooses a backend. ingress-nginx takes a variable that nobody defines as empty.
-func (r *reader) hashBy() model.Text {
+func (r *reader) hashBy() model.Template {
 	const name = "upstream-hash-by"
 	text := r.text(name)
 	_, err := r.parse(text)
@@ -167,7 +172,7 @@ func (r *reader) hashBy() model.Text {
 	}
 
 	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
-		r.annotations[Prefix+"server-snippet"], r.annotations[Prefix+"configuration-snippet"])
+		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
 	by, err := r.parse(variable.ReplaceAllStringFunc(text, func(v string) string {
 		word := strings.Trim(v, "${}")
 		if _, err := r.parse(v); err == nil || nginxVariable.MatchString(word) || strings.Contains(snippets, word) {
@@ -200,15 +205,15 @@ func (r *reader) headers() {
 			r.problem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
 			return
 		}
-		r.Policy.HeaderMap = model.ObjectName{Namespace: namespace, Name: name}
+		r.Policy.HeadersConfigMap = model.ObjectName{Namespace: namespace, Name: name}
 	}
 }
 
-// ResponseHeader returns the header that a key and a value of a ConfigMap stand for. As in ingress-nginx, the value has
-// no variables.
-func ResponseHeader(name, value string) (h model.Header, ok bool) {
+// ParseResponseHeader returns the header that a key and a value of a ConfigMap stand for. As in ingress-nginx, the
+// value has no variables.
+func ParseResponseHeader(name, value string) (h model.Header, ok bool) {
 	value = strings.TrimSpace(value)
-	return model.Header{Name: http.CanonicalHeaderKey(name), Value: model.Text{{Literal: value}}},
+	return model.Header{Name: http.CanonicalHeaderKey(name), Value: model.Template{{Literal: value}}},
 		headerName.MatchString(name) && headerValue.MatchString(value)
 }
 
@@ -257,16 +262,16 @@ func (r *reader) errors() {
 		statuses = nil
 	} else if off { // an Ingress cannot undo what the ConfigMap has turned on
 		offForAll, _ := strconv.ParseBool(r.inherited(disable))
-		r.Policy.OwnErrorsOnly = offForAll || r.inherited("custom-http-errors") == ""
+		r.Policy.PassBackendErrors = offForAll || r.inherited("custom-http-errors") == ""
 	}
 	service := r.text("default-backend")
 	switch {
 	case service != "" && !serviceName.MatchString(service):
 		r.problem("default-backend", "write the name of a Service")
 	case service != "":
-		r.Policy.DefaultBackend.Service, r.Policy.Errors = service, statuses
+		r.Policy.DefaultBackend.Service, r.Policy.CustomErrors = service, statuses
 	case r.class != nil:
-		if r.Policy.Errors = statuses; len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
+		if r.Policy.CustomErrors = statuses; len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
 			r.hint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
 				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
 		}
@@ -279,11 +284,11 @@ func (r *reader) errors() {
 func (r *reader) affinity() {
 	kind := r.option("affinity", "", "cookie")
 	r.option("affinity-mode", "balanced", "persistent") // both keep a client at its backend as long as that is there
-	a := &model.Affinity{
+	a := &model.CookieAffinity{
 		Cookie: r.text("session-cookie-name"), Path: r.text("session-cookie-path"), Domain: r.text("session-cookie-domain"),
 		SameSite: r.option("session-cookie-samesite", "", "None", "Lax", "Strict"), Secure: r.flag("session-cookie-secure"),
-		MaxAge:        r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
-		FollowFailure: r.flag("session-cookie-change-on-failure"),
+		MaxAge:          r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
+		ChangeOnFailure: r.flag("session-cookie-change-on-failure"),
 	}
 	r.satisfied("session-cookie-conditional-samesite-none")
 	if kind == "" {

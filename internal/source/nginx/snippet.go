@@ -29,7 +29,7 @@ func (r *reader) readAuthVariables() {
 		maps.Copy(r.authVariables, r.class.snippets.variables)
 	}
 	for _, name := range snippetNames {
-		if text := r.annotations[Prefix+name]; text != "" {
+		if text := r.annotations[AnnotationPrefix+name]; text != "" {
 			all, _ := nginxconf.Parse(text) // compile reports the error
 			r.defineVariables(all)
 		}
@@ -47,10 +47,10 @@ func (r *reader) defineVariables(all []nginxconf.Directive) {
 		case setsAuthVariable(d):
 			r.authVariables[variableName(d.Args[0])] = variableName(d.Args[1])
 		case d.Name == "set" && len(d.Args) == 2:
-			define(variableName(d.Args[0]), model.SetVariable+variableName(d.Args[0]))
+			define(variableName(d.Args[0]), model.SetVariablePrefix+variableName(d.Args[0]))
 		default:
 			for _, m := range groupName.FindAllStringSubmatch(strings.Join(d.Args, " "), -1) {
-				define(strings.ToLower(m[1]), model.SetVariable+strings.ToLower(m[1]))
+				define(strings.ToLower(m[1]), model.SetVariablePrefix+strings.ToLower(m[1]))
 			}
 		}
 		r.defineVariables(d.Block)
@@ -70,11 +70,11 @@ func setsAuthVariable(d nginxconf.Directive) bool {
 // snippets reads the snippets of an Ingress. It comes after the annotations that they override.
 func (r *reader) snippets() {
 	server := r.compile("server-snippet", inServer)
-	if server.Snippet != nil && server.Closed != "" {
-		r.close("server-snippet", "%s", server.Closed)
-		r.ClosesHosts = true
+	if server.Snippet != nil && server.FailClosedReason != "" {
+		r.close("server-snippet", "%s", server.FailClosedReason)
+		r.FailClosedHosts = true
 	} else {
-		r.Server = server.Snippet
+		r.ServerSnippet = server.Snippet
 	}
 	if r.class == nil { // nginx would not inherit these
 		r.setRequestHeaders(slices.DeleteFunc(server.proxyHeaders, func(h model.Header) bool {
@@ -82,8 +82,8 @@ func (r *reader) snippets() {
 		}))
 	}
 	own := r.compile("configuration-snippet", inRule)
-	if own.Snippet != nil && own.Closed != "" {
-		r.close("configuration-snippet", "%s", own.Closed)
+	if own.Snippet != nil && own.FailClosedReason != "" {
+		r.close("configuration-snippet", "%s", own.FailClosedReason)
 	}
 	if r.class != nil && own.Snippet != nil && slices.ContainsFunc(own.Locations, func(l model.SnippetLocation) bool {
 		return len(l.Steps) == 0
@@ -94,22 +94,22 @@ func (r *reader) snippets() {
 	all := own.Snippet
 	if r.class != nil {
 		r.applyToPaths(r.class.snippets.location)
-		all = all.Then(r.class.snippets.location.Snippet)
+		all = all.Merge(r.class.snippets.location.Snippet)
 	}
 	if len(r.authSteps) > 0 && r.Policy.Access != nil && r.Policy.Access.External != nil {
-		all = (&model.Snippet{AuthSteps: r.authSteps}).Then(all)
+		all = (&model.Snippet{AuthSteps: r.authSteps}).Merge(all)
 	}
 	if all == nil {
 		return
 	}
 	s := *all
-	r.addAddresses(s.Addresses, own.satisfy)
+	r.addAddresses(s.AddressRules, own.satisfy)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
 	if len(s.Steps) > 0 && s.Steps[0].Return != nil && len(s.Locations) == 0 {
-		r.Policy.Answer, s.Steps, s.Passes = s.Steps[0].Return, nil, nil
+		r.Policy.StaticResponse, s.Steps, s.ProxyPasses = s.Steps[0].Return, nil, nil
 	}
-	s.Headers, s.Closed = nil, ""
-	if s.String() != "" || s.Type != "" || s.Unlogged {
+	s.Headers, s.FailClosedReason = nil, ""
+	if s.String() != "" || s.DefaultType != "" || s.SkipAccessLog {
 		r.Policy.Snippet = &s
 	}
 }
@@ -118,18 +118,20 @@ func (r *reader) snippets() {
 func (r *reader) applyToPaths(c compiled) {
 	p := &r.Policy
 	r.setRequestHeaders(c.proxyHeaders)
-	if p.Upstream.Protocol.HTTP2() {
+	if p.Upstream.Protocol.UsesHTTP2() {
 		r.setRequestHeaders(c.grpcHeaders)
 	}
-	p.Upstream.Connect, p.Upstream.Read = cmp.Or(c.connect, p.Upstream.Connect), cmp.Or(c.read, p.Upstream.Read)
-	p.Upstream.Send, p.Unlogged = cmp.Or(c.send, p.Upstream.Send), p.Unlogged || c.Snippet != nil && c.Unlogged
+	p.Upstream.ConnectTimeout, p.Upstream.ReadTimeout = cmp.Or(c.connect, p.Upstream.ConnectTimeout),
+		cmp.Or(c.read, p.Upstream.ReadTimeout)
+	p.Upstream.SendTimeout, p.SkipAccessLog = cmp.Or(c.send, p.Upstream.SendTimeout), p.SkipAccessLog ||
+		c.Snippet != nil && c.SkipAccessLog
 	if len(c.errorRedirects) > 0 {
 		all := maps.Clone(c.errorRedirects)
 		maps.Copy(all, p.ErrorRedirects) // the first one counts
 		p.ErrorRedirects = all
 	}
 	if c.buffering != "" {
-		p.Proxying.Buffer = c.buffering == "on"
+		p.ProxyOptions.BufferRequest = c.buffering == "on"
 	}
 	if c.maxBody != nil {
 		p.MaxBody = *c.maxBody
@@ -148,23 +150,23 @@ func (r *reader) setRequestHeaders(all []model.Header) {
 
 // addAddresses puts the rules of a snippet behind the lists of the annotations, or else behind those of the ConfigMap.
 func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
-	var a model.Access
+	var a model.AccessControl
 	if r.Policy.Access != nil {
 		a = *r.Policy.Access
 	}
-	a.Any = cmp.Or(satisfy, strings.Trim(r.written("satisfy"), " \t\r")) == "any"
+	a.SatisfyAny = cmp.Or(satisfy, strings.Trim(r.written("satisfy"), " \t\r")) == "any"
 	if r.Policy.Access != nil {
 		r.Policy.Access = &a
 	}
 	if g := r.class; g != nil && len(rules) > 0 {
-		if len(g.Allow)+len(g.Closed.Allow) > 0 || len(a.Deny) == 0 && len(g.Closed.Deny) > 0 {
+		if len(g.Allow)+len(g.FailClosed.Allow) > 0 || len(a.Deny) == 0 && len(g.FailClosed.Deny) > 0 {
 			return // Inherit adds a list after which no rule counts, or closes the Ingress
 		}
 		if len(a.Deny) == 0 {
 			a.Deny = g.Deny
 		}
 	}
-	if with := a.WithAddresses(rules); with != &a {
+	if with := a.WithAddressRules(rules); with != &a {
 		r.Policy.Access = with
 	}
 }
@@ -174,11 +176,11 @@ func (r *reader) authSnippet() []model.Header {
 	c := r.compile("auth-snippet", inAuth)
 	switch {
 	case c.Snippet == nil:
-	case c.Closed != "":
-		r.close("auth-snippet", "%s", c.Closed)
-	case r.namespace == "" && c.Runs(): // that of the ConfigMap
+	case c.FailClosedReason != "":
+		r.close("auth-snippet", "%s", c.FailClosedReason)
+	case r.namespace == "" && c.DependsOnRequest(): // that of the ConfigMap
 		r.close("auth-snippet", "minato supports only proxy_set_header here")
-	case c.Runs() && r.mayOpen() != nil:
+	case c.DependsOnRequest() && r.mayOpen() != nil:
 		r.close("auth-snippet", "%v", r.mayOpen())
 	default:
 		r.authSteps = c.Steps
@@ -194,16 +196,16 @@ type classSnippets struct {
 }
 
 // readSnippets reads the snippets of the ConfigMap.
-func (g *Global) readSnippets(keys *reader) {
+func (g *GlobalConfig) readSnippets(keys *reader) {
 	keys.readAuthVariables()
 	compile := func(key string, at place) compiled {
 		c := keys.compile(key, at)
-		if c.Snippet != nil && c.Closed != "" {
-			g.Closed.All = append(g.Closed.All, key+" ("+c.Closed+")")
+		if c.Snippet != nil && c.FailClosedReason != "" {
+			g.FailClosed.All = append(g.FailClosed.All, key+" ("+c.FailClosedReason+")")
 			return compiled{}
 		}
 		if c.listsAddresses {
-			g.Closed.All = append(g.Closed.All, g.Closed.Lists...)
+			g.FailClosed.All = append(g.FailClosed.All, g.FailClosed.Lists...)
 		}
 		return c
 	}
@@ -214,13 +216,13 @@ func (g *Global) readSnippets(keys *reader) {
 		upstreams: top.upstreams}
 	if s := g.Snippets.Server; s != nil {
 		for i := range s.Locations {
-			s.Locations[i].Late = true
+			s.Locations[i].AfterIngressPaths = true
 		}
 	}
 }
 
-// Harmless reports whether a snippet of any controller that uses nginx keeps nobody out.
-func Harmless(snippet string) bool {
+// IsHarmlessSnippet reports whether a snippet of any controller that uses nginx keeps nobody out.
+func IsHarmlessSnippet(snippet string) bool {
 	all, err := nginxconf.Parse(snippet)
 	return err == nil && harmless(all)
 }

@@ -33,19 +33,19 @@ func TestDirectivesWithAFieldInThePolicy(t *testing.T) {
 		{"expires 1M;", "ssl-redirect", "true", seconds, "2592000"},
 		{"expires -1;", "ssl-redirect", "true", seconds, "-1"},
 	} {
-		s := ReadFor(nil, "default",
-			map[string]string{Prefix + "configuration-snippet": c.snippet, Prefix + c.annotation: c.value})
-		if got := c.get(s.Policy); got != c.want || len(s.Closed)+len(s.Findings) > 0 {
-			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.Closed, s.Findings)
+		s := ParseAnnotations(nil, "default",
+			map[string]string{AnnotationPrefix + "configuration-snippet": c.snippet, AnnotationPrefix + c.annotation: c.value})
+		if got := c.get(s.Policy); got != c.want || len(s.FailClosed)+len(s.Findings) > 0 {
+			t.Errorf("%s: %q, want %q; closed %q, problems %q", c.snippet, got, c.want, s.FailClosed, s.Findings)
 		}
 	}
 }
 
 func TestOddConditionsCloseTheirSnippet(t *testing.T) {
 	for _, condition := range []string{"", "()", "( )", `"(" ")"`, `")"`, "($host =)", "($host < 1)", "(a)", `("")`} {
-		s := ReadFor(nil, "default",
-			map[string]string{Prefix + "configuration-snippet": "if " + condition + " { return 403; }"})
-		if len(s.Closed) == 0 {
+		s := ParseAnnotations(nil, "default",
+			map[string]string{AnnotationPrefix + "configuration-snippet": "if " + condition + " { return 403; }"})
+		if len(s.FailClosed) == 0 {
 			t.Errorf("%s is accepted", condition)
 		}
 	}

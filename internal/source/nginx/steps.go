@@ -41,7 +41,7 @@ func (c *compiler) step(s *model.Snippet, d nginxconf.Directive, at place) (err 
 }
 
 // answer reads "return CODE", "return CODE TEXT", "return CODE ADDRESS" and "return ADDRESS".
-func (c *compiler) answer(words []string, at place) (*model.Answer, error) {
+func (c *compiler) answer(words []string, at place) (*model.StaticResponse, error) {
 	if len(words) == 1 && absolute.MatchString(words[0]) {
 		words = []string{"302", words[0]}
 	}
@@ -55,7 +55,7 @@ func (c *compiler) answer(words []string, at place) (*model.Answer, error) {
 	if at >= inAuth && status >= http.StatusMultipleChoices && status != http.StatusForbidden {
 		return nil, errUnknown
 	}
-	a := &model.Answer{Status: status}
+	a := &model.StaticResponse{Status: status}
 	switch {
 	case len(words) == 1:
 	case slices.Contains([]int{301, 302, 303, 307, 308}, status):
@@ -99,7 +99,7 @@ func (c *compiler) rewrite(words []string) (*model.SnippetRewrite, error) {
 	if err != nil {
 		return nil, err
 	}
-	out.Query = withQuery(append(model.Text{{}}, query...), target)
+	out.Query = withQuery(append(model.Template{{}}, query...), target)
 	return out, nil
 }
 
@@ -109,7 +109,7 @@ func (c *compiler) set(words []string, at place) (*model.SnippetSet, error) {
 		return nil, errArguments
 	}
 	name := variableName(words[0])
-	if own := c.r.authVariables[name]; strings.HasPrefix(own, model.SetVariable) && name != "" {
+	if own := c.r.authVariables[name]; strings.HasPrefix(own, model.SetVariablePrefix) && name != "" {
 		name = own
 	} else if name != "args" || at >= inAuth {
 		return nil, errors.New("it cannot change " + words[0])
@@ -136,7 +136,7 @@ func (c *compiler) variableMap(d nginxconf.Directive) error {
 	if err != nil {
 		return err
 	}
-	m := &model.VariableMap{Source: source, Exact: map[string]model.Text{}, Ranges: map[netip.Prefix]model.Text{}}
+	m := &model.VariableMap{Source: source, Exact: map[string]model.Template{}, Ranges: map[netip.Prefix]model.Template{}}
 	for _, entry := range d.Block {
 		if err := c.mapEntry(m, entry, d.Name == "geo"); err != nil {
 			return err
@@ -145,7 +145,7 @@ func (c *compiler) variableMap(d nginxconf.Directive) error {
 	if c.maps == nil {
 		c.maps = map[string]*model.VariableMap{}
 	}
-	c.maps[model.MapVariable+name], c.r.authVariables[name] = m, model.MapVariable+name
+	c.maps[model.MapVariablePrefix+name], c.r.authVariables[name] = m, model.MapVariablePrefix+name
 	return nil
 }
 
@@ -164,7 +164,7 @@ func (c *compiler) mapEntry(m *model.VariableMap, entry nginxconf.Directive, geo
 	if len(entry.Args) != 1 || entry.HasBlock || key == "include" {
 		return errArguments
 	}
-	result, err := model.Text{{Literal: oneLine(entry.Args[0])}}, error(nil)
+	result, err := model.Template{{Literal: oneLine(entry.Args[0])}}, error(nil)
 	if !geo {
 		if result, err = c.r.parse(result[0].Literal); err != nil {
 			return err

@@ -19,9 +19,9 @@ type Streams struct {
 	Findings model.Findings // entries that are left out, worded for the administrator
 }
 
-// ReadStreams reads the ConfigMap of --tcp-services-configmap or --udp-services-configmap. Its keys are ports, and its
+// ParseStreams reads the ConfigMap of --tcp-services-configmap or --udp-services-configmap. Its keys are ports, and its
 // values NAMESPACE/SERVICE:PORT[:PROXY[:PROXY]].
-func ReadStreams(name model.ObjectName, protocol model.Protocol, data map[string]string) (out Streams) {
+func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[string]string) (out Streams) {
 	for _, key := range slices.Sorted(maps.Keys(data)) {
 		s, err := readStream(protocol, key, data[key])
 		upstreamToo := err != nil
@@ -47,7 +47,7 @@ func ReadStreams(name model.ObjectName, protocol model.Protocol, data map[string
 // proxyPort reports whether an Ingress pod listens at a port for HTTP, metrics, health checks or Gateways.
 func proxyPort(port uint16) bool {
 	return slices.Contains([]uint16{10080, 10443, model.MetricsPort, model.HealthPort}, port) ||
-		model.IsTargetPort(int(port))
+		model.IsGatewayTargetPort(int(port))
 }
 
 func readStream(protocol model.Protocol, key, value string) (model.Stream, error) {
@@ -73,18 +73,18 @@ func readStream(protocol model.Protocol, key, value string) (model.Stream, error
 		s.ServicePort = uint16(number)
 	}
 	if protocol == model.TCP {
-		s.Decode = len(parts) >= 3 && strings.EqualFold(parts[2], "PROXY")
-		s.Encode = len(parts) == 4 && strings.EqualFold(parts[3], "PROXY")
+		s.AcceptProxyProtocol = len(parts) >= 3 && strings.EqualFold(parts[2], "PROXY")
+		s.SendProxyProtocol = len(parts) == 4 && strings.EqualFold(parts[3], "PROXY")
 	}
 	return s, nil
 }
 
 // readStreams reads the ConfigMaps that the flags name, and the keys for their ports.
-func (g *Global) readStreams(keys *reader) {
+func (g *GlobalConfig) readStreams(keys *reader) {
 	g.StreamSettings = keys.streamSettings()
 	read := func(protocol model.Protocol, name model.ObjectName) {
 		data, _ := g.namedMap(fmt.Sprintf("flag --%s-services-configmap", protocol), name)
-		s := ReadStreams(name, protocol, data)
+		s := ParseStreams(name, protocol, data)
 		g.Streams, g.Findings = append(g.Streams, s.All...), append(g.Findings, s.Findings...)
 	}
 	read(model.TCP, g.Flags.TCPServices)
@@ -93,12 +93,12 @@ func (g *Global) readStreams(keys *reader) {
 
 // streamSettings reads the keys of the controller's ConfigMap for all streams.
 func (r *reader) streamSettings() model.StreamSettings {
-	s := model.StreamSettings{Silence: r.timeSpan("proxy-stream-timeout", 10*time.Minute),
-		Responses: r.number("proxy-stream-responses", math.MaxInt32, 1),
-		Tries:     r.number("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
-		TryFor:    r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute)}
+	s := model.StreamSettings{IdleTimeout: r.timeSpan("proxy-stream-timeout", 10*time.Minute),
+		Responses:    r.number("proxy-stream-responses", math.MaxInt32, 1),
+		MaxAttempts:  r.number("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
+		RetryTimeout: r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute)}
 	if !r.flagOr("proxy-stream-next-upstream", true) {
-		s.Tries = 1
+		s.MaxAttempts = 1
 	}
 	return s
 }

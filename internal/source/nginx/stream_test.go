@@ -20,9 +20,10 @@ func TestReadStreams(t *testing.T) {
 	}{
 		{model.TCP, "22", "dev/git:2222", model.Stream{ServicePort: 2222}, "", false},
 		{model.TCP, "22", "dev/git:ssh", model.Stream{PortName: "ssh"}, "", false},
-		{model.TCP, "22", "dev/git:ssh:PROXY", model.Stream{PortName: "ssh", Decode: true}, "", false},
-		{model.TCP, "22", "dev/git:ssh::proxy", model.Stream{PortName: "ssh", Encode: true}, "", false},
-		{model.TCP, "22", "dev/git:1:PROXY:PROXY", model.Stream{ServicePort: 1, Decode: true, Encode: true}, "", false},
+		{model.TCP, "22", "dev/git:ssh:PROXY", model.Stream{PortName: "ssh", AcceptProxyProtocol: true}, "", false},
+		{model.TCP, "22", "dev/git:ssh::proxy", model.Stream{PortName: "ssh", SendProxyProtocol: true}, "", false},
+		{model.TCP, "22", "dev/git:1:PROXY:PROXY",
+			model.Stream{ServicePort: 1, AcceptProxyProtocol: true, SendProxyProtocol: true}, "", false},
 		{model.UDP, "22", "dev/git:1:PROXY:PROXY", model.Stream{ServicePort: 1}, "", false},
 		{model.TCP, "ssh", "dev/git:22", model.Stream{}, "not a port", true},
 		{model.TCP, "65558", "dev/git:22", model.Stream{}, "not a port", true},
@@ -33,7 +34,7 @@ func TestReadStreams(t *testing.T) {
 		{model.TCP, "10080", "dev/git:22", model.Stream{}, "need this port", false},
 		{model.TCP, "28000", "dev/git:22", model.Stream{}, "need this port", false},
 	} {
-		got := ReadStreams(model.ObjectName{Namespace: "a", Name: "b"}, c.protocol, map[string]string{c.key: c.value})
+		got := ParseStreams(model.ObjectName{Namespace: "a", Name: "b"}, c.protocol, map[string]string{c.key: c.value})
 		var want []model.Stream
 		if c.want.Port, c.want.Protocol, c.want.Service = 22, c.protocol, git; c.problem == "" {
 			want = append(want, c.want)
@@ -51,15 +52,15 @@ func TestStreamSettings(t *testing.T) {
 		data map[string]string
 		want model.StreamSettings
 	}{
-		{nil, model.StreamSettings{Silence: usual, Responses: 1, Tries: 3, TryFor: usual}},
+		{nil, model.StreamSettings{IdleTimeout: usual, Responses: 1, MaxAttempts: 3, RetryTimeout: usual}},
 		{map[string]string{"proxy-stream-timeout": "1h 30m", "proxy-stream-responses": "0",
 			"proxy-stream-next-upstream-tries": "0", "proxy-stream-next-upstream-timeout": "5"},
-			model.StreamSettings{Silence: 90 * time.Minute, TryFor: 5 * time.Second}},
+			model.StreamSettings{IdleTimeout: 90 * time.Minute, RetryTimeout: 5 * time.Second}},
 		{map[string]string{"proxy-stream-timeout": "soon", "proxy-stream-next-upstream": "false"},
-			model.StreamSettings{Silence: usual, Responses: 1, Tries: 1, TryFor: usual}},
+			model.StreamSettings{IdleTimeout: usual, Responses: 1, MaxAttempts: 1, RetryTimeout: usual}},
 	} {
-		if g := ReadConfigMap(model.ObjectName{}, c.data); g.StreamSettings != c.want || len(g.Ignored) > 0 {
-			t.Errorf("%v: got %+v, and no effect of %v", c.data, g.StreamSettings, g.Ignored)
+		if g := ParseConfigMap(model.ObjectName{}, c.data); g.StreamSettings != c.want || len(g.IgnoredKeys) > 0 {
+			t.Errorf("%v: got %+v, and no effect of %v", c.data, g.StreamSettings, g.IgnoredKeys)
 		}
 	}
 }

@@ -43,8 +43,8 @@ func variableName(text string) string {
 }
 
 // parse reads a text with variables. It has an error for a variable that the proxy does not know.
-func (r *reader) parse(s string) (model.Text, error) {
-	var out model.Text
+func (r *reader) parse(s string) (model.Template, error) {
+	var out model.Template
 	whole := s
 	for s != "" {
 		at := strings.IndexByte(s, '$')
@@ -52,7 +52,7 @@ func (r *reader) parse(s string) (model.Text, error) {
 			at = len(s)
 		}
 		if at > 0 {
-			out = append(out, model.TextPart{Literal: s[:at]})
+			out = append(out, model.TemplatePart{Literal: s[:at]})
 			s = s[at:]
 			continue
 		}
@@ -64,11 +64,11 @@ func (r *reader) parse(s string) (model.Text, error) {
 		if header, ok := r.authVariables[name]; ok {
 			name = header
 		} else if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
-			name = "sent_http_" + header // that of the backend; in a model.Text, the name is for the server of auth-url
+			name = "sent_http_" + header // that of the backend; in a model.Template, the name is for the server of auth-url
 		} else if !knownVariable(name) {
 			return nil, unknownVariable(whole, s[:m[1]])
 		}
-		out = append(out, model.TextPart{Variable: name})
+		out = append(out, model.TemplatePart{Variable: name})
 		s = s[m[1]:]
 	}
 	return out, nil
@@ -83,7 +83,7 @@ func unknownVariable(text, written string) error {
 }
 
 // variables reads an annotation as text with variables.
-func (r *reader) variables(name string) model.Text {
+func (r *reader) variables(name string) model.Template {
 	t, err := r.parse(r.text(name))
 	if err != nil {
 		r.problem(name, "%v", err)

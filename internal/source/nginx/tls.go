@@ -21,12 +21,12 @@ var (
 
 // tls reads how the proxy uses TLS with clients and backends.
 func (r *reader) tls() {
-	p := model.TLSPolicy{Clients: r.clientAuth(), Backends: r.backendTLS(),
-		Suites: r.suites("ssl-ciphers", model.ClientSuites)}
+	p := model.TLSPolicy{ClientAuth: r.clientAuth(), BackendTLS: r.backendTLS(),
+		Suites: r.suites("ssl-ciphers", model.ClientCipherSuites)}
 	if r.text("ssl-prefer-server-ciphers") != "" {
 		r.hint("ssl-prefer-server-ciphers", "minato chooses among the allowed ciphers by their speed on both sides")
 	}
-	if p.Clients != nil || p.Backends != nil || p.Suites != 0 {
+	if p.ClientAuth != nil || p.BackendTLS != nil || p.Suites != 0 {
 		r.Policy.TLS = &p
 	}
 }
@@ -46,14 +46,14 @@ func (r *reader) depth(name string) int { return max(1, r.number(name, maxDepth,
 func (r *reader) clientAuth() *model.ClientAuth {
 	closeHosts := func(name, reason string) {
 		r.close(name, "%s", reason)
-		r.ClosesHosts = true
+		r.FailClosedHosts = true
 	}
 	if r.text("auth-tls-secret") == "" {
 		for _, part := range []string{"verify-client", "verify-depth", "error-page", "match-cn",
 			"pass-certificate-to-upstream"} {
 			switch name := "auth-tls-" + part; {
 			case r.text(name) == "":
-			case r.class != nil || TurnsOff(r.text(name)):
+			case r.class != nil || IsOff(r.text(name)):
 				r.hint(name, "it has no effect without auth-tls-secret")
 			default:
 				closeHosts(name, "it needs auth-tls-secret")
@@ -61,10 +61,10 @@ func (r *reader) clientAuth() *model.ClientAuth {
 		}
 		return nil
 	}
-	a := &model.ClientAuth{Mode: model.ClientRequired, Depth: r.depth("auth-tls-verify-depth"),
-		Pass: r.flag("auth-tls-pass-certificate-to-upstream")}
-	switch mode := model.ClientMode(r.text("auth-tls-verify-client")); mode {
-	case model.ClientRequired, model.ClientIgnored, model.ClientOptional, model.ClientAnyCA:
+	a := &model.ClientAuth{Mode: model.ClientAuthRequired, VerifyDepth: r.depth("auth-tls-verify-depth"),
+		PassCertificate: r.flag("auth-tls-pass-certificate-to-upstream")}
+	switch mode := model.ClientAuthMode(r.text("auth-tls-verify-client")); mode {
+	case model.ClientAuthRequired, model.ClientAuthOff, model.ClientAuthOptional, model.ClientAuthOptionalNoCA:
 		a.Mode = mode
 	case "":
 	default: // also "Off": only the exact word lets more clients in
@@ -72,9 +72,10 @@ func (r *reader) clientAuth() *model.ClientAuth {
 	}
 	switch page := r.text("auth-tls-error-page"); {
 	case page == "":
-	case errorPage.MatchString(page), r.class != nil && r.class.Flags.NoValidation && anyErrorPage.MatchString(page):
+	case errorPage.MatchString(page),
+		r.class != nil && r.class.Flags.NoAnnotationValidation && anyErrorPage.MatchString(page):
 		a.ErrorPage = page
-	case r.class != nil && !r.class.Flags.NoValidation && !localErrorPage.MatchString(page):
+	case r.class != nil && !r.class.Flags.NoAnnotationValidation && !localErrorPage.MatchString(page):
 		r.close("auth-tls-error-page", "ingress-nginx refuses this value without --enable-annotation-validation=false")
 	default:
 		r.problem("auth-tls-error-page", "clients without a valid certificate get error 400; write an address like "+
@@ -94,18 +95,18 @@ func (r *reader) clientAuth() *model.ClientAuth {
 	return a
 }
 
-// TurnsOff reports whether a value is one of the words for "off".
-func TurnsOff(value string) bool {
+// IsOff reports whether a value is one of the words for "off".
+func IsOff(value string) bool {
 	return slices.Contains([]string{"false", "off", "none", "no", "0", "f"}, strings.ToLower(value))
 }
 
 // backendTLS reads the annotations proxy-ssl-*. It returns nil if they name no Secret.
 func (r *reader) backendTLS() *model.BackendTLS {
-	b := &model.BackendTLS{Name: r.text("proxy-ssl-name"), Depth: r.depth("proxy-ssl-verify-depth"),
-		SendName: r.option("proxy-ssl-server-name", "off", "on") == "on",
-		Verify:   r.option("proxy-ssl-verify", "off", "on") == "on"}
-	if b.SendName {
-		r.Policy.Upstream.ServerName = b.Name
+	b := &model.BackendTLS{ServerName: r.text("proxy-ssl-name"), VerifyDepth: r.depth("proxy-ssl-verify-depth"),
+		SendSNI: r.option("proxy-ssl-server-name", "off", "on") == "on",
+		Verify:  r.option("proxy-ssl-verify", "off", "on") == "on"}
+	if b.SendSNI {
+		r.Policy.Upstream.ServerName = b.ServerName
 	}
 	if r.text("proxy-ssl-secret") == "" {
 		for _, name := range []string{"proxy-ssl-ciphers", "proxy-ssl-protocols"} {
@@ -127,7 +128,7 @@ func (r *reader) backendTLS() *model.BackendTLS {
 	if r.class != nil && r.Policy.Upstream.Protocol == model.GRPCS {
 		r.hint("proxy-ssl-secret", "it has no effect on backends with the protocol GRPCS")
 	}
-	b.Suites = r.suites("proxy-ssl-ciphers", model.BackendSuites)
+	b.Suites = r.suites("proxy-ssl-ciphers", model.BackendCipherSuites)
 	var ok bool
 	if b.Versions, ok = r.versions("proxy-ssl-protocols"); !ok {
 		r.hint("proxy-ssl-protocols", "write TLSv1.2, TLSv1.3, or both with a space between them")

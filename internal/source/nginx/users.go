@@ -18,16 +18,16 @@ func (u Users) Match(user, password string) bool {
 	return u[user] != nil && u[user].MatchesPassword(password)
 }
 
-// UnusableLine is a line of a file of passwords with which nobody can log in.
-type UnusableLine struct {
+// InvalidLine is a line of a file of passwords with which nobody can log in.
+type InvalidLine struct {
 	Number int
 	User   string // empty if the line has none
-	Why    string // it has no part of the line
+	Reason string // it has no part of the line
 }
 
-// ReadUsers reads a file of passwords as nginx does. Lines that begin with "#" are comments, a hash ends at the next
-// colon, and only the first line of a user counts. Spaces are never removed.
-func ReadUsers(file string) (users Users, unusable []UnusableLine) {
+// ParseHtpasswd reads a file of passwords as nginx does. Lines that begin with "#" are comments, a hash ends at the
+// next colon, and only the first line of a user counts. Spaces are never removed.
+func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 	users = Users{}
 	for i, line := range strings.Split(file, "\n") {
 		if line, _, _ = strings.Cut(line, "\r"); strings.TrimSpace(line) == "" || line[0] == '#' {
@@ -49,7 +49,7 @@ func ReadUsers(file string) (users Users, unusable []UnusableLine) {
 			}
 		}
 		if why != "" {
-			unusable = append(unusable, UnusableLine{i + 1, user, why})
+			unusable = append(unusable, InvalidLine{i + 1, user, why})
 		}
 	}
 	return users, unusable

@@ -98,15 +98,15 @@ var validations = []validation{
 }
 
 // validates reports whether the controller of the class has validated annotations.
-func (r *reader) validates() bool { return r.class != nil && !r.class.Flags.NoValidation }
+func (r *reader) validates() bool { return r.class != nil && !r.class.Flags.NoAnnotationValidation }
 
 // refusedValues reports the values that have another result in ingress-nginx, because it refuses them.
 func (r *reader) refusedValues() {
-	if !r.validates() || r.class.Foreign {
+	if !r.validates() || r.class.MaybeOtherController {
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(r.annotations)) {
-		name, ours := strings.CutPrefix(key, Prefix)
+		name, ours := strings.CutPrefix(key, AnnotationPrefix)
 		at := slices.IndexFunc(validations, func(v validation) bool { return ours && listed(v.names, name) })
 		if value := r.annotations[key]; at < 0 || value == "" || validations[at].accepts(value) || r.idle(name) {
 			continue
@@ -130,5 +130,5 @@ func (r *reader) idle(name string) bool {
 	} else if strings.HasPrefix(name, "auth-tls-") {
 		main = "auth-tls-secret"
 	}
-	return strings.HasPrefix(name, "auth-") && r.annotations[Prefix+main] == ""
+	return strings.HasPrefix(name, "auth-") && r.annotations[AnnotationPrefix+main] == ""
 }

@@ -20,7 +20,7 @@ var (
 // the rest of it looks like a comment or is in the next line.
 func (s *scanner) withoutComment(line string) (text string, open bool) {
 	text, _, _ = strings.Cut(line, " # ")
-	if s.Form == File {
+	if s.Kind == KindFile {
 		text, _, _ = strings.Cut(text, " ; ")
 	}
 	hasUser := userEnd.MatchString(text)

@@ -58,8 +58,8 @@ var (
 // scan returns the calls of a value. variables has the port settings among the pod's variables.
 func scan(v Value, variables map[scope]portSetting) []model.Call {
 	s := scanner{Value: v, open: map[int]scope{}, ports: map[scope]portSetting{}, defined: map[string]bool{},
-		program: v.Form == File && program.MatchString(v.Name)}
-	if r := roleOf(v.Name); v.Form != Command && (r == secret || r == unrelated && v.Form == Variable) {
+		program: v.Kind == KindFile && program.MatchString(v.Name)}
+	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || r == unrelated && v.Kind == KindEnv) {
 		return nil
 	}
 	for line := range strings.Lines(v.Text) {
@@ -69,15 +69,17 @@ func scan(v Value, variables map[scope]portSetting) []model.Call {
 	for i, at := range s.open {
 		c := &s.calls[i]
 		port, found := s.ports[at]
-		for shared := at.stem; v.Form == Variable && !found && len(shared) > 1; shared = shared[1:] {
-			port, found = variables[scope{shared, v.Container}] // API_PORT may belong to SHOP_API_URL
+		for shared := at.stem; v.Kind == KindEnv && !found && len(shared) > 1; shared = shared[1:] {
+			port, found = variables[scope{shared, v.ContainerIndex}] // API_PORT may belong to SHOP_API_URL
 		}
 		if found {
-			c.Port, c.PortAt = port.number, port.at
+			c.Port, c.PortSetting = port.number, port.at
 		}
-		c.Guess = c.Guess || v.Form == File && c.Port == 0 && !isClusterName(c.Host) // such as a label of a metric
+		c.Guessed = c.Guessed || v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host) // such as a label of a metric
 	}
-	return slices.DeleteFunc(s.calls, func(c model.Call) bool { return s.defined[c.Host] && c.PortAt == model.Setting{} })
+	return slices.DeleteFunc(s.calls, func(c model.Call) bool {
+		return s.defined[c.Host] && c.PortSetting == model.Setting{}
+	})
 }
 
 func (s *scanner) line(line string) {
@@ -85,7 +87,7 @@ func (s *scanner) line(line string) {
 	if strings.TrimSpace(text) == "" || text[0] == '#' || text[0] == ';' || strings.HasPrefix(text, "//") {
 		return
 	}
-	if s.Form == File {
+	if s.Kind == KindFile {
 		s.enter(line)
 	}
 	line, open := s.withoutComment(line)
@@ -93,7 +95,7 @@ func (s *scanner) line(line string) {
 		return
 	}
 	line = normalize(line)
-	if s.key = s.heading; s.Form == Variable {
+	if s.key = s.heading; s.Kind == KindEnv {
 		s.key = s.Name
 	}
 	assigned, from := s.key != "", 0
@@ -165,8 +167,8 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 		if m == nil || strings.HasSuffix(written, "+srv") {
 			break
 		}
-		c.Host, c.Port, c.Guess = m[1], number(m[2]), s.Form != Variable && s.role() < address
-		if usual := model.SchemePort(c.Scheme); strings.HasPrefix(one[len(m[1]):], ":") {
+		c.Host, c.Port, c.Guessed = m[1], number(m[2]), s.Kind != KindEnv && s.role() < address
+		if usual := model.DefaultPort(c.Scheme); strings.HasPrefix(one[len(m[1]):], ":") {
 			if c.Port != 0 || strings.Contains(m[2], unknown) {
 				s.add(c, offset, false)
 			}
@@ -201,26 +203,26 @@ func (s *scanner) words(line string, from int, assigned bool) {
 		names := strings.HasSuffix(text, ":") || text[0] == '-' || strings.Contains(line[end:next], "=") ||
 			assigns.MatchString(line[end:next])
 		switch {
-		case text == ":" || text == "-" && s.Form == File:
+		case text == ":" || text == "-" && s.Kind == KindFile:
 			assigned = s.key != ""
 		case !names && s.value(text, start, assigned && (len(all) == i+1 || !s.keyIsOutside() ||
 			strings.Contains(line[end:next], ","))):
 			assigned = assigned && !strings.Contains(line[end:next], ";")
 		case s.role() == secret && (assigned || !names): // a list of credentials has no further keys
-			if assigned = false; s.Form == Command && text[0] == '-' {
+			if assigned = false; s.Kind == KindCommand && text[0] == '-' {
 				s.key, assigned = text, true
 			}
 		default:
 			s.follow(text, line[end:], start)
 			s.key = strings.TrimSuffix(text, ":")
-			assigned = names || s.Form == File && len(all) == 2 && strings.EqualFold(text, "host") // as in Fluent Bit
+			assigned = names || s.Kind == KindFile && len(all) == 2 && strings.EqualFold(text, "host") // as in Fluent Bit
 		}
 	}
 }
 
 // keyIsOutside reports whether the current key is not in the line, which may then be a sentence or a directive.
 func (s *scanner) keyIsOutside() bool {
-	return s.Form == Variable && s.key == s.Name || s.Form == File && s.key == s.heading
+	return s.Kind == KindEnv && s.key == s.Name || s.Kind == KindFile && s.key == s.heading
 }
 
 // value reads a word that is no key, and reports whether it is a host or a port. assigned says that it is the whole
@@ -238,12 +240,12 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 		return false
 	}
 	r, hasPort := s.role(), strings.HasPrefix(text[len(m[1]):], ":")
-	c := model.Call{Host: m[1], Port: number(m[2]), Guess: r < address && !isClusterName(m[1])}
+	c := model.Call{Host: m[1], Port: number(m[2]), Guessed: r < address && !isClusterName(m[1])}
 	switch {
-	case hasPort && c.Port == 0 && m[2] != unknown, c.Guess && c.Port < 20: // redis:7 is an image
+	case hasPort && c.Port == 0 && m[2] != unknown, c.Guessed && c.Port < 20: // redis:7 is an image
 		return false
 	case !hasPort && r >= address && assigned:
-		c.Guess = r != host && !isClusterName(c.Host)
+		c.Guessed = r != host && !isClusterName(c.Host)
 	case !hasPort && !isClusterName(c.Host):
 		return false
 	}
@@ -272,11 +274,11 @@ func (s *scanner) add(c model.Call, offset int, open bool) {
 		notAddr == nil && !a.IsGlobalUnicast() || notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter) {
 		return
 	}
-	if c.At = s.at(offset); open {
+	if c.HostSetting = s.at(offset); open {
 		shared, _ := stem(s.key)
 		s.open[len(s.calls)] = scope{shared, s.block()}
 	} else {
-		c.PortAt = c.At
+		c.PortSetting = c.HostSetting
 	}
 	s.calls = append(s.calls, c)
 }
@@ -284,7 +286,7 @@ func (s *scanner) add(c model.Call, offset int, open bool) {
 // at returns the place of an offset in the current line.
 func (s *scanner) at(offset int) model.Setting {
 	at, first := s.Setting, 0
-	for start, field := range s.Words {
+	for start, field := range s.WordFields {
 		if start <= s.start+offset && start >= first {
 			first, at.Field = start, field
 		}

@@ -18,25 +18,25 @@ import (
 	"minato/internal/model"
 )
 
-// Form is the kind of a Value.
-type Form uint8
+// ValueKind is the kind of a Value.
+type ValueKind uint8
 
 // The forms.
 const (
-	Variable Form = iota
-	Command       // with the arguments
-	File
+	KindEnv     ValueKind = iota
+	KindCommand           // with the arguments
+	KindFile
 )
 
 // Value is one setting of a container.
 type Value struct {
 	model.Setting
-	Form      Form
-	Text      string
-	Written   string // Text with the references to variables in place of their values
-	Container int
-	// Words has the field of each word of a Command, by the offset in Text at which that word starts.
-	Words map[int]string
+	Kind           ValueKind
+	Text           string
+	Unexpanded     string // Text with the references to variables in place of their values
+	ContainerIndex int
+	// WordFields has the field of each word of a Command, by the offset in Text at which that word starts.
+	WordFields map[int]string
 }
 
 // unknown takes the place of a variable whose value cannot be read.
@@ -58,9 +58,9 @@ type container struct {
 	variables map[string]Value
 }
 
-// Of returns the settings of all containers, with the values of the variables in them. configMap returns nil for a
+// Values returns the settings of all containers, with the values of the variables in them. configMap returns nil for a
 // ConfigMap that cannot be read.
-func Of(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []Value) {
+func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []Value) {
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	for i := range containers {
 		c := container{&containers[i], pod, i, fmt.Sprintf("spec.containers[%d]", i), configMap, map[string]Value{}}
@@ -79,7 +79,7 @@ func Of(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []V
 // readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
 func (c container) readVariables() {
 	set := func(at model.Setting, text string) {
-		c.variables[at.Name] = Value{Setting: at, Text: text, Written: text, Container: c.index}
+		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
 	}
 	for _, from := range c.EnvFrom {
 		if from.ConfigMapRef == nil {
@@ -93,7 +93,7 @@ func (c container) readVariables() {
 		at := model.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
 		switch from := e.ValueFrom; {
 		case from == nil:
-			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Written: e.Value, Container: c.index}
+			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			set(at, c.pod.Namespace)
 		case from.ConfigMapKeyRef != nil:
@@ -135,17 +135,17 @@ func (c container) expand(text string) string {
 
 // command joins the words, because a flag and its value are often two of them.
 func (c container) command() Value {
-	v := Value{Setting: model.Setting{Name: "the command of " + c.Name}, Form: Command, Container: c.index,
-		Words: map[int]string{}}
+	v := Value{Setting: model.Setting{Name: "the command of " + c.Name}, Kind: KindCommand, ContainerIndex: c.index,
+		WordFields: map[int]string{}}
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
-		if v.Words[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i); i >= len(c.Command) {
-			v.Words[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
+		if v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i); i >= len(c.Command) {
+			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
 		}
 		text.WriteString(c.expand(word) + " ")
 	}
-	v.Text, v.Written = text.String(), strings.Join(words, " ")
+	v.Text, v.Unexpanded = text.String(), strings.Join(words, " ")
 	return v
 }
 
@@ -160,8 +160,8 @@ func (c container) files() (all []Value) {
 					file = items[i].Path
 				}
 				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
-					all = append(all, Value{Setting: inConfigMap(key, configMap, key), Form: File, Container: c.index,
-						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff")), Written: data[key]})
+					all = append(all, Value{Setting: inConfigMap(key, configMap, key), Kind: KindFile, ContainerIndex: c.index,
+						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff")), Unexpanded: data[key]})
 				}
 			}
 		}

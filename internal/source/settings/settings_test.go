@@ -18,7 +18,7 @@ func callsOf(c corev1.Container, data map[string]string) []model.Call {
 	pod.Namespace = "shop"
 	pod.Spec.Volumes[0].ConfigMap = &corev1.ConfigMapVolumeSource{}
 	pod.Spec.Volumes[0].ConfigMap.Name = "config"
-	return new(settings.Finder).Calls(pod, func(name string) *corev1.ConfigMap {
+	return new(settings.CallFinder).Calls(pod, func(name string) *corev1.ConfigMap {
 		if name != "config" {
 			return nil
 		}
@@ -30,7 +30,7 @@ func callsOf(c corev1.Container, data map[string]string) []model.Call {
 func text(calls []model.Call) string {
 	var all []string
 	for _, c := range calls {
-		all = append(all, c.String()+map[bool]string{true: "?"}[c.Guess])
+		all = append(all, c.String()+map[bool]string{true: "?"}[c.Guessed])
 	}
 	return strings.Join(all, " ")
 }
@@ -150,11 +150,11 @@ func TestAddressesInFiles(t *testing.T) {
 func TestACallKnowsWhereItsHostAndItsPortAreWritten(t *testing.T) {
 	c := inFile("a.yaml", "# the database\ndb:\n  host: db\n  port: 5433\n")[0]
 	want := model.Setting{Name: "a.yaml", ConfigMap: "config", Field: "data[a.yaml]", Line: 2}
-	if c.At != want || c.PortAt.Line != 3 {
+	if c.HostSetting != want || c.PortSetting.Line != 3 {
 		t.Errorf("%+v", c)
 	}
 	c = callsOf(corev1.Container{Command: []string{"sh"}, Args: []string{"-c", "set -e\nnc -z db 5432"}}, nil)[0]
-	if c.At.Field != "spec.containers[0].args[1]" || c.At.Line != 1 {
+	if c.HostSetting.Field != "spec.containers[0].args[1]" || c.HostSetting.Line != 1 {
 		t.Errorf("%+v", c)
 	}
 }
@@ -181,7 +181,7 @@ func TestNoPartOfACredentialIsTakenForAnAddress(t *testing.T) {
 			inFile("a.yaml", "db:\n  password: \""+both+"\"\n  url: redis://"+both+"@db\n"),
 		} {
 			if got := fmt.Sprintf("%#v %[1]v", calls); strings.Contains(got, "hush") || strings.Contains(got, "4242") {
-				t.Fatalf("the password %q shows in %v, at %v", password, calls, calls[0].At)
+				t.Fatalf("the password %q shows in %v, at %v", password, calls, calls[0].HostSetting)
 			}
 		}
 	}

@@ -16,13 +16,14 @@ import (
 
 // Config has the plans that need more than a snapshot. They may be nil.
 type Config struct {
-	Names    func(*model.Service, *model.Node)         // plans the DNS records of a Service
-	Corefile func(*model.DNSConfig) []model.DNSProblem // reads the DNS configuration
+	PlanDNS       func(*model.Service, *model.Node)         // plans the DNS records of a Service
+	CheckCorefile func(*model.DNSConfig) []model.DNSProblem // reads the DNS configuration
 }
 
-// New returns the Planner that starts from nothing. It makes the plans of a node only for snapshots that have one.
-func New(cfg Config) model.Planner {
-	return plans{cfg, model.Empty(), route.New(model.Empty()), &announce.Plan{}, nil}.next
+// NewPlanner returns the Planner that starts from nothing. It makes the plans of a node only for snapshots that have
+// one.
+func NewPlanner(cfg Config) model.Planner {
+	return plans{cfg, model.EmptySnapshot(), route.New(model.EmptySnapshot()), &announce.Plan{}, nil}.next
 }
 
 // plans are those of one snapshot.
@@ -42,11 +43,13 @@ func (p plans) next(s *model.Snapshot) model.Planner {
 	if s.Node != nil {
 		p.planNode(s, changes)
 	}
-	if s.DNS != p.of.DNS && p.Corefile != nil {
-		p.Corefile(s.DNS)
+	if s.DNS != p.of.DNS && p.CheckCorefile != nil {
+		p.CheckCorefile(s.DNS)
 	}
 	if changes.Nodes || changes.LoadBalancing ||
-		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool { return !ipam.Same(c.Old, c.New) }) {
+		slices.ContainsFunc(changes.Services, func(c model.ServiceChange) bool {
+			return !ipam.SameAllocationInputs(c.Old, c.New)
+		}) {
 		ipam.Allocate(s, nil)
 	}
 	routes := p.routes.Next(s)
@@ -55,7 +58,7 @@ func (p plans) next(s *model.Snapshot) model.Planner {
 		routes.Findings(c.Name)
 	}
 	announcements := p.announce.Next(s)
-	if s.Node != nil && len(announce.PeersOf(s, s.Node.Name)) > 0 {
+	if s.Node != nil && len(announce.NodeBGPPeers(s, s.Node.Name)) > 0 {
 		announcements.DiffRoutes(p.announce, s.Node.Name, func(_ netip.Addr, a *announce.Announcement) {
 			if a != nil {
 				a.Routes(s.Node.Name)
@@ -69,8 +72,8 @@ func (p plans) planNode(s *model.Snapshot, changes model.Changes) {
 	nftables.PlanNode(s.Node)
 	for _, c := range changes.Services {
 		nftables.PlanService(c.New, s.Node, false)
-		if p.Names != nil {
-			p.Names(c.New, s.Node)
+		if p.PlanDNS != nil {
+			p.PlanDNS(c.New, s.Node)
 		}
 	}
 }

@@ -97,13 +97,13 @@ type cilium struct {
 	Object
 	services Services
 	field    string // that is being read
-	problem  model.VendorProblem
+	problem  model.ThirdPartyProblem
 	envoy    bool // it has ingress rules for Cilium's own proxy
 }
 
 func (c *cilium) reject(format string, v ...any) {
 	if c.problem.Text == "" {
-		c.problem = model.VendorProblem{In: c.Ref, Field: c.field,
+		c.problem = model.ThirdPartyProblem{Object: c.Ref, Field: c.field,
 			Finding: model.ValueInvalid.Findingf("Cilium rejects the whole policy: "+format, v...)}
 	}
 }
@@ -132,7 +132,7 @@ func (c *cilium) read() (all []model.NetworkPolicy) {
 			c.field += "." + wrong.Field
 			c.reject("%s has the wrong type; a port needs quotes, and rules are lists", c.field)
 		} else if err = cmp.Or(append(unknown, err)...); err != nil { // it may be a field of a newer Cilium
-			c.problem = model.VendorProblem{In: c.Ref, Field: c.field,
+			c.problem = model.ThirdPartyProblem{Object: c.Ref, Field: c.field,
 				Finding: model.UncheckedPolicy.Findingf("%s, which minato cannot read: %v", c.Ref, err)}
 			break
 		}
@@ -158,7 +158,7 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 	namespaces := ptr.Deref(own.Namespaces, nil)
 	if c.Ref.Namespace != "" { // Cilium puts the policy's own namespace in place of another one
 		namespaces = slices.DeleteFunc(namespaces,
-			func(r model.Requirement) bool { return r.Key == netpol.NameLabel && !r.Not })
+			func(r model.Requirement) bool { return r.Key == netpol.NamespaceNameLabel && !r.Not })
 	} else if len(spec.Ingress)+len(spec.IngressDeny) > 0 {
 		c.envoy = c.envoy || own.Entity == model.EntityIngress || len(spec.EndpointSelector.MatchLabels)+
 			len(spec.EndpointSelector.MatchExpressions) == 0
@@ -172,7 +172,7 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 		}
 		p := policyOf(c.Object, d.name == "egress")
 		isolates, set := spec.EnableDefaultDeny[d.name]
-		p.Field, p.Pods, p.Namespaces, p.Open = prefix+".endpointSelector", own.Pods, namespaces, set && !isolates
+		p.Field, p.Pods, p.Namespaces, p.NonIsolating = prefix+".endpointSelector", own.Pods, namespaces, set && !isolates
 		var rules []model.PolicyRule
 		for i, r := range d.allow {
 			c.field = fmt.Sprintf("%s.%s[%d]", prefix, d.name, i)
@@ -181,7 +181,7 @@ func (c *cilium) policies(spec ciliumSpec) (all []model.NetworkPolicy) {
 		for i, r := range d.deny {
 			c.field = fmt.Sprintf("%s.%sDeny[%d]", prefix, d.name, i)
 			for _, rule := range c.rules(r, p.Egress) {
-				p.Unread = append(p.Unread, model.UnreadRule{PolicyRule: rule, Denies: true})
+				p.UnsupportedRules = append(p.UnsupportedRules, model.UnsupportedRule{PolicyRule: rule, Denies: true})
 			}
 		}
 		if p.IngressRules = rules; p.Egress {
@@ -198,11 +198,11 @@ func (c *cilium) rules(r ciliumRule, egress bool) (all []model.PolicyRule) {
 	switch {
 	case named && len(peers) == 0, len(r.ICMPs) > 0:
 	case named && len(r.ToPorts) == 0:
-		all = []model.PolicyRule{{Peers: peers, Partly: r.Authentication != nil}}
+		all = []model.PolicyRule{{Peers: peers, Partial: r.Authentication != nil}}
 	default:
 		for _, ports := range r.ToPorts {
 			if rule := c.ports(ports, peers); len(rule.Ports) > 0 {
-				rule.Partly = rule.Partly || r.Authentication != nil
+				rule.Partial = rule.Partial || r.Authentication != nil
 				all = append(all, rule)
 			}
 		}
@@ -213,7 +213,7 @@ func (c *cilium) rules(r ciliumRule, egress bool) (all []model.PolicyRule) {
 func (c *cilium) ports(p ciliumPorts, peers []model.PolicyPeer) model.PolicyRule {
 	l7 := p.Rules
 	rule := model.PolicyRule{Peers: peers, ProxiesDNS: len(l7.DNS) > 0}
-	rule.Partly = len(l7.HTTP)+len(l7.Kafka)+len(l7.L7)+len(l7.L7Proto)+len(p.ServerNames)+len(p.Listener) > 0 ||
+	rule.Partial = len(l7.HTTP)+len(l7.Kafka)+len(l7.L7)+len(l7.L7Proto)+len(p.ServerNames)+len(p.Listener) > 0 ||
 		rule.ProxiesDNS && !slices.Contains(l7.DNS, ciliumName{Pattern: "*"})
 	for _, written := range p.Ports {
 		if len(l7.HTTP)+len(l7.Kafka) > 0 && !strings.EqualFold(written.Protocol, "TCP") && !isVariable(written.Protocol) {
@@ -222,7 +222,7 @@ func (c *cilium) ports(p ciliumPorts, peers []model.PolicyPeer) model.PolicyRule
 		port := model.PolicyPort{First: 1, Last: math.MaxUint16}
 		switch n, err := strconv.ParseUint(written.Port, 10, 16); {
 		case isVariable(written.Port):
-			rule.Partly = true
+			rule.Partial = true
 		case err != nil && written.Port != "":
 			port = model.PolicyPort{Name: strings.ToLower(written.Port)}
 		case n != 0:
@@ -230,7 +230,7 @@ func (c *cilium) ports(p ciliumPorts, peers []model.PolicyPeer) model.PolicyRule
 		}
 		name := strings.ToLower(written.Protocol)
 		if isVariable(written.Protocol) {
-			name, rule.Partly = "any", true
+			name, rule.Partial = "any", true
 		}
 		for _, port.Protocol = range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
 			if name == "" || name == "any" || name == port.Protocol.String() {

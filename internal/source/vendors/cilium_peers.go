@@ -54,7 +54,7 @@ func (c *cilium) peers(r ciliumRule, egress bool) (all []model.PolicyPeer, named
 			c.reject("matchName takes no wildcard; use matchPattern for %q", n.Name)
 		}
 		if all = append(all, model.PolicyPeer{Entity: model.EntityWorld,
-			Name: strings.ToLower(strings.TrimSuffix(name, "."))}); isVariable(name) {
+			FQDN: strings.ToLower(strings.TrimSuffix(name, "."))}); isVariable(name) {
 			all[len(all)-1] = model.PolicyPeer{Entity: model.EntitySomeOutside}
 		}
 	}
@@ -95,10 +95,10 @@ func (c *cilium) block(b ciliumBlock) model.PolicyPeer {
 		}
 		return p.Masked()
 	}
-	p := model.PolicyPeer{Entity: model.EntityWorld, Block: prefix(b.CIDR)}
+	p := model.PolicyPeer{Entity: model.EntityWorld, CIDR: prefix(b.CIDR)}
 	for _, except := range b.Except {
 		inner := prefix(except)
-		if inner.IsValid() && (!p.Block.Contains(inner.Addr()) || inner.Bits() < p.Block.Bits()) {
+		if inner.IsValid() && (!p.CIDR.Contains(inner.Addr()) || inner.Bits() < p.CIDR.Bits()) {
 			c.reject("the exception %s is not within %s", except, b.CIDR)
 		}
 		p.Except = append(p.Except, inner)
@@ -110,7 +110,7 @@ func (c *cilium) block(b ciliumBlock) model.PolicyPeer {
 func (c *cilium) service(want ciliumService) (all []model.PolicyPeer) {
 	namespace, services := cmp.Or(want.ByName.Namespace, want.ByLabels.Namespace), c.services.Services()
 	if namespace != "" {
-		services = c.services.ServicesIn(namespace)
+		services = c.services.ServicesInNamespace(namespace)
 	}
 	labels := c.selector(want.ByLabels.Selector).Pods
 	for s := range services {
@@ -118,7 +118,10 @@ func (c *cilium) service(want ciliumService) (all []model.PolicyPeer) {
 			continue
 		}
 		if s.Selector != "" {
-			p := model.PolicyPeer{Namespaces: &model.Selector{{Key: netpol.NameLabel, Values: []string{s.Name.Namespace}}}}
+			p := model.PolicyPeer{Namespaces: &model.Selector{{
+				Key:    netpol.NamespaceNameLabel,
+				Values: []string{s.Name.Namespace},
+			}}}
 			for label := range strings.SplitSeq(s.Selector, ",") {
 				key, value, _ := strings.Cut(label, "=")
 				p.Pods = append(p.Pods, model.Requirement{Key: key, Values: []string{value}})
@@ -129,7 +132,7 @@ func (c *cilium) service(want ciliumService) (all []model.PolicyPeer) {
 		} else {
 			for b := range s.AllBackends() {
 				all = append(all, model.PolicyPeer{Entity: model.EntityWorld,
-					Block: netip.PrefixFrom(b.Addr.Addr(), b.Addr.Addr().BitLen())})
+					CIDR: netip.PrefixFrom(b.Addr.Addr(), b.Addr.Addr().BitLen())})
 			}
 		}
 	}
@@ -144,7 +147,7 @@ var unseenLabels = regexp.MustCompile(`^(io\.cilium\.|statefulset\.kubernetes\.i
 
 // selector divides a selector into the labels of pods and those of namespaces. o may be nil.
 func (c *cilium) selector(o *metav1.LabelSelector) (p model.PolicyPeer) {
-	written, _ := kube.Selector(o) // its keys may have a source, which Kubernetes does not know
+	written, _ := kube.ConvertSelector(o) // its keys may have a source, which Kubernetes does not know
 	var namespaces model.Selector
 	for _, r := range written {
 		if entity, ok := strings.CutPrefix(r.Key, "reserved:"); ok && r.Not {
@@ -155,9 +158,9 @@ func (c *cilium) selector(o *metav1.LabelSelector) (p model.PolicyPeer) {
 		r.Key = strings.TrimPrefix(strings.TrimPrefix(r.Key, "k8s:"), "any:")
 		label, ofNamespace := strings.CutPrefix(r.Key, "io.cilium.k8s.namespace.labels.")
 		if r.Key == "io.kubernetes.pod.namespace" {
-			label, ofNamespace = netpol.NameLabel, true
+			label, ofNamespace = netpol.NamespaceNameLabel, true
 		}
-		if r.Key = label; slices.ContainsFunc(r.Values, isVariable) || label != model.AccountLabel &&
+		if r.Key = label; slices.ContainsFunc(r.Values, isVariable) || label != model.ServiceAccountLabel &&
 			unseenLabels.MatchString(label) {
 			r.Key = model.UnknownLabel
 		}
@@ -168,7 +171,7 @@ func (c *cilium) selector(o *metav1.LabelSelector) (p model.PolicyPeer) {
 			p.Pods = append(p.Pods, r)
 		}
 	}
-	own := len(namespaces) == 1 && namespaces[0].Key == netpol.NameLabel && !namespaces[0].Not &&
+	own := len(namespaces) == 1 && namespaces[0].Key == netpol.NamespaceNameLabel && !namespaces[0].Not &&
 		slices.Equal(namespaces[0].Values, []string{c.Ref.Namespace})
 	if !own && len(namespaces) > 0 || c.Ref.Namespace == "" {
 		p.Namespaces = &namespaces

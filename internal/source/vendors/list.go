@@ -20,7 +20,7 @@ import (
 // List reads the objects of a cluster. If the account may not list a kind everywhere, it tries some namespaces.
 func List(ctx context.Context, client kube.API, namespaces []string) (in Input) {
 	groups, err := client.Discovery().ServerGroups()
-	if err != nil || kube.Custom(client) == nil { // without discovery, no other API is known
+	if err != nil || kube.DynamicClient(client) == nil { // without discovery, no other API is known
 		return in
 	}
 	for _, g := range groups.Groups {
@@ -47,9 +47,9 @@ func List(ctx context.Context, client kube.API, namespaces []string) (in Input) 
 	}
 	if slices.ContainsFunc(in.Objects, func(o Object) bool { return !IsPolicyGroup(o.Group) }) {
 		traefik := source.Query{Labels: model.TraefikSelector}
-		_ = kube.ReaderOf(client).Each(ctx, source.PodKind, traefik, func(o source.Object) {
+		_ = kube.ClientReader(client).Each(ctx, source.PodKind, traefik, func(o source.Object) {
 			for _, c := range o.(*corev1.Pod).Spec.Containers {
-				in.Traefik += fmt.Sprintf("%q %q ", c.Image, c.Args)
+				in.TraefikConfig += fmt.Sprintf("%q %q ", c.Image, c.Args)
 			}
 		}) // after an error, its settings are just not known
 	}
@@ -59,7 +59,8 @@ func List(ctx context.Context, client kube.API, namespaces []string) (in Input) 
 // list adds the objects of a kind, and reports whether they could be read.
 func (in *Input) list(ctx context.Context, client kube.API, k source.Kind, namespace string) bool {
 	for _, version := range k.Versions {
-		all, err := kube.Custom(client).Resource(k.In(version)).Namespace(namespace).List(ctx, metav1.ListOptions{})
+		all, err := kube.DynamicClient(client).Resource(k.GroupVersionResource(version)).Namespace(namespace).List(ctx,
+			metav1.ListOptions{})
 		if apierrors.IsNotFound(err) {
 			continue
 		} else if err != nil {

@@ -33,7 +33,7 @@ func (s subject) selectors() (namespaces, pods model.Selector) {
 }
 
 func orAll(o *metav1.LabelSelector) model.Selector {
-	if s, err := kube.Selector(o); err == nil {
+	if s, err := kube.ConvertSelector(o); err == nil {
 		return s
 	}
 	return nil
@@ -80,11 +80,14 @@ func otherPolicies(o Object) (all []model.NetworkPolicy) {
 			for _, r := range rules {
 				// Unlike the others, a baseline comes after NetworkPolicies, so it cannot allow what these deny.
 				if r.Action == "Deny" || r.Action != "Pass" && o.Ref.Kind != "BaselineAdminNetworkPolicy" {
-					p.Unread = append(p.Unread, model.UnreadRule{PolicyRule: r.widened(), Denies: r.Action == "Deny"})
+					p.UnsupportedRules = append(p.UnsupportedRules, model.UnsupportedRule{
+						PolicyRule: r.widened(),
+						Denies:     r.Action == "Deny",
+					})
 				}
 			}
 		case len(rules) > 0, declared, len(spec.Types)+len(spec.Ingress)+len(spec.Egress) == 0 && (!calico || p.Ingress):
-			p.Unread = []model.UnreadRule{{Denies: true}, {}}
+			p.UnsupportedRules = []model.UnsupportedRule{{Denies: true}, {}}
 		}
 		all = append(all, p)
 	}
@@ -105,7 +108,8 @@ func (r otherRule) widened() (rule model.PolicyRule) {
 		if p.PortNumber == nil {
 			return model.PolicyRule{Peers: rule.Peers}
 		}
-		protocol, _ := source.Protocol(cmp.Or(p.PortNumber.Protocol, corev1.ProtocolTCP)) // the API allows only known ones
+		// the API allows only known ones
+		protocol, _ := source.ParseProtocol(cmp.Or(p.PortNumber.Protocol, corev1.ProtocolTCP))
 		rule.Ports = append(rule.Ports, model.PolicyPort{Protocol: protocol, First: p.PortNumber.Port,
 			Last: p.PortNumber.Port})
 	}
@@ -129,7 +133,7 @@ func calicoSelector(text string) (s model.Selector) {
 func unreadable(o Object) []model.NetworkPolicy {
 	all := []model.NetworkPolicy{policyOf(o, false), policyOf(o, true)}
 	for i := range all {
-		all[i].Unread = []model.UnreadRule{{Denies: true}, {}}
+		all[i].UnsupportedRules = []model.UnsupportedRule{{Denies: true}, {}}
 	}
 	return all
 }

@@ -61,7 +61,7 @@ type traefik struct {
 }
 
 func newTraefik(in Input) *traefik {
-	t := &traefik{map[model.ObjectRef]Object{}, len(in.UnreadRoutes) > 0, readSettings(in.Traefik)}
+	t := &traefik{map[model.ObjectRef]Object{}, len(in.UnreadRoutes) > 0, readSettings(in.TraefikConfig)}
 	for _, o := range in.Objects {
 		t.objects[o.Ref] = o
 	}
@@ -89,7 +89,7 @@ const maxSteps = 100
 func (t *traefik) routes(o Object) (all []*model.TraefikRoute) {
 	spec, err := specOf[traefikSpec](o)
 	for i, written := range spec.Routes {
-		r := traefikRoute{traefik: t, variables: o.Variables,
+		r := traefikRoute{traefik: t, variables: o.HasPlaceholders,
 			TraefikRoute: &model.TraefikRoute{Ref: o.Ref, Index: i, Rule: written.Match,
 				Priority: cmp.Or(written.Priority, len(written.Match)), EntryPoints: spec.EntryPoints,
 				TLS: spec.TLS != nil}}
@@ -111,11 +111,11 @@ func (t *traefik) routes(o Object) (all []*model.TraefikRoute) {
 }
 
 func (r *traefikRoute) gapf(format string, v ...any) {
-	r.Gaps.Add(model.TraefikGapf(format, v...))
+	r.Caveats.Add(model.TraefikCaveatf(format, v...))
 }
 
 func (r *traefikRoute) problem(in model.ObjectRef, field string, f model.Finding) {
-	r.Problems = append(r.Problems, model.VendorProblem{Finding: f, In: in, Field: field})
+	r.Problems = append(r.Problems, model.ThirdPartyProblem{Finding: f, Object: in, Field: field})
 }
 
 // target returns the object that a reference names.
@@ -176,8 +176,15 @@ func (r *traefikRoute) service(in model.ObjectRef, field string, ref traefikRef,
 		if ref.HealthCheck != nil {
 			r.gapf("%s has a healthCheck, which Traefik allows only for an ExternalName, and which may fail", in)
 		}
-		r.Backends = append(r.Backends, model.TraefikBackend{In: in, Field: field, Share: share, External: r.externalNames,
-			Service: r.target(in, "Service", ref).ObjectName, Port: uint16(ref.Port.IntVal), PortName: ref.Port.StrVal})
+		r.Backends = append(r.Backends, model.TraefikBackend{
+			Object:              in,
+			Field:               field,
+			Share:               share,
+			FollowsExternalName: r.externalNames,
+			Service:             r.target(in, "Service", ref).ObjectName,
+			Port:                uint16(ref.Port.IntVal),
+			PortName:            ref.Port.StrVal,
+		})
 	default:
 		o, ok := r.find(in, field, ref.Kind, ref, model.BackendMissing)
 		switch spec, _ := specOf[traefikSpec](o); { // an error leaves neither kind

@@ -22,7 +22,8 @@ var (
 	secretValues = regexp.MustCompile(`(?i)(\b(?:header|query)\w*\s*\((?:[\x60"][\w-]+[\x60"], *)?)` +
 		`(?:\x60[^\x60]*\x60|"(?:\\.|[^"])*"|[^)])*\)?`)
 	// matchers are those of Traefik 2 and 3.
-	matchers = regexp.MustCompile(`^((host|hostsni|path|headers?|query)(regexp)?|pathprefix|hostheader|method|clientip|alpn)$`)
+	matchers = regexp.MustCompile(
+		`^((host|hostsni|path|headers?|query)(regexp)?|pathprefix|hostheader|method|clientip|alpn)$`)
 )
 
 // RedactRule returns a rule of Traefik without the values of headers and queries.
@@ -44,13 +45,13 @@ func (r *traefikRoute) readRule(v2 bool) {
 		err = errors.New("a quote or a parenthesis is wrong, or an operator is missing")
 	}
 	if err != nil {
-		r.Match = model.Matcher{Name: "||"}
+		r.Match = model.TraefikMatcher{Name: "||"}
 		r.problem(r.Ref, r.Field()+".match", model.RuleInvalid.Findingf("Traefik cannot read the rule: %v", err).
 			Fixf("write the rule as in Host(`example.com`) && PathPrefix(`/api`)"))
 	}
 }
 
-func (r *traefikRoute) matcher(e ast.Expr, v2 bool) (m model.Matcher, err error) {
+func (r *traefikRoute) matcher(e ast.Expr, v2 bool) (m model.TraefikMatcher, err error) {
 	var parts []ast.Expr
 	switch e := ast.Unparen(e).(type) {
 	case *ast.BinaryExpr:
@@ -73,7 +74,7 @@ func (r *traefikRoute) matcher(e ast.Expr, v2 bool) (m model.Matcher, err error)
 	return m, nil
 }
 
-func (r *traefikRoute) function(call *ast.CallExpr, v2 bool) (m model.Matcher, err error) {
+func (r *traefikRoute) function(call *ast.CallExpr, v2 bool) (m model.TraefikMatcher, err error) {
 	function, ok := call.Fun.(*ast.Ident)
 	if !ok {
 		return m, errors.New("an operator is missing before a parenthesis")

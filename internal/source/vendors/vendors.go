@@ -50,8 +50,8 @@ type Object struct {
 	Ref   model.ObjectRef
 	Group string
 	JSON  []byte
-	// Variables says that some values of its manifest are only stand-ins.
-	Variables bool
+	// HasPlaceholders says that some values of its manifest are only stand-ins.
+	HasPlaceholders bool
 }
 
 // clusterWide matches the kinds that have no namespace.
@@ -71,8 +71,8 @@ func NewObject(group, kind string, name model.ObjectName, text []byte) Object {
 // Input is what Convert needs.
 type Input struct {
 	Objects []Object
-	// Traefik has the arguments or the values with which Traefik is installed, as far as they are known.
-	Traefik string
+	// TraefikConfig has the arguments or the values with which Traefik is installed, as far as they are known.
+	TraefikConfig string
 	// The kinds that the account may not list.
 	UnreadPolicies, UnreadRoutes []string
 }
@@ -84,8 +84,8 @@ type Services struct {
 }
 
 // Convert cannot fail: an object that cannot be read may decide about every connection of its namespace.
-func Convert(in Input, services Services) model.Vendors {
-	v := model.Vendors{Policies: map[string][]model.NetworkPolicy{}, UnreadPolicies: in.UnreadPolicies,
+func Convert(in Input, services Services) model.ThirdPartyObjects {
+	v := model.ThirdPartyObjects{Policies: map[string][]model.NetworkPolicy{}, UnreadPolicies: in.UnreadPolicies,
 		UnreadRoutes: in.UnreadRoutes}
 	t := newTraefik(in)
 	for _, o := range in.Objects {
@@ -98,9 +98,9 @@ func Convert(in Input, services Services) model.Vendors {
 				v.Problems = append(v.Problems, c.problem)
 			}
 			if c.envoy {
-				v.GuardsEnvoy = o.Ref
+				v.EnvoyIngressPolicy = o.Ref
 			}
-			v.Cilium = true
+			v.HasCilium = true
 		case IsPolicyGroup(o.Group):
 			policies = otherPolicies(o)
 		case strings.HasPrefix(o.Ref.Kind, model.KindIngressRoute):
@@ -114,5 +114,5 @@ func Convert(in Input, services Services) model.Vendors {
 // policyOf returns a policy without rules, for one direction.
 func policyOf(o Object, egress bool) model.NetworkPolicy {
 	return model.NetworkPolicy{Kind: o.Ref.Kind, Namespace: o.Ref.Namespace, Name: o.Ref.Name, Ingress: !egress,
-		Egress: egress, Open: true}
+		Egress: egress, NonIsolating: true}
 }

@@ -23,7 +23,7 @@ const (
 )
 
 func (t *table) resource() dynamic.ResourceInterface {
-	return kube.Custom(t.cfg.Client).Resource(kube.MetalLBResource(t.plural)).Namespace(t.cfg.Namespace)
+	return kube.DynamicClient(t.cfg.Client).Resource(kube.MetalLBResource(t.plural)).Namespace(t.cfg.Namespace)
 }
 
 // each calls yield for every object that minato or MetalLB has written.
@@ -52,7 +52,7 @@ func (t *table) create(ctx context.Context, o object) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	u := &unstructured.Unstructured{}
-	u.SetAPIVersion(metallb.Version)
+	u.SetAPIVersion(metallb.APIVersion)
 	u.SetKind(t.name)
 	u.SetName(o.Metadata.Name)
 	u.SetLabels(o.Metadata.Labels)

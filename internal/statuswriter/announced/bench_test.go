@@ -11,9 +11,9 @@ import (
 
 // BenchmarkMemory reports what a Writer keeps for 5,000 Services on three nodes, once all objects are written.
 func BenchmarkMemory(b *testing.B) {
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		l := balancing("")
-		l.Pools[1].Ranges = []model.AddrRange{model.RangeOf(netip.MustParsePrefix("198.18.0.0/16"))}
+		l.Pools[1].Ranges = []model.AddrRange{model.RangeFromPrefix(netip.MustParsePrefix("198.18.0.0/16"))}
 		e.SetLoadBalancing(l)
 		for i := range 3 {
 			e.SetNode(node(fmt.Sprint("node", i), "left"))

@@ -35,11 +35,11 @@ type kind struct {
 func layer2() kind {
 	return kind{"ServiceL2Status", "servicel2statuses", "l2-",
 		func(a *announce.Announcement) bool { return a.Node != "" },
-		func(p model.Pool) bool { return !p.OnlyRouted() }, announcers}
+		func(p model.Pool) bool { return !p.IsBGPOnly() }, announcers}
 }
 
 func bgp() kind {
-	return kind{"ServiceBGPStatus", "servicebgpstatuses", "bgp-", (*announce.Announcement).Routed,
+	return kind{"ServiceBGPStatus", "servicebgpstatuses", "bgp-", (*announce.Announcement).UsesBGP,
 		func(p model.Pool) bool { return len(p.BGP) > 0 }, advertisers}
 }
 
@@ -87,7 +87,7 @@ func (k kind) addresses(svc *model.Service, plan *announce.Plan) (all []*announc
 		return nil
 	}
 	for _, addr := range svc.LoadBalancerAddrs {
-		if a := plan.Of(addr); a != nil && k.uses(a) {
+		if a := plan.Lookup(addr); a != nil && k.uses(a) {
 			all = append(all, a)
 		}
 	}

@@ -72,7 +72,7 @@ func (t *table) list(ctx context.Context, s *model.Snapshot) {
 		t.failed(ctx, s, err)
 		return
 	}
-	t.listAt = time.Now().Add(t.cfg.Relist)
+	t.listAt = time.Now().Add(t.cfg.RelistInterval)
 	for svc := range s.Services() {
 		if len(svc.LoadBalancerAddrs) > 0 {
 			t.enqueue(svc.Name)
@@ -225,7 +225,7 @@ func (t *table) remove(service model.ServiceName, node string) {
 // failed pauses the work, since the cause most likely concerns all objects. Only an invalid object is skipped instead.
 func (t *table) failed(ctx context.Context, s *model.Snapshot, err error) {
 	if !apierrors.IsInvalid(err) {
-		t.pause = min(max(2*t.pause, t.cfg.Retry), 60*t.cfg.Retry)
+		t.pause = min(max(2*t.pause, t.cfg.RetryDelay), 60*t.cfg.RetryDelay)
 		t.resumeAt = time.Now().Add(t.pause)
 	}
 	reason := apierrors.ReasonForError(err)
@@ -246,10 +246,13 @@ func (t *table) setFull(full bool) {
 	if full == t.full {
 		return
 	}
-	var found []status.Finding
+	var found []status.Observation
 	if t.full = full; full {
-		found = append(found, status.Finding{Part: t.name, Text: fmt.Sprintf("minato writes at most %d of these objects, "+
-			"so some Services and nodes have none; `minato show announcements` lists all", t.cfg.MaxObjects)})
+		found = append(found, status.Observation{
+			Part: t.name,
+			Text: fmt.Sprintf("minato writes at most %d of these objects, "+
+				"so some Services and nodes have none; `minato show announcements` lists all", t.cfg.MaxObjects),
+		})
 	}
-	t.cfg.Board.Observe(t.name, found...)
+	t.cfg.Board.SetFindings(t.name, found...)
 }

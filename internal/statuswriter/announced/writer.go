@@ -25,10 +25,10 @@ type Config struct {
 	statuswriter.API
 	Namespace string // of the pools
 
-	PerSecond  int           // objects that are written or deleted: 20, after a burst of twice as many
-	MaxObjects int           // of each kind: 20,000
-	Retry      time.Duration // first pause after a failure, which doubles up to 60 times as long: 1 s
-	Relist     time.Duration // 30 min
+	WritesPerSecond int           // objects that are written or deleted: 20, after a burst of twice as many
+	MaxObjects      int           // of each kind: 20,000
+	RetryDelay      time.Duration // first pause after a failure, which doubles up to 60 times as long: 1 s
+	RelistInterval  time.Duration // 30 min
 }
 
 // Writer keeps the objects of both kinds at what package announce plans.
@@ -42,21 +42,21 @@ type Writer struct {
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
-	cfg.PerSecond, cfg.MaxObjects = cmp.Or(cfg.PerSecond, 20), cmp.Or(cfg.MaxObjects, 20_000)
-	cfg.Retry, cfg.Relist = cmp.Or(cfg.Retry, time.Second), cmp.Or(cfg.Relist, 30*time.Minute)
-	limit := rate.NewLimiter(rate.Limit(cfg.PerSecond), 2*cfg.PerSecond)
+	cfg.WritesPerSecond, cfg.MaxObjects = cmp.Or(cfg.WritesPerSecond, 20), cmp.Or(cfg.MaxObjects, 20_000)
+	cfg.RetryDelay, cfg.RelistInterval = cmp.Or(cfg.RetryDelay, time.Second), cmp.Or(cfg.RelistInterval, 30*time.Minute)
+	limit := rate.NewLimiter(rate.Limit(cfg.WritesPerSecond), 2*cfg.WritesPerSecond)
 	return &Writer{cfg: cfg, l2: newTable(layer2(), cfg, limit), bgp: newTable(bgp(), cfg, limit)}
 }
 
 // Run writes until ctx ends, and then returns nil.
 func (w *Writer) Run(ctx context.Context) error {
-	if kube.Custom(w.cfg.Client) == nil {
+	if kube.DynamicClient(w.cfg.Client) == nil {
 		return nil
 	}
 	defer w.forget()
-	ctx = kube.AsOptional(ctx)
+	ctx = kube.MarkOptional(ctx)
 	turn := []*table{w.l2, w.bgp}
-	return w.cfg.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		if l := s.LoadBalancing; l == nil || l.Elsewhere != "" { // MetalLB writes these objects itself
 			w.forget()
 			return 0
@@ -95,7 +95,7 @@ func (w *Writer) follow(s *model.Snapshot) {
 		}
 	})
 	w.plan.DiffRoutes(before, "", func(a netip.Addr, new *announce.Announcement) {
-		if old := before.Of(a); !new.SameAdvertisers(old) {
+		if old := before.Lookup(a); !new.SameAdvertisers(old) {
 			w.bgp.queueUsers(old, new)
 		}
 	})
@@ -105,7 +105,7 @@ func (w *Writer) follow(s *model.Snapshot) {
 	changes := model.Diff(last, s)
 	nodes := changes.Agents
 	for _, c := range changes.NodeChanges {
-		if !announce.SameStanding(c.Old, c.New) {
+		if !announce.SameNodeRoutes(c.Old, c.New) {
 			nodes = append(nodes, c.Name)
 		}
 	}

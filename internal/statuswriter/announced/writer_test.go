@@ -57,7 +57,7 @@ func newWorld(t *testing.T) *world {
 		}
 		return false, nil, nil
 	})
-	w.current.Store(model.Empty().With(func(e *model.Edit) {
+	w.current.Store(model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetNode(node("node1", "left"))
 		e.SetNode(node("node2", "right"))
@@ -73,13 +73,15 @@ func node(name, rack string) *model.Node {
 
 func balancing(elsewhere string) *model.LoadBalancing {
 	left := model.Selectors{{{Key: "rack", Values: []string{"left"}}}}
-	ranges := func(p string) []model.AddrRange { return []model.AddrRange{model.RangeOf(netip.MustParsePrefix(p))} }
+	ranges := func(p string) []model.AddrRange {
+		return []model.AddrRange{model.RangeFromPrefix(netip.MustParsePrefix(p))}
+	}
 	session := model.BGPSession{Addr: netip.MustParseAddr("10.0.0.254")}
 	return &model.LoadBalancing{Elsewhere: elsewhere,
 		Peers: []model.BGPPeer{{Name: "core", Session: session}, {Name: "tor", Nodes: left, Session: session}},
 		Pools: []model.Pool{
 			{Name: "lan", Ranges: ranges("192.0.2.0/25"), Advertised: true,
-				Advertisements: []model.Advertisement{{Nodes: left, Interfaces: []string{"eth1"}}}},
+				Advertisements: []model.L2Advertisement{{Nodes: left, Interfaces: []string{"eth1"}}}},
 			{Name: "routed", Ranges: ranges("192.0.2.128/25"), Advertised: true,
 				BGP: []model.BGPAdvertisement{{Length4: 32}}},
 		}}
@@ -101,18 +103,18 @@ func service(name string, last byte, local string) *model.Service {
 
 func (w *world) start(cfg Config) (stop func()) {
 	cfg.Namespace = "pools"
-	cfg.API = statuswriter.API{Client: kube.WithCustom(nil, w.api), Source: w, Board: &w.board,
+	cfg.API = statuswriter.API{Client: kube.WithDynamicClient(nil, w.api), Source: w, Board: &w.board,
 		Log: slog.New(slog.NewTextHandler(&w.log, nil))}
 	ctx, cancel := context.WithCancel(w.t.Context())
 	go func() { _ = New(cfg).Run(ctx) }()
-	w.edit(func(*model.Edit) {})
+	w.edit(func(*model.Editor) {})
 	return func() { cancel(); synctest.Wait() }
 }
 
 // edit publishes a change, and returns the requests that it causes at once.
-func (w *world) edit(change func(*model.Edit)) (verbs string) {
+func (w *world) edit(change func(*model.Editor)) (verbs string) {
 	w.api.ClearActions()
-	w.current.Store(w.Current().With(change))
+	w.current.Store(w.Current().Edit(change))
 	w.changed <- struct{}{}
 	return w.after(0)
 }
@@ -130,7 +132,7 @@ func (w *world) after(d time.Duration) (verbs string) {
 }
 
 func (w *world) set(all ...*model.Service) (verbs string) {
-	return w.edit(func(e *model.Edit) {
+	return w.edit(func(e *model.Editor) {
 		for _, s := range all {
 			e.SetService(s)
 		}
@@ -180,15 +182,15 @@ func TestEachChangeWritesOnlyItsObjects(t *testing.T) {
 		w.expect("the same again", w.set(service("web", 129, ""), service("lan", 1, "")), "",
 			"bgp-web node1 [core tor] []", "bgp-web node2 [core] []", lan)
 		w.expect("policy Local", w.set(service("web", 129, "node1")), "delete", "bgp-web node1 [core tor] []", lan)
-		w.expect("the label of a node", w.edit(func(e *model.Edit) { e.SetNode(node("node1", "right")) }),
+		w.expect("the label of a node", w.edit(func(e *model.Editor) { e.SetNode(node("node1", "right")) }),
 			"delete patch", "bgp-web node1 [core] []")
 		w.expect("policy Cluster", w.set(service("web", 129, "")), "create patch",
 			"bgp-web node1 [core] []", "bgp-web node2 [core] []")
-		w.expect("a new node", w.edit(func(e *model.Edit) { e.SetNode(node("node3", "right")) }), "create patch",
+		w.expect("a new node", w.edit(func(e *model.Editor) { e.SetNode(node("node3", "right")) }), "create patch",
 			"bgp-web node1 [core] []", "bgp-web node2 [core] []", "bgp-web node3 [core] []")
-		w.expect("a node goes", w.edit(func(e *model.Edit) { e.DeleteNode("node1") }), "delete",
+		w.expect("a node goes", w.edit(func(e *model.Editor) { e.DeleteNode("node1") }), "delete",
 			"bgp-web node2 [core] []", "bgp-web node3 [core] []")
-		w.expect("the Service goes", w.edit(func(e *model.Edit) { e.DeleteService(service("web", 0, "").Name) }),
+		w.expect("the Service goes", w.edit(func(e *model.Editor) { e.DeleteService(service("web", 0, "").Name) }),
 			"delete delete")
 	})
 }
@@ -199,7 +201,7 @@ func TestARestartDeletesWhatIsStaleAndKeepsTheRest(t *testing.T) {
 		stop := w.start(Config{})
 		w.set(service("kept", 129, "node2"), service("gone", 130, "node2"))
 		stop()
-		w.current.Store(w.Current().With(func(e *model.Edit) { e.DeleteService(service("gone", 0, "").Name) }))
+		w.current.Store(w.Current().Edit(func(e *model.Editor) { e.DeleteService(service("gone", 0, "").Name) }))
 		left := &unstructured.Unstructured{}
 		if err := left.UnmarshalJSON([]byte(`{"apiVersion": "metallb.io/v1beta1", "kind": "ServiceBGPStatus",
 			"metadata": {"name": "bgp-x7k2p", "labels": {"metallb.io/service-name": "kept"}},
@@ -236,14 +238,14 @@ func TestNothingIsWrittenWhileMetalLBRuns(t *testing.T) {
 		w := newWorld(t)
 		defer w.start(Config{})()
 		w.set(service("old", 129, "node2"))
-		w.expect("MetalLB starts", w.edit(func(e *model.Edit) {
+		w.expect("MetalLB starts", w.edit(func(e *model.Editor) {
 			l := balancing("MetalLB")
 			l.TakenOver = []string{"node2"}
 			e.SetLoadBalancing(l)
 			e.DeleteService(service("old", 0, "").Name)
 			e.SetService(service("new", 130, "node2"))
 		})+w.after(time.Hour), "", "bgp-old node2 [core] []")
-		w.expect("MetalLB ends", w.edit(func(e *model.Edit) { e.SetLoadBalancing(balancing("")) }),
+		w.expect("MetalLB ends", w.edit(func(e *model.Editor) { e.SetLoadBalancing(balancing("")) }),
 			"create delete list list patch", "bgp-new node2 [core] []")
 	})
 }
@@ -284,7 +286,7 @@ func TestARefusalIsLoggedOnceAndOtherObjectsGoOn(t *testing.T) {
 func TestWritesAreLimitedInRateAndNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		defer w.start(Config{PerSecond: 5, MaxObjects: 50})()
+		defer w.start(Config{WritesPerSecond: 5, MaxObjects: 50})()
 		var all []*model.Service
 		for i := range byte(30) {
 			all = append(all, service(fmt.Sprint("s", i), 129+i, ""))

@@ -19,26 +19,26 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Problem is the content of an Event of type Warning.
-type Problem struct{ Reason, Text string }
+// Warning is the content of an Event of type Warning.
+type Warning struct{ Reason, Text string }
 
 // NotAsWritten is the reason for the findings of Services and Ingresses, whatever their codes are.
 const NotAsWritten = "NotAsWritten"
 
-// Of returns the problems for the findings of an object.
-func Of(findings model.Findings) (all []Problem) {
+// FromFindings returns the problems for the findings of an object.
+func FromFindings(findings model.Findings) (all []Warning) {
 	for _, f := range findings {
-		all = append(all, Problem{NotAsWritten, f.Text})
+		all = append(all, Warning{NotAsWritten, f.Text})
 	}
 	return all
 }
 
-// ByObject has the problems of several objects.
-type ByObject map[model.ConfigObject][]Problem
+// ProblemsByObject has the problems of several objects.
+type ProblemsByObject map[model.ConfigObject][]Warning
 
 // Add appends a problem of an object.
-func (all ByObject) Add(about model.ConfigObject, reason, text string) {
-	all[about] = append(all[about], Problem{reason, text})
+func (all ProblemsByObject) Add(about model.ConfigObject, reason, text string) {
+	all[about] = append(all[about], Warning{reason, text})
 }
 
 // Config is what a Recorder works with. OnDue may be left out.
@@ -47,7 +47,7 @@ type Config struct {
 	Events record.EventRecorder
 	Log    *slog.Logger
 	// OnDue is called once for each problem that has lasted, even if the API is down or the object is zero.
-	OnDue func(model.ConfigObject, Problem)
+	OnDue func(model.ConfigObject, Warning)
 }
 
 // Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.
@@ -63,7 +63,7 @@ type Recorder struct {
 
 // entry is one appearance of a problem.
 type entry struct {
-	Problem
+	Warning
 	observer string
 	about    model.ConfigObject
 	due      time.Time
@@ -76,14 +76,14 @@ func New(cfg Config) *Recorder {
 }
 
 // Set replaces what one observer knows about one object. A new problem is recorded once it has lasted for settle.
-func (r *Recorder) Set(observer string, about model.ConfigObject, settle time.Duration, all ...Problem) {
+func (r *Recorder) Set(observer string, about model.ConfigObject, settle time.Duration, all ...Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.set(observer, about, settle, all)
 }
 
 // Replace is Set for all objects. It returns those whose last problem has gone.
-func (r *Recorder) Replace(observer string, settle time.Duration, all ByObject) (solved []model.ConfigObject) {
+func (r *Recorder) Replace(observer string, settle time.Duration, all ProblemsByObject) (solved []model.ConfigObject) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for about := range r.seen[observer] {
@@ -99,12 +99,12 @@ func (r *Recorder) Replace(observer string, settle time.Duration, all ByObject) 
 }
 
 // Add records a problem at once, for an observer that never learns when problems end. It lasts until Forget.
-func (r *Recorder) Add(observer string, about model.ConfigObject, p Problem) {
+func (r *Recorder) Add(observer string, about model.ConfigObject, p Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := []Problem{p}
+	all := []Warning{p}
 	for _, e := range r.seen[observer][about] {
-		all = append(all, e.Problem)
+		all = append(all, e.Warning)
 	}
 	r.set(observer, about, 0, all)
 }
@@ -118,9 +118,9 @@ func (r *Recorder) Forget(about model.ConfigObject) {
 	}
 }
 
-// Pause holds back the Events that become due from now on, or releases them. An observer pauses during slow work,
+// SetPaused holds back the Events that become due from now on, or releases them. An observer pauses during slow work,
 // because a problem may be solved before the observer can say so.
-func (r *Recorder) Pause(paused bool) {
+func (r *Recorder) SetPaused(paused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.pausedAt = (time.Time{}); paused {
@@ -129,7 +129,7 @@ func (r *Recorder) Pause(paused bool) {
 	r.queued.Notify()
 }
 
-func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Problem) {
+func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Duration, all []Warning) {
 	if len(all) == 0 {
 		delete(r.seen[observer], about)
 		return
@@ -137,9 +137,9 @@ func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Du
 	if r.seen[observer] == nil {
 		r.seen[observer] = map[model.ConfigObject][]*entry{}
 	}
-	old, seen := map[Problem]*entry{}, map[Problem]bool{}
+	old, seen := map[Warning]*entry{}, map[Warning]bool{}
 	for _, e := range r.seen[observer][about] {
-		old[e.Problem] = e
+		old[e.Warning] = e
 	}
 	var entries []*entry
 	for _, p := range all {
@@ -148,7 +148,7 @@ func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Du
 		}
 		e := old[p]
 		if e == nil {
-			e = &entry{Problem: p, observer: observer, about: about}
+			e = &entry{Warning: p, observer: observer, about: about}
 			r.enqueue(e, settle)
 		}
 		entries, seen[p] = append(entries, e), true

@@ -49,16 +49,16 @@ func start(t *testing.T, cfg Config) (r *Recorder, expect func(after time.Durati
 func TestAProblemIsRecordedOnceEachTimeThatItLasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, expect := start(t, Config{})
-		site, a, b := model.ConfigObject{Kind: "Ingress", UID: "site"}, Problem{Text: "a"}, Problem{Text: "b"}
+		site, a, b := model.ConfigObject{Kind: "Ingress", UID: "site"}, Warning{Text: "a"}, Warning{Text: "b"}
 		const settle = 2 * time.Second
 		r.Set("plan", site, settle, a, a, b)
-		r.Add("node", site, Problem{Text: "urgent"})
+		r.Add("node", site, Warning{Text: "urgent"})
 		expect(time.Second, "site:urgent")
 		r.Set("plan", site, settle, a)
 		r.Set("plan", site, settle, a, b) // only b waits anew
 		expect(time.Second, "site:a")
 		expect(time.Second, "site:b")
-		if solved := r.Replace("plan", settle, ByObject{site: {a}}); len(solved) > 0 {
+		if solved := r.Replace("plan", settle, ProblemsByObject{site: {a}}); len(solved) > 0 {
 			t.Errorf("%v is solved, but has a problem", solved)
 		}
 		expect(time.Hour)
@@ -67,7 +67,7 @@ func TestAProblemIsRecordedOnceEachTimeThatItLasts(t *testing.T) {
 		}
 		r.Set("plan", site, settle, a)
 		r.Add("node", site, b)
-		r.Add("node", site, Problem{Text: "urgent"})
+		r.Add("node", site, Warning{Text: "urgent"})
 		expect(settle, "site:b", "site:a")
 		r.Forget(site)
 		r.Add("node", site, b)
@@ -79,7 +79,7 @@ func TestAnEventHasNoCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, expect := start(t, Config{})
 		site := model.ConfigObject{Kind: "Ingress", UID: "site"}
-		r.Add("node", site, Problem{Text: "cannot reach https://ci:hush@auth.example/?token=hush"})
+		r.Add("node", site, Warning{Text: "cannot reach https://ci:hush@auth.example/?token=hush"})
 		expect(0, "site:cannot reach https://***@auth.example/?token=***")
 	})
 }
@@ -87,12 +87,12 @@ func TestAnEventHasNoCredentials(t *testing.T) {
 func TestAProblemThatIsSolvedDuringAPauseGetsNoEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, expect := start(t, Config{})
-		site, lasting := model.ConfigObject{Kind: "Ingress", UID: "site"}, Problem{Text: "lasting"}
-		r.Set("plan", site, time.Second, Problem{Text: "solved"}, lasting)
-		r.Pause(true)
+		site, lasting := model.ConfigObject{Kind: "Ingress", UID: "site"}, Warning{Text: "lasting"}
+		r.Set("plan", site, time.Second, Warning{Text: "solved"}, lasting)
+		r.SetPaused(true)
 		expect(time.Minute)
 		r.Set("plan", site, time.Second, lasting)
-		r.Pause(false)
+		r.SetPaused(false)
 		expect(0, "site:lasting")
 	})
 }
@@ -111,11 +111,11 @@ func TestAnObjectThatCannotBeReadStopsNoOtherEvent(t *testing.T) {
 			}
 			return true, &corev1.Service{ObjectMeta: metav1.ObjectMeta{UID: "uid"}}, nil
 		})
-		r, expect := start(t, Config{Client: client, OnDue: func(model.ConfigObject, Problem) { logged++ }})
+		r, expect := start(t, Config{Client: client, OnDue: func(model.ConfigObject, Warning) { logged++ }})
 		for _, name := range []string{"failing", "gone", "forbidden", "web"} {
-			r.Set("plan", Service(model.ServiceName{Name: name}), 0, Problem{Text: name})
+			r.Set("plan", ServiceObject(model.ServiceName{Name: name}), 0, Warning{Text: name})
 		}
-		r.Set("plan", model.ConfigObject{}, 0, Problem{Text: "only logged"})
+		r.Set("plan", model.ConfigObject{}, 0, Warning{Text: "only logged"})
 		expect(retryAfter, ":forbidden", "uid:web")
 		if expect(time.Hour, "uid:failing"); logged != 5 {
 			t.Errorf("5 problems were logged %d times", logged)

@@ -62,9 +62,9 @@ func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 
 func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	if r.cfg.OnDue != nil && !e.retried {
-		r.cfg.OnDue(e.about, e.Problem)
+		r.cfg.OnDue(e.about, e.Warning)
 	}
-	ref := Reference(e.about)
+	ref := ObjectReference(e.about)
 	if ref.UID == "" {
 		ref.UID, err = r.lookUpUID(ctx, ref)
 	}
@@ -94,13 +94,13 @@ func (r *Recorder) lookUpUID(ctx context.Context, ref *corev1.ObjectReference) (
 	return found.GetUID(), nil
 }
 
-// Service returns a Service as the object of a problem.
-func Service(name model.ServiceName) model.ConfigObject {
+// ServiceObject returns a Service as the object of a problem.
+func ServiceObject(name model.ServiceName) model.ConfigObject {
 	return model.ConfigObject{APIVersion: "v1", Kind: "Service", Name: name}
 }
 
-// Reference returns an object as an Event names it.
-func Reference(o model.ConfigObject) *corev1.ObjectReference {
+// ObjectReference returns an object as an Event names it.
+func ObjectReference(o model.ConfigObject) *corev1.ObjectReference {
 	return &corev1.ObjectReference{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: o.Name.Namespace,
 		Name: o.Name.Name, UID: types.UID(o.UID)}
 }

@@ -10,28 +10,28 @@ import (
 	"minato/internal/model"
 )
 
-// Proxy is a node whose proxy listens for a front.
-type Proxy[P comparable] struct {
+// ProxyNode is a node whose proxy listens for a front.
+type ProxyNode[P comparable] struct {
 	*model.Node
 	Ports P
 }
 
-// Proxies returns the nodes behind a front. listens returns the ports of a node's proxy, which are zero if it has none.
-// Nodes that are not Ready count only if none is, as after the machine was suspended.
+// ProxyNodes returns the nodes behind a front. listens returns the ports of a node's proxy, which are zero if it has
+// none. Nodes that are not Ready count only if none is, as after the machine was suspended.
 //
 // While a proxy starts, its ports are not known, and it keeps those in had. Otherwise the front would lose all its
 // endpoints at every start, and its address would go from node to node.
-func Proxies[P comparable](s *model.Snapshot, had map[string]P,
-	listens func(node string) (ports P, known bool)) []Proxy[P] {
+func ProxyNodes[P comparable](s *model.Snapshot, had map[string]P,
+	listens func(node string) (ports P, known bool)) []ProxyNode[P] {
 	var none P
-	byReady := map[bool][]Proxy[P]{}
+	byReady := map[bool][]ProxyNode[P]{}
 	for n := range s.Nodes() {
 		ports, known := listens(n.Name)
 		if !known {
 			ports = had[n.Name]
 		}
 		if len(n.Addrs) > 0 && ports != none {
-			byReady[n.Ready] = append(byReady[n.Ready], Proxy[P]{n, ports})
+			byReady[n.Ready] = append(byReady[n.Ready], ProxyNode[P]{n, ports})
 		}
 	}
 	return byReady[len(byReady[true]) > 0]
@@ -62,7 +62,7 @@ func endpointOf(b model.Backend) discoveryv1.Endpoint {
 	if b.Zone != "" {
 		e.Zone = &b.Zone
 	}
-	if namespace, name, ok := strings.Cut(b.Target, "/"); ok {
+	if namespace, name, ok := strings.Cut(b.Pod, "/"); ok {
 		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
 	}
 	return e

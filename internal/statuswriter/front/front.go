@@ -22,16 +22,16 @@ import (
 
 // Writer writes the fronts of one manager.
 type Writer struct {
-	Client  kubernetes.Interface
-	Manager string                  // the field manager, and the label managed-by of the EndpointSlices
-	Limit   flowcontrol.RateLimiter // counts objects
+	Client       kubernetes.Interface
+	FieldManager string                  // the field manager, and the label managed-by of the EndpointSlices
+	RateLimiter  flowcontrol.RateLimiter // counts objects
 }
 
 // Write reads the Service with the name of initial, lets shape change it, and writes it if it differs. A missing
 // Service starts as initial. If shape returns false, nothing is written. sent reports whether a write was attempted.
 func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	shape func(*corev1.Service) bool) (sent bool, err error) {
-	if err := w.Limit.Wait(ctx); err != nil {
+	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return false, err
 	}
 	services := w.Client.CoreV1().Services(initial.Namespace)
@@ -46,9 +46,9 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	case !shape(svc), !missing && reflect.DeepEqual(svc, live):
 		return false, nil
 	case missing:
-		_, err = services.Create(ctx, svc, metav1.CreateOptions{FieldManager: w.Manager})
+		_, err = services.Create(ctx, svc, metav1.CreateOptions{FieldManager: w.FieldManager})
 	default:
-		_, err = services.Update(ctx, svc, metav1.UpdateOptions{FieldManager: w.Manager})
+		_, err = services.Update(ctx, svc, metav1.UpdateOptions{FieldManager: w.FieldManager})
 	}
 	return true, err
 }
@@ -57,7 +57,7 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 // without their Service.
 func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames []string,
 	owns func(*corev1.Service) bool) error {
-	if err := w.Limit.Wait(ctx); err != nil {
+	if err := w.RateLimiter.Wait(ctx); err != nil {
 		return err
 	}
 	services := w.Client.CoreV1().Services(name.Namespace)
@@ -74,8 +74,12 @@ func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames [
 	return nil
 }
 
-// Raced reports whether a write failed because another write came first. A snapshot with that write follows.
-func Raced(err error) bool { return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) }
+// IsWriteConflict reports whether a write failed because another write came first. A snapshot with that write follows.
+func IsWriteConflict(err error) bool {
+	return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
+}
 
-// Protocol returns a protocol as the API writes it.
-func Protocol(p model.Protocol) corev1.Protocol { return corev1.Protocol(strings.ToUpper(p.String())) }
+// APIProtocol returns a protocol as the API writes it.
+func APIProtocol(p model.Protocol) corev1.Protocol {
+	return corev1.Protocol(strings.ToUpper(p.String()))
+}

@@ -15,7 +15,7 @@ func TestHintsAreWrittenAgainOnlyIfTheAPICanStoreThem(t *testing.T) {
 	}
 	sliceWith := func(hints *discoveryv1.EndpointHints) *discoveryv1.EndpointSlice {
 		service := model.ServiceName{Namespace: "shop", Name: "grpc"}
-		slice := Writer{Manager: "test"}.NewSlice(service, "grpc-0", discoveryv1.AddressTypeIPv4)
+		slice := Writer{FieldManager: "test"}.NewSlice(service, "grpc-0", discoveryv1.AddressTypeIPv4)
 		slice.Ports = []discoveryv1.EndpointPort{{Name: new("grpc"), Port: new(int32(28000))}}
 		slice.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{"10.244.1.5"}, Hints: hints}}
 		return slice
@@ -32,8 +32,8 @@ func TestHintsAreWrittenAgainOnlyIfTheAPICanStoreThem(t *testing.T) {
 		{"for another node", forNode("b"), forNode("a"), false},
 		{"no longer wanted", forNode("a"), nil, false},
 	} {
-		stored, _ := source.Slice(sliceWith(c.stored))
-		if got := Current(stored.Slice, sliceWith(c.want)); got != c.current {
+		stored, _ := source.ConvertEndpointSlice(sliceWith(c.stored))
+		if got := IsSliceUpToDate(stored.Slice, sliceWith(c.want)); got != c.current {
 			t.Errorf("hints that are %s: Current is %t, want %t", c.name, got, c.current)
 		}
 	}

@@ -43,7 +43,7 @@ func supportedFeatures() (names []string) {
 func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	class, _ := api.Classes.Get(ref.Name)
 	have, _ := api.Reported.Get(ref)
-	if class == nil && ref.Name == w.cfg.Class {
+	if class == nil && ref.Name == w.cfg.GatewayClass {
 		return w.createClass(ctx, ref)
 	}
 	if class == nil || have == nil || class.Controller != model.GatewayController {
@@ -53,7 +53,7 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 		return w.reportPending(ctx, api, class, have)
 	}
 	var errs []error
-	if have.Finalizer != class.Used {
+	if have.HasFinalizer != class.InUse {
 		errs = append(errs, w.writeFinalizer(ctx, api, class))
 	}
 	names := supportedFeatures()
@@ -70,12 +70,12 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 // reportPending says why a class of minato waits that this process does not serve. It leaves the status alone once the
 // pods of that class have written it.
 func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
-	have *model.Reported) error {
+	have *model.ReportedStatus) error {
 	const pending = string(gatewayv1.GatewayClassReasonPending)
 	if has, ok := have.Conditions.Get(model.Accepted); ok && (has.Reason != pending || has.Generation >= c.Generation) {
 		return nil
 	}
-	return w.queue.patchStatus(ctx, api, c.Object, func(status *apiStatus) error {
+	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) error {
 		if has := meta.FindStatusCondition(status.Conditions, model.Accepted); has == nil || has.Reason == pending {
 			meta.SetStatusCondition(&status.Conditions, metav1.Condition{Type: model.Accepted,
 				Status: metav1.ConditionUnknown, Reason: pending, ObservedGeneration: c.Generation,
@@ -87,7 +87,7 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 
 func (w *classWriter) writeClass(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	names []string) error {
-	return w.queue.patchStatus(ctx, api, c.Object, func(status *apiStatus) (err error) {
+	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) (err error) {
 		status.Conditions = mergeConditions(status.Conditions, c.Conditions, c.Generation)
 		var all []gatewayv1.SupportedFeature
 		for _, name := range names {
@@ -102,13 +102,13 @@ func (w *classWriter) writeClass(ctx context.Context, api *model.GatewayAPI, c *
 
 func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
 	const finalizer = gatewayv1.GatewayClassFinalizerGatewaysExist
-	return w.queue.patch(ctx, api, c.Object, func(live *unstructured.Unstructured) (*mergePatch, error) {
+	return w.queue.patch(ctx, api, c.ObjectMeta, func(live *unstructured.Unstructured) (*mergePatch, error) {
 		all := append([]string{}, live.GetFinalizers()...)
 		var patch mergePatch
 		switch has := slices.Contains(all, finalizer); {
-		case has && !c.Used:
+		case has && !c.InUse:
 			patch.Metadata.Finalizers = slices.DeleteFunc(all, func(f string) bool { return f == finalizer })
-		case !has && c.Used && live.GetDeletionTimestamp() == nil:
+		case !has && c.InUse && live.GetDeletionTimestamp() == nil:
 			patch.Metadata.Finalizers = append(all, finalizer)
 		default:
 			return nil, nil
@@ -136,13 +136,13 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 
 // awaitClassKind lets createClass try again whenever the API has got the kind, until ctx ends.
 func (w *classWriter) awaitClassKind(ctx context.Context) {
-	ref := classRef(w.cfg.Class)
+	ref := classRef(w.cfg.GatewayClass)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.kindMissing:
-			kube.AwaitKind(ctx, w.cfg.Client, resourceOf(ref.Kind, gatewayv1.GroupVersion.Version))
+			kube.WaitForKind(ctx, w.cfg.Client, resourceOf(ref.Kind, gatewayv1.GroupVersion.Version))
 			w.queue.AddAfter(ref, coalesce)
 		}
 	}
@@ -162,5 +162,5 @@ func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
 }
 
 func (w *classWriter) classes() dynamic.ResourceInterface {
-	return kube.Custom(w.cfg.Client).Resource(resourceOf(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
+	return kube.DynamicClient(w.cfg.Client).Resource(resourceOf(model.KindGatewayClass, gatewayv1.GroupVersion.Version))
 }

@@ -12,8 +12,9 @@ import (
 // proxyPort is the name of a port that the agents' Service has only if they run the component proxy.
 const proxyPort = "proxy"
 
-// AgentsForward returns Config.Forwards for pods: some agent in a namespace is live, and has the component proxy.
-func AgentsForward(namespace string) func(*model.Snapshot) bool {
+// AgentsProxyServices returns Config.HasServiceProxy for pods: some agent in a namespace is live, and has the component
+// proxy.
+func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 	return func(s *model.Snapshot) bool {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
 		if svc == nil || !slices.ContainsFunc(svc.Ports, func(p model.Port) bool { return p.Name == proxyPort }) {
@@ -28,12 +29,12 @@ func AgentsForward(namespace string) func(*model.Snapshot) bool {
 	}
 }
 
-// RunUnless runs a Writer whenever standby returns false, until ctx ends. Then it returns nil.
-func RunUnless(ctx context.Context, cfg Config, standby func(*model.Snapshot) bool) error {
+// RunUnlessStandby runs a Writer whenever standby returns false, until ctx ends. Then it returns nil.
+func RunUnlessStandby(ctx context.Context, cfg Config, standby func(*model.Snapshot) bool) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	var stop context.CancelFunc // nil while no Writer runs
-	return cfg.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+	return cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
 		switch wait := standby(s); {
 		case wait && stop != nil:
 			stop()

@@ -33,14 +33,14 @@ func (w *world) install(files ...string) {
 }
 
 func (w *world) account() *rest.Config {
-	cfg := w.server.Privileged()
+	cfg := w.server.PrivilegedConfig()
 	cfg.Impersonate.UserName = "system:serviceaccount:kube-system:minato-agent"
 	return cfg
 }
 
 // define installs the standard CRD of a kind, without some fields of its status.
 func (w *world) define(resource string, without ...string) {
-	file := filepath.Join(must(bundle.Dir("standard")), model.GatewayGroup+"_"+resource+".yaml")
+	file := filepath.Join(must(bundle.ChannelDir("standard")), model.GatewayGroup+"_"+resource+".yaml")
 	crd := parse(string(must(os.ReadFile(file))))
 	for _, version := range crd.Object["spec"].(map[string]any)["versions"].([]any) {
 		for _, field := range without {
@@ -70,10 +70,11 @@ func TestWriterOnAClusterWithTheRightsOfTheManifests(t *testing.T) {
 	w.install("proxy.yaml", "ingress.yaml", "gateway.yaml")
 	w.create(webService, proxiesService, sliceYAML("proxies"), agentsService, sliceYAML("minato-agent"))
 	w.setProxy("", "listens")
-	account := must(kube.Client(w.account()))
+	account := must(kube.NewClient(w.account()))
 	w.expectRefusal(account, "{apiVersion: v1, kind: Service, metadata: {name: mine}, spec: {ports: [{port: 1}]}}",
 		"belong to a Gateway") // so the policy is in force from here on
-	w.startWriter(w.account(), Config{Class: "minato", Proxies: name("proxies"), Forwards: AgentsForward("default")})
+	w.startWriter(w.account(),
+		Config{GatewayClass: "minato", ProxyService: name("proxies"), HasServiceProxy: AgentsProxyServices("default")})
 
 	t.Log("the CRDs come later, and are older")
 	var writes []string
@@ -147,13 +148,13 @@ func TestAClassWithoutPodsIsPendingUntilItsOwnPodsAnswer(t *testing.T) {
 	w.install("proxy.yaml", "ingress.yaml", "gateway.yaml")
 	w.create("{kind: GatewayClass, metadata: {name: foreign}, spec: {controllerName: example.com/other}}",
 		"{kind: GatewayClass, metadata: {name: inner}, spec: {controllerName: minato.io/gateway}}")
-	account := must(kube.Client(w.account()))
+	account := must(kube.NewClient(w.account()))
 	w.expect(func() string {
 		_, err := clientFor(account, object("GatewayClass/foreign")).Patch(t.Context(), "foreign", types.MergePatchType,
 			[]byte(`{"status":{"conditions":[]}}`), metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}}, "status")
 		return fmt.Sprint(err)
 	}, "only the status of its own controller's")
-	w.startWriter(w.account(), Config{Proxies: name("proxies")})
+	w.startWriter(w.account(), Config{ProxyService: name("proxies")})
 	w.expect(w.status("GatewayClass/inner"), "own[Accepted=Unknown/Pending]")
 	w.patch("GatewayClass/inner", "{spec: {description: one}}")
 	w.expect(w.status("GatewayClass/inner"), "own[Accepted=Unknown/Pending]")
@@ -218,7 +219,7 @@ func checkPolicy(w *world, account kubernetes.Interface) {
 }
 
 func TestAGatewayBehindANodePortGetsTheConfiguredClass(t *testing.T) {
-	fs := &fronts{cfg: Config{Proxies: name("proxies"), BalancerClass: "example.com/lan"}}
+	fs := &fronts{cfg: Config{ProxyService: name("proxies"), LoadBalancerClass: "example.com/lan"}}
 	class := fs.initial(new(model.Snapshot), new(model.Gateway)).Spec.LoadBalancerClass
 	if class == nil || *class != "example.com/lan" {
 		t.Errorf("got the class %v", class)

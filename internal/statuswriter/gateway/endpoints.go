@@ -28,7 +28,7 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 		return slice
 	}
 	for _, p := range f.ports {
-		if !p.Proxied || p.Target == 0 {
+		if !p.Proxied || p.TargetPort == 0 {
 			continue
 		}
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
@@ -36,12 +36,12 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 			for i, endpoints := range slices.Collect(chunks) {
 				slice := add(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints
-				if g.Internal() {
+				if g.IsInternal() {
 					preferSameNode(slice.Endpoints)
 				}
-				for _, p := range p.WithUDP() {
-					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.Target)),
-						Protocol: new(front.Protocol(p.Protocol))})
+				for _, p := range p.WithHTTP3Port() {
+					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.TargetPort)),
+						Protocol: new(front.APIProtocol(p.Protocol))})
 				}
 			}
 		}
@@ -66,21 +66,23 @@ func preferSameNode(endpoints []discoveryv1.Endpoint) {
 // proxies returns the endpoints of one IP family for a port.
 func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.GatewayPort,
 	ipv6 bool) []discoveryv1.Endpoint {
-	if fs.cfg.Proxies != (model.ServiceName{}) {
-		if own := s.Service(fs.cfg.Proxies); own != nil {
+	if fs.cfg.ProxyService != (model.ServiceName{}) {
+		if own := s.Service(fs.cfg.ProxyService); own != nil {
 			return front.Endpoints(ipv6, own.Slices...)
 		}
 		return nil
 	}
 	had := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
-		had[b.NodeName] = had[b.NodeName] || b.Ready && b.Addr.Port() == p.Target
+		had[b.NodeName] = had[b.NodeName] || b.Ready && b.Addr.Port() == p.TargetPort
 	}
 	nodes := new(model.BackendSlice)
-	for _, n := range front.Proxies(s, had, func(node string) (bool, bool) { return fs.cfg.Listens(node, p.Target) }) {
+	for _, n := range front.ProxyNodes(s, had, func(node string) (bool, bool) {
+		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)
+	}) {
 		if a := n.Addr(ipv6); a.IsValid() {
 			nodes.Backends = append(nodes.Backends,
-				model.Backend{Addr: netip.AddrPortFrom(a, p.Target), NodeName: n.Name, Ready: true, Serving: true})
+				model.Backend{Addr: netip.AddrPortFrom(a, p.TargetPort), NodeName: n.Name, Ready: true, Serving: true})
 		}
 	}
 	return front.Endpoints(ipv6, nodes)

@@ -43,7 +43,7 @@ type fronts struct {
 }
 
 func newFronts(cfg Config, limit flowcontrol.RateLimiter) *fronts {
-	return &fronts{cfg: cfg, writer: front.Writer{Client: cfg.Client, Manager: manager, Limit: limit},
+	return &fronts{cfg: cfg, writer: front.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
 		states: map[model.ObjectName]*frontState{}}
 }
 
@@ -64,7 +64,7 @@ type frontState struct {
 
 // reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
 func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
-	name := model.FrontOf(g.Ref.ObjectName)
+	name := model.GatewayService(g.Ref.ObjectName)
 	have := s.Service(name)
 	f.ports, f.problem, f.exhausted = slices.Clone(g.Ports), "", false
 	refusal := f.refusal
@@ -75,7 +75,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		f.problem = nameTaken(name)
 		fs.hold(f, nil)
 		return fs.writer.WriteSlices(ctx, have, nil)
-	case g.Internal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
+	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
 		// The chart's admission policy does not let minato remove them.
 		f.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
 		return fs.writer.WriteSlices(ctx, have, nil)
@@ -93,7 +93,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	if have != nil && frontCurrent(have, g) {
 		fs.hold(f, targetsOf(have))
 	} else if err := fs.write(ctx, s, g, f); err != nil {
-		if !front.Raced(err) {
+		if !front.IsWriteConflict(err) {
 			if f.refusal = refusal; refusal.Generation != g.Generation {
 				f.refusal = model.Condition{Generation: g.Generation,
 					Message: fmt.Sprintf("Service %s cannot be written: %v", name, err)}
@@ -103,8 +103,8 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		f.ports = slices.Clone(g.Ports)
 		switch {
 		case have == nil:
-		case g.Internal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
-			if !front.Raced(err) {
+		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
+			if !front.IsWriteConflict(err) {
 				_ = fs.writer.WriteSlices(ctx, have, nil) // tried again with the Service
 			}
 		default: // the ports that it has go on working
@@ -140,14 +140,14 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
 	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
 	shapeFront(svc, g, g.Ports)
-	want := source.Service(svc)
+	want := source.ConvertService(svc)
 	return have.Type == want.Type && have.Selector == "" && have.ExternalTrafficPolicy == want.ExternalTrafficPolicy &&
 		maps.Equal(have.LoadBalancer.Labels, svc.Labels) && maps.Equal(have.GatewayAnnotations, svc.Annotations) &&
 		slices.Equal(have.SourceRanges, want.SourceRanges) &&
 		slices.EqualFunc(have.Ports, want.Ports, func(a, b model.Port) bool { a.NodePort = 0; return a == b })
 }
 
-func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.Target == 0 }
+func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
 
 func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
 	var shaped *corev1.Service
@@ -156,7 +156,7 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 		if metav1.GetControllerOfNoCopy(svc) == nil && madeFor(g, svc.Labels) {
 			svc.OwnerReferences = append(svc.OwnerReferences, ownedBy(g)...)
 		}
-		has := source.Service(svc)
+		has := source.ConvertService(svc)
 		if has.GatewayUID != g.UID {
 			f.problem = nameTaken(has.Name)
 			return false
@@ -176,7 +176,7 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 		f.written = time.Now()
 	}
 	if err == nil && shaped != nil {
-		fs.hold(f, targetsOf(&source.Service(shaped).Service))
+		fs.hold(f, targetsOf(&source.ConvertService(shaped).Service))
 	}
 	return err
 }
@@ -184,14 +184,14 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 // initial returns a Service with the fields that are set only once. On a cluster, it asks for the same load balancer
 // as the Service of the proxies. Only minato and MetalLB are known to need no NodePorts.
 func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
-	name := model.FrontOf(g.Ref.ObjectName)
-	nodePorts, class := fs.cfg.Proxies != model.ServiceName{}, fs.cfg.BalancerClass
+	name := model.GatewayService(g.Ref.ObjectName)
+	nodePorts, class := fs.cfg.ProxyService != model.ServiceName{}, fs.cfg.LoadBalancerClass
 	if class == "" && s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
-	if own := s.Service(fs.cfg.Proxies); own != nil && own.Type == model.TypeLoadBalancer {
-		author := own.LoadBalancer.Author
-		nodePorts = len(own.LoadBalancerAddrs) == 0 || author != model.ByMinato && author != model.ByMetalLB
+	if own := s.Service(fs.cfg.ProxyService); own != nil && own.Type == model.TypeLoadBalancer {
+		author := own.LoadBalancer.StatusAuthor
+		nodePorts = len(own.LoadBalancerAddrs) == 0 || author != model.AuthorMinato && author != model.AuthorMetalLB
 		class = own.LoadBalancer.Class
 	}
 	svc := &corev1.Service{
@@ -233,7 +233,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	if delete(annotations, ranges); len(g.SourceRanges) > 0 && !g.Internal() {
+	if delete(annotations, ranges); len(g.SourceRanges) > 0 && !g.IsInternal() {
 		annotations[ranges] = strings.Join(model.Strings(g.SourceRanges), ",")
 		svc.Spec.LoadBalancerSourceRanges = model.Strings(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
 	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
@@ -251,13 +251,13 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
 	var all []model.GatewayPort
 	for _, p := range ports {
-		all = append(all, p.WithUDP()...)
+		all = append(all, p.WithHTTP3Port()...)
 	}
 	for _, p := range all {
 		port := corev1.ServicePort{Name: p.Name(), Port: int32(p.Number), TargetPort: intstr.FromInt32(int32(p.Number)),
-			Protocol: front.Protocol(p.Protocol)}
+			Protocol: front.APIProtocol(p.Protocol)}
 		if p.Proxied { // Local keeps the client's address
-			port.TargetPort = intstr.FromInt32(int32(p.Target))
+			port.TargetPort = intstr.FromInt32(int32(p.TargetPort))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		}
 		if i := slices.IndexFunc(old, func(o corev1.ServicePort) bool { return o.Name == port.Name }); i >= 0 {
@@ -268,7 +268,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyCluster {
 		spec.HealthCheckNodePort = 0
 	}
-	if g.Internal() {
+	if g.IsInternal() {
 		removeBalancer(svc)
 	}
 }
@@ -327,6 +327,6 @@ func labelValue(name string) string {
 // delete deletes the Service of the Gateway with a UID, and its slices. have is the Service in the snapshot, and
 // may be nil.
 func (fs *fronts) delete(ctx context.Context, have *model.Service, name model.ServiceName, uid string) error {
-	return fs.writer.Delete(ctx, name, slices.Collect(maps.Keys(fs.writer.Slices(have))),
-		func(svc *corev1.Service) bool { return source.Service(svc).GatewayUID == uid })
+	return fs.writer.Delete(ctx, name, slices.Collect(maps.Keys(fs.writer.ManagedSlices(have))),
+		func(svc *corev1.Service) bool { return source.ConvertService(svc).GatewayUID == uid })
 }

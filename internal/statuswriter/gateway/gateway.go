@@ -21,8 +21,8 @@ const retryExhausted = 10 * time.Second
 
 // listenerOwner is a Gateway or a ListenerSet with the status that it should have.
 type listenerOwner struct {
-	model.Object
-	want model.Reported
+	model.ObjectMeta
+	want model.ReportedStatus
 }
 
 func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n model.ObjectName) error {
@@ -47,21 +47,21 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, n mode
 	if r.again > 0 {
 		w.gateways.AddAfter(g.Ref, r.again)
 	}
-	own := newOwner(api, g.Object, g.Conditions, r.gateway, g.Listeners, r)
+	own := newOwner(api, g.ObjectMeta, g.Conditions, r.gateway, g.Listeners, r)
 	own.want.Addresses = r.addresses
-	f.sets = g.Sets
-	for _, set := range g.Sets {
-		if set.Conditions.Is(model.Accepted) {
-			own.want.AttachedSets++
+	f.sets = g.ListenerSets
+	for _, set := range g.ListenerSets {
+		if set.Conditions.IsTrue(model.Accepted) {
+			own.want.AttachedListenerSets++
 		}
-		w.enqueueSet(api, newOwner(api, set.Object, set.Conditions, r.ofSet(set), set.Listeners, r))
+		w.enqueueSet(api, newOwner(api, set.ObjectMeta, set.Conditions, r.ofSet(set), set.Listeners, r))
 	}
 	return errors.Join(frontErr, w.writeOwner(ctx, w.gateways, api, own))
 }
 
 // release deletes the Service of a Gateway that is gone, or is no longer minato's. g may be nil.
 func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
-	f, name := w.fronts.states[n], model.FrontOf(n)
+	f, name := w.fronts.states[n], model.GatewayService(n)
 	have := s.Service(name)
 	switch {
 	case f != nil && (g == nil || g.UID != f.uid): // the garbage collector would do it too, but later
@@ -70,7 +70,7 @@ func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectN
 		}
 	case g == nil, g.Served:
 		return nil
-	case !g.Delegated() && have != nil && have.GatewayUID == g.UID:
+	case !g.IsDelegated() && have != nil && have.GatewayUID == g.UID:
 		if g.Controller == "" {
 			if err := w.abandon(ctx, &s.GatewayAPI, g); err != nil {
 				return err
@@ -86,7 +86,7 @@ func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectN
 	}
 	if f != nil && (g == nil || g.Controller == "") {
 		for _, set := range f.sets {
-			w.enqueueSet(&s.GatewayAPI, withdrawn(set.Object, notProgrammed(
+			w.enqueueSet(&s.GatewayAPI, withdrawn(set.ObjectMeta, notProgrammed(
 				gatewayv1.GatewayConditionReason(gatewayv1.ListenerSetReasonParentNotAccepted), "Gateway %s is not served", n)))
 		}
 	}
@@ -94,10 +94,10 @@ func (w *Writer) release(ctx context.Context, s *model.Snapshot, n model.ObjectN
 }
 
 // withdrawn returns the status of an object that nobody serves any more.
-func withdrawn(o model.Object, programmed model.Condition) *listenerOwner {
+func withdrawn(o model.ObjectMeta, programmed model.Condition) *listenerOwner {
 	accepted := programmed
 	accepted.Type = model.Accepted
-	return &listenerOwner{Object: o, want: model.Reported{Conditions: model.Conditions{accepted, programmed}}}
+	return &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
 }
 
 // abandon takes back the status of a Gateway whose class does not exist, because no other controller will replace it.
@@ -106,10 +106,10 @@ func (w *Writer) abandon(ctx context.Context, api *model.GatewayAPI, g *model.Ga
 		return err
 	}
 	pending := notProgrammed(gatewayv1.GatewayReasonPending, "there is no GatewayClass %s", g.Class)
-	return w.writeOwner(ctx, w.gateways, api, withdrawn(g.Object, pending))
+	return w.writeOwner(ctx, w.gateways, api, withdrawn(g.ObjectMeta, pending))
 }
 
-func newOwner(api *model.GatewayAPI, o model.Object, conditions model.Conditions, programmed model.Condition,
+func newOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions, programmed model.Condition,
 	listeners []*model.Listener, r *readiness) *listenerOwner {
 	complete := func(all model.Conditions, programmed model.Condition) model.Conditions {
 		if _, decided := all.Get(model.Programmed); decided {
@@ -118,11 +118,11 @@ func newOwner(api *model.GatewayAPI, o model.Object, conditions model.Conditions
 		programmed.Generation = o.Generation
 		return append(slices.Clip(all), programmed)
 	}
-	owner := &listenerOwner{Object: o, want: model.Reported{Conditions: complete(conditions, programmed)}}
+	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: complete(conditions, programmed)}}
 	for _, l := range listeners {
-		attached, _ := api.Attached.Get(l.Ref)
-		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{Name: l.Ref.Name, Kinds: l.Kinds,
-			Attached: attached, Conditions: complete(l.Conditions, r.ofListener(l))})
+		attached, _ := api.AttachedRoutes.Get(l.Ref)
+		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{Name: l.Ref.Name, Kinds: l.RouteKinds,
+			AttachedRoutes: attached, Conditions: complete(l.Conditions, r.ofListener(l))})
 	}
 	return owner
 }
@@ -159,9 +159,9 @@ func (w *Writer) reconcileSet(ctx context.Context, api *model.GatewayAPI, ref mo
 func (o *listenerOwner) current(api *model.GatewayAPI) bool {
 	have, _ := api.Reported.Get(o.Ref)
 	return have == nil || conditionsCurrent(have.Conditions, o.want.Conditions, o.Generation) &&
-		slices.Equal(have.Addresses, o.want.Addresses) && have.AttachedSets == o.want.AttachedSets &&
+		slices.Equal(have.Addresses, o.want.Addresses) && have.AttachedListenerSets == o.want.AttachedListenerSets &&
 		slices.EqualFunc(have.Listeners, o.want.Listeners, func(a, b model.ReportedListener) bool {
-			return a.Name == b.Name && a.Attached == b.Attached && slices.Equal(a.Kinds, b.Kinds) &&
+			return a.Name == b.Name && a.AttachedRoutes == b.AttachedRoutes && slices.Equal(a.Kinds, b.Kinds) &&
 				conditionsCurrent(a.Conditions, b.Conditions, o.Generation)
 		})
 }
@@ -170,7 +170,7 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 	if o.current(api) {
 		return nil
 	}
-	return q.patchStatus(ctx, api, o.Object, func(status *apiStatus) error {
+	return q.patchStatus(ctx, api, o.ObjectMeta, func(status *apiStatus) error {
 		status.Conditions = mergeConditions(status.Conditions, o.want.Conditions, o.Generation)
 		old := status.Listeners
 		status.Listeners = emptied(old)
@@ -180,7 +180,7 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 		if o.Ref.Kind != model.KindGateway {
 			return nil
 		}
-		status.AttachedListenerSets, status.Addresses = new(o.want.AttachedSets), emptied(status.Addresses)
+		status.AttachedListenerSets, status.Addresses = new(o.want.AttachedListenerSets), emptied(status.Addresses)
 		for _, text := range o.want.Addresses {
 			kind := gatewayv1.IPAddressType
 			if _, err := netip.ParseAddr(text); err != nil {
@@ -194,7 +194,7 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 
 func listenerStatus(old []gatewayv1.ListenerStatus, l model.ReportedListener,
 	generation int64) gatewayv1.ListenerStatus {
-	status := gatewayv1.ListenerStatus{Name: gatewayv1.SectionName(l.Name), AttachedRoutes: int32(l.Attached),
+	status := gatewayv1.ListenerStatus{Name: gatewayv1.SectionName(l.Name), AttachedRoutes: int32(l.AttachedRoutes),
 		SupportedKinds: []gatewayv1.RouteGroupKind{}}
 	if i := slices.IndexFunc(old, func(o gatewayv1.ListenerStatus) bool { return o.Name == status.Name }); i >= 0 {
 		status.Conditions = old[i].Conditions

@@ -21,7 +21,7 @@ const (
 
 // entries are the parents of a route, or the ancestors of a policy, as they should be.
 type entries struct {
-	model.Object
+	model.ObjectMeta
 	want []model.ReportedParent
 	// delegated reports whether other pods of minato write the entry for a parent.
 	delegated func(model.ParentRef) bool
@@ -32,11 +32,11 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 	if route == nil {
 		return nil
 	}
-	e := entries{Object: route.Object, delegated: func(parent model.ParentRef) bool {
+	e := entries{ObjectMeta: route.ObjectMeta, delegated: func(parent model.ParentRef) bool {
 		if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
-			return api.Gateway(route.Parents[i].Gateway).Delegated()
+			return api.Gateway(route.Parents[i].Gateway).IsDelegated()
 		}
-		return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).Delegated()
+		return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
 	}}
 	for _, p := range route.Parents {
 		if p.Served && e.find(p.Ref) < 0 { // a parent may be named with and without its namespace
@@ -47,12 +47,12 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 }
 
 func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
-	policy, _ := api.Policies.Get(ref.ObjectName)
+	policy, _ := api.BackendTLSPolicies.Get(ref.ObjectName)
 	if policy == nil {
 		return nil
 	}
-	e := entries{Object: policy.Object,
-		delegated: func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).Delegated() }}
+	e := entries{ObjectMeta: policy.ObjectMeta,
+		delegated: func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() }}
 	for _, n := range policy.Ancestors {
 		e.want = append(e.want, model.ReportedParent{Conditions: policy.Conditions,
 			Ref: model.ParentRef{Group: model.GatewayGroup, ObjectRef: gatewayRef(n)}})
@@ -64,7 +64,7 @@ func (w *Writer) writeEntries(ctx context.Context, api *model.GatewayAPI, e entr
 	if have, _ := api.Reported.Get(e.Ref); have == nil || e.current(have.Parents) {
 		return nil
 	}
-	return w.bulk.patchStatus(ctx, api, e.Object, func(status *apiStatus) (err error) {
+	return w.bulk.patchStatus(ctx, api, e.ObjectMeta, func(status *apiStatus) (err error) {
 		list := &status.Parents
 		if e.Ref.Kind == model.KindBackendTLSPolicy {
 			list = &status.Ancestors

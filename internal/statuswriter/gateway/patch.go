@@ -44,12 +44,14 @@ func emptied[T any](list []T) []T {
 
 func resourceOf(kind, version string) schema.GroupVersionResource {
 	kinds := sourcegateway.Kinds()
-	return kinds[slices.IndexFunc(kinds, func(k sourcegateway.Kind) bool { return k.Name == kind })].In(version)
+	return kinds[slices.IndexFunc(kinds, func(k sourcegateway.Kind) bool {
+		return k.Name == kind
+	})].GroupVersionResource(version)
 }
 
 // patch reads an object, and writes the fields that change returns, if any. It does nothing if the API has another
 // object or generation than the snapshot: a later snapshot will have that one.
-func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object,
+func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.ObjectMeta,
 	change func(*unstructured.Unstructured) (*mergePatch, error), subresource ...string) error {
 	reported, _ := api.Reported.Get(o.Ref)
 	if reported == nil {
@@ -58,7 +60,7 @@ func (q *queue) patch(ctx context.Context, api *model.GatewayAPI, o model.Object
 	if err := q.limit.Wait(ctx); err != nil {
 		return err
 	}
-	client := kube.Custom(q.api.Client).Resource(resourceOf(o.Ref.Kind, path.Base(reported.APIVersion))).
+	client := kube.DynamicClient(q.api.Client).Resource(resourceOf(o.Ref.Kind, path.Base(reported.APIVersion))).
 		Namespace(o.Ref.Namespace)
 	live, err := client.Get(ctx, o.Ref.Name, metav1.GetOptions{})
 	switch {
@@ -94,7 +96,7 @@ type mergePatch struct {
 }
 
 // patchStatus writes the status of an object, if change changes it.
-func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.Object,
+func (q *queue) patchStatus(ctx context.Context, api *model.GatewayAPI, o model.ObjectMeta,
 	change func(*apiStatus) error) error {
 	return q.patch(ctx, api, o, func(live *unstructured.Unstructured) (*mergePatch, error) {
 		var status apiStatus

@@ -35,9 +35,9 @@ func notProgrammed(reason gatewayv1.GatewayConditionReason, format string, v ...
 
 // readinessOf judges by the snapshot, so a Gateway is programmed only after the API has all that was written for it.
 func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState) *readiness {
-	svc := s.Service(model.FrontOf(g.Ref.ObjectName))
+	svc := s.Service(model.GatewayService(g.Ref.ObjectName))
 	if svc == nil || svc.GatewayUID != g.UID {
-		svc = &model.Service{Name: model.FrontOf(g.Ref.ObjectName)}
+		svc = &model.Service{Name: model.GatewayService(g.Ref.ObjectName)}
 	}
 	r := &readiness{ports: map[model.Port]model.Condition{}}
 	r.address = fs.judgeAddresses(s, g, f, svc, r)
@@ -61,15 +61,15 @@ func (fs *fronts) readinessOf(s *model.Snapshot, g *model.Gateway, f *frontState
 // judgeAddresses fills r.addresses, and says whether the Gateway has all that it asks for.
 func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontState, svc *model.Service,
 	r *readiness) model.Condition {
-	if g.Internal() {
-		if !svc.IsInternalFront() {
+	if g.IsInternal() {
+		if !svc.IsInternalGatewayService() {
 			return notProgrammed(gatewayv1.GatewayReasonPending, "Service %s is not yet of type ClusterIP", svc.Name)
 		}
 		r.addresses = model.Strings(svc.ClusterIPs)
 		return programmed()
 	}
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
-		_, _, stranded := ipam.Outside(s.LoadBalancing, fs.cfg.FormerNetworks, a)
+		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
 	})
 	if r.addresses = model.Strings(given); len(g.Addresses) == 0 {
@@ -107,7 +107,7 @@ func (fs *fronts) judgePort(s *model.Snapshot, f *frontState, svc *model.Service
 			"which does not run; another service proxy cannot forward TCPRoutes and UDPRoutes", p.Number, p.Protocol)
 	case lacksTarget(p) && f.exhausted:
 		return notProgrammed(gatewayv1.GatewayReasonNoResources, "port %d needs one of the proxies' ports %d to %d, and "+
-			"other Gateways use all of them", p.Number, model.FirstTargetPort, model.LastTargetPort)
+			"other Gateways use all of them", p.Number, model.FirstGatewayTargetPort, model.LastGatewayTargetPort)
 	case !inService, !p.Proxied && len(p.Shares) > 0 && !sharesWritten(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d is not yet in Service %s", p.Number, svc.Name)
 	case p.Proxied && !fs.proxyReady(svc, p):
@@ -127,13 +127,13 @@ func sharesWritten(svc *model.Service, p model.GatewayPort) bool {
 // proxyReady reports whether a port has a ready endpoint. On a cluster, the endpoints do not say whether their proxies
 // have opened the port, so the proxy of this process stands for all of them.
 func (fs *fronts) proxyReady(svc *model.Service, p model.GatewayPort) bool {
-	if fs.cfg.Proxies != (model.ServiceName{}) {
-		if listening, known := fs.cfg.Listens("", p.Target); known && !listening {
+	if fs.cfg.ProxyService != (model.ServiceName{}) {
+		if listening, known := fs.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
 			return false
 		}
 	}
 	for b := range svc.Backends(p.Name(), model.TCP) {
-		if b.Ready && b.Addr.Port() == p.Target {
+		if b.Ready && b.Addr.Port() == p.TargetPort {
 			return true
 		}
 	}

@@ -58,7 +58,7 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 	<-ctx.Done()
 	q.ShutDown()
 	running.Wait()
-	q.api.Board.Observe("status of " + q.name) // another process leads now
+	q.api.Board.SetFindings("status of " + q.name) // another process leads now
 }
 
 func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
@@ -101,13 +101,13 @@ func (q *queue) report(ref model.ObjectRef, err error) {
 			break
 		}
 	}
-	var found []status.Finding
+	var found []status.Observation
 	if err := q.failed[q.shown]; err != nil {
 		text := fmt.Sprintf("%s: %v", q.shown, err)
 		if len(q.failed) > 1 {
 			text += fmt.Sprintf("; and %d more", len(q.failed)-1)
 		}
-		found = append(found, status.Finding{Part: q.name, Text: text})
+		found = append(found, status.Observation{Part: q.name, Text: text})
 	}
-	q.api.Board.Observe("status of "+q.name, found...)
+	q.api.Board.SetFindings("status of "+q.name, found...)
 }

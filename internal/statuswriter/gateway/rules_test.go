@@ -42,7 +42,7 @@ func TestAConditionKeepsItsTimeAndIsNotWrittenOverALaterOne(t *testing.T) {
 }
 
 func TestAFullStatusGetsNoMoreEntries(t *testing.T) {
-	e := entries{Object: model.Object{Ref: model.ObjectRef{Kind: model.KindBackendTLSPolicy}},
+	e := entries{ObjectMeta: model.ObjectMeta{Ref: model.ObjectRef{Kind: model.KindBackendTLSPolicy}},
 		delegated: func(model.ParentRef) bool { return false }}
 	for i := range maxAncestors + 1 {
 		e.want = append(e.want, model.ReportedParent{Controller: model.GatewayController,
@@ -57,16 +57,16 @@ func TestAFullStatusGetsNoMoreEntries(t *testing.T) {
 }
 
 func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
-	w := newFronts(Config{Listens: func(string, uint16) (bool, bool) { return false, true }}, nil)
+	w := newFronts(Config{ListensOnTargetPort: func(string, uint16) (bool, bool) { return false, true }}, nil)
 	greedy, late := &frontState{targets: map[string]uint16{}}, &frontState{}
-	for port := uint16(model.FirstTargetPort); port <= model.LastTargetPort; port++ {
+	for port := uint16(model.FirstGatewayTargetPort); port <= model.LastGatewayTargetPort; port++ {
 		greedy.targets[fmt.Sprint(port)] = port
 	}
 	w.states[name("greedy")] = greedy
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.GatewayAPI().Gateways = e.GatewayAPI().Gateways.Set(name("greedy"), &model.Gateway{})
 	})
-	g := &model.Gateway{Object: model.Object{Ref: gatewayRef(name("late"))}}
+	g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name("late"))}}
 	late.ports = []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}
 	w.assignTargets(s, g, late, nil)
 	if c := w.readinessOf(s, g, late).gateway; c.True || c.Reason != "NoResources" {
@@ -76,18 +76,18 @@ func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
 		delete(greedy.targets, fmt.Sprint(port))
 		w.targets.free(port)
 	}
-	if w.assignTargets(s, g, late, nil); late.ports[0].Target != 28500 || late.exhausted {
-		t.Errorf("it gets %d, want the port that was freed first", late.ports[0].Target)
+	if w.assignTargets(s, g, late, nil); late.ports[0].TargetPort != 28500 || late.exhausted {
+		t.Errorf("it gets %d, want the port that was freed first", late.ports[0].TargetPort)
 	}
 }
 
 func TestAContestedTargetStaysWithTheGatewayThatHadItFirst(t *testing.T) {
 	w, live := newFronts(Config{}, nil), map[string]uint16{"tcp-80": 28000}
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		for _, n := range []string{"first", "second"} {
-			g := &model.Gateway{Object: model.Object{Ref: gatewayRef(name(n)), UID: n}}
+			g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name(n)), UID: n}}
 			e.GatewayAPI().Gateways = e.GatewayAPI().Gateways.Set(name(n), g)
-			e.SetService(&model.Service{Name: model.FrontOf(name(n)), GatewayUID: n,
+			e.SetService(&model.Service{Name: model.GatewayService(name(n)), GatewayUID: n,
 				Ports: []model.Port{{Name: "tcp-80", Protocol: model.TCP, TargetPort: "28000"}}})
 			w.states[name(n)] = &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}}
 		}
@@ -95,8 +95,8 @@ func TestAContestedTargetStaysWithTheGatewayThatHadItFirst(t *testing.T) {
 	w.states[name("first")].targets = live
 	for n, want := range map[string]uint16{"first": 28000, "second": 28001} {
 		f := w.states[name(n)]
-		if w.assignTargets(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].Target != want {
-			t.Errorf("%s gets %d, want %d", n, f.ports[0].Target, want)
+		if w.assignTargets(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].TargetPort != want {
+			t.Errorf("%s gets %d, want %d", n, f.ports[0].TargetPort, want)
 		}
 	}
 }
@@ -106,12 +106,12 @@ func TestManyProxiesAreSpreadOverSlices(t *testing.T) {
 	for a := netip.MustParseAddr("10.0.0.1"); len(proxies.Backends) < 1002; a = a.Next() {
 		proxies.Backends = append(proxies.Backends, model.Backend{Addr: netip.AddrPortFrom(a, 1)})
 	}
-	s := model.Empty().With(func(e *model.Edit) {
+	s := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetService(&model.Service{Name: name("proxies"), Slices: []*model.BackendSlice{proxies}})
 	})
-	f := &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, Target: 28000}}}
+	f := &frontState{ports: []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true, TargetPort: 28000}}}
 	got := ""
-	for _, slice := range newFronts(Config{Proxies: name("proxies")}, nil).slicesOf(s, &model.Gateway{}, f,
+	for _, slice := range newFronts(Config{ProxyService: name("proxies")}, nil).slicesOf(s, &model.Gateway{}, f,
 		&model.Service{Name: name("g")}) {
 		got += fmt.Sprintln(slice.Name, slice.AddressType, len(slice.Endpoints))
 	}
@@ -158,7 +158,7 @@ func TestAFailingObjectIsReportedAndRetriedAndStopsNoOther(t *testing.T) {
 }
 
 func TestTheServiceFollowsTheSourceRangesOfItsGateway(t *testing.T) {
-	g := &model.Gateway{Object: model.Object{Ref: gatewayRef(name("g")), UID: "g"}}
+	g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name("g")), UID: "g"}}
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{OwnerReferences: ownedBy(g)}, Spec: corev1.ServiceSpec{
 		ClusterIPs: []string{"10.96.0.9", "fd00::9"}, LoadBalancerSourceRanges: []string{"192.0.2.0/24"}}}
 	for _, step := range []struct{ ranges, want string }{
@@ -167,9 +167,9 @@ func TestTheServiceFollowsTheSourceRangesOfItsGateway(t *testing.T) {
 		if g.SourceRanges = nil; step.ranges != "" {
 			g.SourceRanges = []netip.Prefix{netip.MustParsePrefix(step.ranges)}
 		}
-		before := frontCurrent(&source.Service(svc).Service, g)
+		before := frontCurrent(&source.ConvertService(svc).Service, g)
 		shapeFront(svc, g, nil)
-		after := frontCurrent(&source.Service(svc).Service, g)
+		after := frontCurrent(&source.ConvertService(svc).Service, g)
 		if got := fmt.Sprint(svc.Spec.LoadBalancerSourceRanges); got != step.want || before || !after {
 			t.Errorf("for %q it has %s; current before: %t, after: %t", step.ranges, got, before, after)
 		}

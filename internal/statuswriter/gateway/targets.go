@@ -7,7 +7,7 @@ import (
 	"minato/internal/model"
 )
 
-const targetCount = model.LastTargetPort - model.FirstTargetPort + 1
+const targetCount = model.LastGatewayTargetPort - model.FirstGatewayTargetPort + 1
 
 // targets remembers the order in which target ports were freed. A node that lags behind may still lead the clients of
 // the last Gateway to such a port, so it is used again as late as possible.
@@ -18,7 +18,7 @@ type targets struct {
 
 func (t *targets) free(port uint16) {
 	t.clock++
-	t.freed[port-model.FirstTargetPort] = t.clock
+	t.freed[port-model.FirstGatewayTargetPort] = t.clock
 }
 
 // choose returns the unused port that has been free for the longest time; 0 if all are used. It starts behind the
@@ -26,25 +26,25 @@ func (t *targets) free(port uint16) {
 func (t *targets) choose(used map[uint16]bool) uint16 {
 	start, best := 0, -1
 	for port := range used {
-		start = max(start, int(port)-model.FirstTargetPort+1)
+		start = max(start, int(port)-model.FirstGatewayTargetPort+1)
 	}
 	for n := range targetCount {
 		i := (start + n) % targetCount
-		if !used[uint16(model.FirstTargetPort+i)] && (best < 0 || t.freed[i] < t.freed[best]) {
+		if !used[uint16(model.FirstGatewayTargetPort+i)] && (best < 0 || t.freed[i] < t.freed[best]) {
 			best = i
 		}
 	}
 	if best < 0 {
 		return 0
 	}
-	return uint16(model.FirstTargetPort + best)
+	return uint16(model.FirstGatewayTargetPort + best)
 }
 
 // targetsOf returns the reserved target ports of a Service by the names of its ports.
 func targetsOf(svc *model.Service) map[string]uint16 {
 	byName := map[string]uint16{}
 	for _, p := range svc.Ports {
-		if port, err := strconv.Atoi(p.TargetPort); err == nil && model.IsTargetPort(port) && p.Protocol == model.TCP {
+		if port, err := strconv.Atoi(p.TargetPort); err == nil && model.IsGatewayTargetPort(port) && p.Protocol == model.TCP {
 			byName[p.Name] = uint16(port)
 		}
 	}
@@ -71,7 +71,7 @@ func (fs *fronts) usedBeside(s *model.Snapshot, own model.ObjectName) (used, hel
 			for _, port := range f.targets {
 				used[port], held[port] = true, true
 			}
-		} else if svc := s.Service(model.FrontOf(n)); n != own && svc != nil && svc.GatewayUID == g.UID {
+		} else if svc := s.Service(model.GatewayService(n)); n != own && svc != nil && svc.GatewayUID == g.UID {
 			for _, port := range targetsOf(svc) {
 				used[port] = true
 			}
@@ -86,16 +86,16 @@ func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontSta
 	used, held := fs.usedBeside(s, g.Ref.ObjectName)
 	for i := range f.ports {
 		p := &f.ports[i]
-		if p.Target = 0; p.Proxied && live[p.Name()] == f.targets[p.Name()] && !held[live[p.Name()]] {
-			p.Target = live[p.Name()]
-			used[p.Target] = true
+		if p.TargetPort = 0; p.Proxied && live[p.Name()] == f.targets[p.Name()] && !held[live[p.Name()]] {
+			p.TargetPort = live[p.Name()]
+			used[p.TargetPort] = true
 		}
 	}
 	assign := func(find func(name string) uint16) {
 		for i := range f.ports {
-			if p := &f.ports[i]; p.Proxied && p.Target == 0 {
+			if p := &f.ports[i]; p.Proxied && p.TargetPort == 0 {
 				if port := find(p.Name()); port != 0 && !used[port] {
-					p.Target, used[port] = port, true
+					p.TargetPort, used[port] = port, true
 				}
 			}
 		}

@@ -62,19 +62,19 @@ func newWorld(t *testing.T, withCRDs bool) *world {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.Log = slog.New(slog.DiscardHandler)
 	if withCRDs {
-		cfg.Seed = gatewayapi.Installer{Bundle: must(bundle.Pack(must(bundle.Dir("experimental"))))}.Seed
+		cfg.Seed = gatewayapi.Installer{Bundle: must(bundle.Pack(must(bundle.ChannelDir("experimental"))))}.Seed
 	}
-	w := &world{t: t, server: apiservertest.StartWith(t, cfg), changed: wake.New(), proxies: map[string]string{}}
-	w.admin = must(kube.Client(w.server.Privileged()))
+	w := &world{t: t, server: apiservertest.StartWithConfig(t, cfg), changed: wake.New(), proxies: map[string]string{}}
+	w.admin = must(kube.NewClient(w.server.PrivilegedConfig()))
 	builder := source.NewBuilder()
 	builder.Update(func(b *source.Batch) {
 		b.LoadBalancing.Pools = []model.Pool{{Name: "default", AutoAssign: true, Ranges: []model.AddrRange{
 			{First: netip.MustParseAddr("192.0.2.1"), Last: netip.MustParseAddr("192.0.2.99")}}}}
 	})
 	w.run(func(ctx context.Context) error {
-		return kube.Run(ctx, w.admin, builder, kube.Kinds{LoadBalancing: true})
+		return kube.Run(ctx, w.admin, builder, kube.WatchOptions{LoadBalancing: true})
 	})
-	w.run(statuswriter.New(statuswriter.Config{API: w.api(w.admin, builder)}).Run)
+	w.run(statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: w.api(w.admin, builder)}).Run)
 	return w
 }
 
@@ -95,19 +95,19 @@ func (w *world) run(f func(context.Context) error) (stop func()) {
 // startWriter runs a Writer for the class minato, with a watch of its own.
 func (w *world) startWriter(account *rest.Config, cfg Config) (stop func()) {
 	account.Wrap(func(next http.RoundTripper) http.RoundTripper { return recorder{next, w} })
-	client, builder := must(kube.Client(account)), source.NewBuilder()
-	builder.Update(func(b *source.Batch) { b.Policy.GatewayClass = "minato" })
+	client, builder := must(kube.NewClient(account)), source.NewBuilder()
+	builder.Update(func(b *source.Batch) { b.Restrictions.GatewayClass = "minato" })
 	cfg.API, cfg.Changed = w.api(client, builder), w.changed
-	cfg.Listens = func(node string, _ uint16) (listening, known bool) {
+	cfg.ListensOnTargetPort = func(node string, _ uint16) (listening, known bool) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.proxies[node] == "listens", w.proxies[node] != "starts"
 	}
 	stopSource := w.run(func(ctx context.Context) error {
-		return kube.Run(ctx, client, builder, kube.Kinds{Ingresses: true, Gateways: true})
+		return kube.Run(ctx, client, builder, kube.WatchOptions{Ingresses: true, Gateways: true})
 	})
 	stopWriter := w.run(func(ctx context.Context) error {
-		return RunUnless(ctx, cfg, func(s *model.Snapshot) bool { return s.Service(name("standby")) != nil })
+		return RunUnlessStandby(ctx, cfg, func(s *model.Snapshot) bool { return s.Service(name("standby")) != nil })
 	})
 	return func() { stopWriter(); stopSource() }
 }
@@ -144,7 +144,7 @@ func (w *world) setProxy(node, state string) {
 
 func name(n string) model.ObjectName { return model.ObjectName{Namespace: "default", Name: n} }
 
-func frontName(gateway string) string { return model.FrontOf(name(gateway)).Name }
+func frontName(gateway string) string { return model.GatewayService(name(gateway)).Name }
 
 // clientFor returns the client for an object. The usual namespace is default.
 func clientFor(c kubernetes.Interface, u *unstructured.Unstructured) dynamic.ResourceInterface {
@@ -155,7 +155,7 @@ func clientFor(c kubernetes.Interface, u *unstructured.Unstructured) dynamic.Res
 		func(prefix string) bool { return strings.HasPrefix(u.GetKind(), prefix) }) {
 		namespace = "default"
 	}
-	return kube.Custom(c).Resource(resource).Namespace(namespace)
+	return kube.DynamicClient(c).Resource(resource).Namespace(namespace)
 }
 
 // parse reads YAML. Without an apiVersion, the object is one of the Gateway API.

@@ -31,18 +31,18 @@ import (
 // Config is what a Writer works with. All but API and Listens may be left out.
 type Config struct {
 	statuswriter.API
-	// Listens reports whether the proxy of a node listens at a target port; known is false while the proxy has only just
-	// started. With Proxies, node is empty, and the question is about the proxy of this process.
-	Listens func(node string, port uint16) (listening, known bool)
-	Changed <-chan struct{} // receives when a result of Listens has changed
-	// Proxies is the Service whose endpoints are the proxies. Zero: every node has a proxy.
-	Proxies model.ServiceName
-	// Forwards reports whether minato's proxy component runs, which TCP and UDP listeners need. nil: it does.
-	Forwards func(*model.Snapshot) bool
-	// BalancerClass is the loadBalancerClass of new Services if Proxies is no LoadBalancer.
-	BalancerClass string
-	// Class is the GatewayClass to create if it is missing; empty: none.
-	Class string
+	// ListensOnTargetPort reports whether the proxy of a node listens at a target port; known is false while the proxy has
+	// only just started. With Proxies, node is empty, and the question is about the proxy of this process.
+	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
+	Changed             <-chan struct{} // receives when a result of Listens has changed
+	// ProxyService is the Service whose endpoints are the proxies. Zero: every node has a proxy.
+	ProxyService model.ServiceName
+	// HasServiceProxy reports whether minato's proxy component runs, which TCP and UDP listeners need. nil: it does.
+	HasServiceProxy func(*model.Snapshot) bool
+	// LoadBalancerClass is the loadBalancerClass of new Services if Proxies is no LoadBalancer.
+	LoadBalancerClass string
+	// GatewayClass is the GatewayClass to create if it is missing; empty: none.
+	GatewayClass string
 }
 
 // coalesce is how long the changes of attachedRoutes are collected.
@@ -65,7 +65,7 @@ type Writer struct {
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
-	return &Writer{cfg: cfg, last: model.Empty(),
+	return &Writer{cfg: cfg, last: model.EmptySnapshot(),
 		parents: map[model.ObjectRef]model.ObjectName{}, sets: map[model.ObjectRef]*listenerOwner{}}
 }
 
@@ -89,8 +89,8 @@ func (w *Writer) Run(ctx context.Context) error {
 			}
 		}
 	})
-	return w.cfg.Follow(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if s.GatewayAPI.Known {
+	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
+		if s.GatewayAPI.Synced {
 			w.enqueueGateways(s)
 			w.enqueueStatuses(&w.last.GatewayAPI, &s.GatewayAPI)
 			w.last = s
@@ -137,9 +137,9 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	}
 	changes := model.Diff(w.last, s)
 	all := changes.LoadBalancing || w.cfg.forwards(w.last) != w.cfg.forwards(s) ||
-		changes.Nodes && w.cfg.Proxies == model.ServiceName{}
+		changes.Nodes && w.cfg.ProxyService == model.ServiceName{}
 	for _, c := range changes.Services {
-		all = all || c.Name == w.cfg.Proxies
+		all = all || c.Name == w.cfg.ProxyService
 		if n, ok := w.parents[serviceRef(c.Name)]; ok {
 			w.gateways.Add(gatewayRef(n))
 		}
@@ -151,7 +151,7 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 
 func (w *Writer) enqueueServed(s *model.Snapshot) {
 	for n, g := range s.GatewayAPI.Gateways.All() {
-		if g.Served && s.Complete && s.GatewayAPI.Known {
+		if g.Served && s.Complete && s.GatewayAPI.Synced {
 			w.gateways.Add(gatewayRef(n))
 		}
 	}
@@ -160,16 +160,16 @@ func (w *Writer) enqueueServed(s *model.Snapshot) {
 // index records which objects belong to a Gateway. old and g may be nil.
 func (w *Writer) index(n model.ObjectName, old, g *model.Gateway) {
 	if old != nil {
-		delete(w.parents, serviceRef(model.FrontOf(n)))
-		for _, set := range old.Sets {
+		delete(w.parents, serviceRef(model.GatewayService(n)))
+		for _, set := range old.ListenerSets {
 			if w.parents[set.Ref] == n { // it may have moved to a Gateway that was indexed before this one
 				delete(w.parents, set.Ref)
 			}
 		}
 	}
 	if g != nil {
-		w.parents[serviceRef(model.FrontOf(n))] = n
-		for _, set := range g.Sets {
+		w.parents[serviceRef(model.GatewayService(n))] = n
+		for _, set := range g.ListenerSets {
 			w.parents[set.Ref] = n
 		}
 	}
@@ -185,16 +185,16 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 			w.gateways.AddAfter(owner, coalesce)
 		}
 	}
-	if !old.Known && w.cfg.Class != "" {
-		w.gateways.Add(classRef(w.cfg.Class))
+	if !old.Synced && w.cfg.GatewayClass != "" {
+		w.gateways.Add(classRef(w.cfg.GatewayClass))
 	}
 	api.Classes.Diff(old.Classes, func(name string, _, _ *model.GatewayClass) { w.gateways.Add(classRef(name)) })
-	api.Attached.Diff(old.Attached, func(l model.ListenerRef, _, _ int) { later(l.Owner) })
+	api.AttachedRoutes.Diff(old.AttachedRoutes, func(l model.ListenerRef, _, _ int) { later(l.Owner) })
 	api.Routes.Diff(old.Routes, func(ref model.ObjectRef, _, _ *model.Route) { w.bulk.Add(ref) })
-	api.Policies.Diff(old.Policies, func(n model.ObjectName, _, _ *model.BackendPolicy) {
+	api.BackendTLSPolicies.Diff(old.BackendTLSPolicies, func(n model.ObjectName, _, _ *model.BackendTLSPolicy) {
 		w.bulk.Add(model.ObjectRef{Kind: model.KindBackendTLSPolicy, ObjectName: n})
 	})
-	api.Reported.Diff(old.Reported, func(ref model.ObjectRef, _, _ *model.Reported) {
+	api.Reported.Diff(old.Reported, func(ref model.ObjectRef, _, _ *model.ReportedStatus) {
 		switch ref.Kind {
 		case model.KindGatewayClass:
 			w.gateways.Add(ref)
@@ -206,4 +206,6 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 	})
 }
 
-func (c Config) forwards(s *model.Snapshot) bool { return c.Forwards == nil || c.Forwards(s) }
+func (c Config) forwards(s *model.Snapshot) bool {
+	return c.HasServiceProxy == nil || c.HasServiceProxy(s)
+}

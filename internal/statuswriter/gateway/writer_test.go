@@ -17,7 +17,7 @@ func TestWriterWithAProxyOnEachNode(t *testing.T) {
 			"[{type: InternalIP, address: 172.30.0.1%[1]d}], conditions: [{type: Ready, status: 'True'}]}}", i))
 	}
 	w.create(webService)
-	stop := w.startWriter(w.server.Privileged(), Config{})
+	stop := w.startWriter(w.server.PrivilegedConfig(), Config{})
 	for _, step := range []func(*world){firstGateway, routes, listenerSets, policies, streams, foreignEdits, addresses,
 		takenName, parameters, internalGateway, endOfFronts} {
 		step(w)
@@ -30,7 +30,7 @@ func TestWriterWithAProxyOnEachNode(t *testing.T) {
 	w.setProxy("node1", "starts")
 	w.setProxy("node2", "starts")
 	w.create("{apiVersion: v1, kind: Service, metadata: {name: standby}, spec: {ports: [{port: 1}]}}")
-	w.startWriter(w.server.Privileged(), Config{})
+	w.startWriter(w.server.PrivilegedConfig(), Config{})
 	w.create(routeYAML("HTTPRoute", "last", "{name: shop}"))
 	w.delete("Service/standby")
 	w.expect(w.status("HTTPRoute/last"), attached)

@@ -12,9 +12,9 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Leases returns a client that creates Leases also with a right that is limited to their names. Argo CD does not apply
-// those of the chart.
-func Leases(client kubernetes.Interface) typed.LeasesGetter {
+// NewLeaseClient returns a client that creates Leases also with a right that is limited to their names. Argo CD does
+// not apply those of the chart.
+func NewLeaseClient(client kubernetes.Interface) typed.LeasesGetter {
 	return namedLeases{client.CoordinationV1()}
 }
 
@@ -30,7 +30,7 @@ type createByName struct{ typed.LeaseInterface }
 // a Lease that does not exist.
 func (c createByName) Create(ctx context.Context, l *coordinationv1.Lease,
 	o metav1.CreateOptions) (*coordinationv1.Lease, error) {
-	created, err := c.LeaseInterface.Create(kube.AsOptional(ctx), l, o)
+	created, err := c.LeaseInterface.Create(kube.MarkOptional(ctx), l, o)
 	if apierrors.IsForbidden(err) {
 		return c.Update(ctx, l, metav1.UpdateOptions{})
 	}

@@ -31,12 +31,12 @@ const (
 
 // Election is one job for the whole cluster. All fields must be set.
 type Election struct {
-	Client kubernetes.Interface
-	Lease  model.ObjectName // names the leader
-	Name   string           // of this process in the Lease, such as its node
-	// Candidates returns how many processes stand for election, or 0 if this one does not. It is called often. A leader
-	// stays in office, unless it was elected with a longer lease than is needed now.
-	Candidates func() int
+	Client   kubernetes.Interface
+	Lease    model.ObjectName // names the leader
+	Identity string           // of this process in the Lease, such as its node
+	// CandidateCount returns how many processes stand for election, or 0 if this one does not. It is called often. A
+	// leader stays in office, unless it was elected with a longer lease than is needed now.
+	CandidateCount func() int
 }
 
 // Run takes part in elections until ctx ends, and then returns nil. While this process is the leader, lead works, until
@@ -55,14 +55,16 @@ func (e Election) Run(ctx context.Context, lead func(context.Context)) error {
 }
 
 // slower is the factor for all times; 0 if this process does not stand.
-func (e Election) slower() time.Duration { return time.Duration((e.Candidates() + crowd - 1) / crowd) }
+func (e Election) slower() time.Duration {
+	return time.Duration((e.CandidateCount() + crowd - 1) / crowd)
+}
 
 // elect waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
 // when the factor slower changes.
 func (e Election) elect(ctx context.Context, slower time.Duration, lead func(context.Context)) error {
-	lock := &resourcelock.LeaseLock{Client: Leases(e.Client),
+	lock := &resourcelock.LeaseLock{Client: NewLeaseClient(e.Client),
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
-		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Name + "/" + uuid.NewString()}}
+		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Identity + "/" + uuid.NewString()}}
 	leading := make(chan context.Context, 1)
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
 		Lock: lock, LeaseDuration: slower * leaseDuration, RenewDeadline: slower * renewDeadline,

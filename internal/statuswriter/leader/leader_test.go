@@ -108,8 +108,8 @@ func (v *voters) join(name string) (l *link, end func()) {
 	}
 	ctx, cancel := context.WithCancel(v.t.Context())
 	ended := make(chan error, 1)
-	election := Election{Client: client, Lease: model.ObjectName{Namespace: "kube-system", Name: "minato"}, Name: name,
-		Candidates: func() int {
+	election := Election{Client: client, Lease: model.ObjectName{Namespace: "kube-system", Name: "minato"}, Identity: name,
+		CandidateCount: func() int {
 			if _, aside := v.aside.Load(name); aside {
 				return 0
 			}
@@ -276,9 +276,10 @@ func TestProcessesTakeTurns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := Election{Client: client, Lease: model.ObjectName{Namespace: "a", Name: "b"}, Candidates: func() int { return 3 }}
+		e := Election{Client: client, Lease: model.ObjectName{Namespace: "a", Name: "b"},
+			CandidateCount: func() int { return 3 }}
 		api.forbidden = []string{http.MethodPost, http.MethodPut}
-		if _, err := e.AwaitTurn(t.Context()); err == nil {
+		if _, err := e.AcquireLock(t.Context()); err == nil {
 			t.Error("without the Lease and the right to create it, there is no error")
 		}
 		api.forbidden = []string{http.MethodPost} // as with a right that is limited to a name
@@ -288,7 +289,7 @@ func TestProcessesTakeTurns(t *testing.T) {
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
-				done, err := e.AwaitTurn(t.Context())
+				done, err := e.AcquireLock(t.Context())
 				if n := working.Add(1); n != 1 || err != nil {
 					t.Errorf("%d processes have their turn: %v", n, err)
 				}

@@ -11,10 +11,10 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AwaitTurn waits until this process has the Lease, or until ctx ends. It keeps the Lease until done is called. If the
-// Lease may not be read or created, as with older manifests, AwaitTurn returns that error. done is never nil.
-func (e Election) AwaitTurn(ctx context.Context) (done func(), err error) {
-	for leases := Leases(e.Client).Leases(e.Lease.Namespace); ; {
+// AcquireLock waits until this process has the Lease, or until ctx ends. It keeps the Lease until done is called. If
+// the Lease may not be read or created, as with older manifests, AwaitTurn returns that error. done is never nil.
+func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
+	for leases := NewLeaseClient(e.Client).Leases(e.Lease.Namespace); ; {
 		if _, err = leases.Get(ctx, e.Lease.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 			_, err = leases.Create(ctx, &coordinationv1.Lease{
 				ObjectMeta: metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name}}, metav1.CreateOptions{})

@@ -31,7 +31,7 @@ const (
 
 	heartbeatKey = "heartbeat-key"
 	apiServers   = "api-servers" // the endpoints of default/kubernetes, one a line
-	apiNames     = "api-names"   // see kube.APINames
+	apiNames     = "api-names"   // see kube.APIServerHosts
 )
 
 const (
@@ -42,8 +42,10 @@ const (
 // Dir is the folder in which the Secret is mounted; empty if there is none.
 type Dir string
 
-// Servers reads the hosts with ports by which the API can be reached.
-func (d Dir) Servers() (servers, names []string) { return d.lines(apiServers), d.lines(apiNames) }
+// ReadAPIServers reads the hosts with ports by which the API can be reached.
+func (d Dir) ReadAPIServers() (servers, names []string) {
+	return d.lines(apiServers), d.lines(apiNames)
+}
 
 func (d Dir) lines(file string) []string {
 	if d == "" {
@@ -53,8 +55,8 @@ func (d Dir) lines(file string) []string {
 	return strings.Fields(string(text))
 }
 
-// ServersOf returns the API servers of a snapshot, sorted.
-func ServersOf(s *model.Snapshot) (servers []string) {
+// APIServers returns the API servers of a snapshot, sorted.
+func APIServers(s *model.Snapshot) (servers []string) {
 	if svc := s.Service(model.APIService); svc != nil {
 		for b := range svc.AllBackends() {
 			servers = append(servers, b.Addr.String())
@@ -64,19 +66,19 @@ func ServersOf(s *model.Snapshot) (servers []string) {
 	return slices.Compact(servers)
 }
 
-// Keeper fills the Secret, and fills it again if applying the chart has emptied it. It cannot create the Secret: with
+// Writer fills the Secret, and fills it again if applying the chart has emptied it. It cannot create the Secret: with
 // that right, it could make one that gets the token of another account.
-type Keeper struct {
+type Writer struct {
 	statuswriter.API
-	Namespace string
-	Key       []byte // for the heartbeats, if the installation has one; otherwise that of the Secret stays
+	Namespace    string
+	HeartbeatKey []byte // for the heartbeats, if the installation has one; otherwise that of the Secret stays
 
 	known   map[string]string // what the Secret is to have
 	namesAt time.Time
 }
 
 // Run keeps the Secret until ctx ends, and then returns nil.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Writer) Run(ctx context.Context) error {
 	var secret atomic.Pointer[corev1.Secret]
 	changed := wake.New()
 	var watching sync.WaitGroup
@@ -87,7 +89,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 			func(err error) { k.Log.Warn("the account may not watch the Secret "+name, "error", err) })
 	})
 	k.known = map[string]string{}
-	return k.Follow(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
+	return k.WatchSnapshots(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
 		if o := secret.Load(); o != nil {
 			if err := k.fill(ctx, o, s); err != nil {
 				k.Log.Warn("cannot write the Secret "+name+"; trying again", "error", err)
@@ -99,10 +101,10 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // fill updates the Secret if it differs. A value that is no longer found stays.
-func (k *Keeper) fill(ctx context.Context, o *corev1.Secret, s *model.Snapshot) error {
-	found := map[string]string{heartbeatKey: string(k.Key), apiServers: strings.Join(ServersOf(s), "\n")}
+func (k *Writer) fill(ctx context.Context, o *corev1.Secret, s *model.Snapshot) error {
+	found := map[string]string{heartbeatKey: string(k.HeartbeatKey), apiServers: strings.Join(APIServers(s), "\n")}
 	if time.Since(k.namesAt) >= namesLast {
-		names, err := kube.APINames(ctx, k.Client)
+		names, err := kube.APIServerHosts(ctx, k.Client)
 		if err != nil {
 			k.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
 			names = nil

@@ -21,7 +21,7 @@ import (
 type fixed struct{}
 
 func (fixed) Current() *model.Snapshot {
-	s := model.Empty()
+	s := model.EmptySnapshot()
 	s.Complete = true
 	return s
 }
@@ -48,8 +48,8 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 						"{apiVersion: v1, kind: Config, clusters: [{name: a, cluster: {server: 'https://[fd00::1]'}}]}"))
 				ctx, stop := context.WithCancel(t.Context())
 				defer stop()
-				k := &Keeper{API: statuswriter.API{Client: client, Source: fixed{}, Log: slog.New(slog.DiscardHandler)},
-					Namespace: "own", Key: []byte(c.installed)}
+				k := &Writer{API: statuswriter.API{Client: client, Source: fixed{}, Log: slog.New(slog.DiscardHandler)},
+					Namespace: "own", HeartbeatKey: []byte(c.installed)}
 				go func() { _ = k.Run(ctx) }()
 				mount := func() (key string, names []string) {
 					synctest.Wait()
@@ -61,7 +61,7 @@ func TestTheSecretGetsItsValuesAndKeepsThemWhenItIsReplaced(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					_, names = Dir(dir).Servers()
+					_, names = Dir(dir).ReadAPIServers()
 					return string(o.Data[heartbeatKey]), names
 				}
 				key, names := mount()

@@ -53,8 +53,8 @@ func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publis
 	return p
 }
 
-// Hear tells the Publisher which agents are alive. It does not block, and may be called from any goroutine.
-func (p *Publisher) Hear(m heartbeat.Membership) {
+// SetMembership tells the Publisher which agents are alive. It does not block, and may be called from any goroutine.
+func (p *Publisher) SetMembership(m heartbeat.Membership) {
 	p.heard.Store(&m)
 	p.record.changed.Notify()
 }
@@ -105,21 +105,21 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 	for _, peer := range m.Peers {
 		states[peer.NodeName] = peer.State
 	}
-	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerSilent })
+	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerDead })
 	for node, at := range since {
 		state, known := states[node]
-		if state == model.PeerSilent {
+		if state == model.PeerDead {
 			p.reported[node] = true
 		}
-		works := known && state != model.PeerSilent && state != model.PeerCutOff && states[p.self] != model.PeerCutOff
+		works := known && state != model.PeerDead && state != model.PeerPartitioned && states[p.self] != model.PeerPartitioned
 		if age := now.Sub(at); age < lifetime && (!works || age < objection) {
 			nodes = append(nodes, node)
 		}
 	}
 	// An agent that has just come back hears the others again one by one.
-	if states[p.self] == model.PeerFit && !m.Doubtful {
+	if states[p.self] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
-			if state == model.PeerSilent && !p.reported[node] && p.ready(node) {
+			if state == model.PeerDead && !p.reported[node] && p.ready(node) {
 				nodes = append(nodes, node)
 			}
 		}
@@ -132,7 +132,7 @@ func (p *Publisher) wanted(m *heartbeat.Membership, since map[string]time.Time, 
 func (p *Publisher) turn(m *heartbeat.Membership) time.Duration {
 	before := 0
 	for _, peer := range m.Peers {
-		if peer.NodeName < p.self && peer.State == model.PeerFit {
+		if peer.NodeName < p.self && peer.State == model.PeerHealthy {
 			before++
 		}
 	}
@@ -149,7 +149,7 @@ func (p *Publisher) write(ctx context.Context, read *coordinationv1.Lease, nodes
 	}
 	metav1.SetMetaDataAnnotation(&lease.ObjectMeta, Annotation, strings.Join(nodes, ","))
 	lease.Spec.HolderIdentity, lease.Spec.RenewTime = &p.self, new(metav1.NowMicro())
-	leases := leader.Leases(p.cfg.Client).Leases(p.cfg.Namespace)
+	leases := leader.NewLeaseClient(p.cfg.Client).Leases(p.cfg.Namespace)
 	if read == nil {
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	} else {

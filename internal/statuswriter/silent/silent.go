@@ -112,9 +112,9 @@ func reaches(since map[string]time.Time, now time.Time, ages ...time.Duration) <
 	return time.After(slices.Min(waits))
 }
 
-// Follow calls changed with the silent nodes whenever they change, until ctx ends. Without the Lease, or without the
+// Watch calls changed with the silent nodes whenever they change, until ctx ends. Without the Lease, or without the
 // right to read it, no node is silent.
-func Follow(ctx context.Context, cfg Config, changed func([]model.Peer)) {
+func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 	r := newRecord()
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -127,7 +127,7 @@ func Follow(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 		var nodes []string
 		for _, node := range slices.Sorted(maps.Keys(since)) {
 			if now.Sub(since[node]) < lifetime {
-				peers, nodes = append(peers, model.Peer{NodeName: node, State: model.PeerSilent}), append(nodes, node)
+				peers, nodes = append(peers, model.Peer{NodeName: node, State: model.PeerDead}), append(nodes, node)
 			}
 		}
 		if !slices.Equal(peers, last) {

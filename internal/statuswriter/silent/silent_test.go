@@ -50,10 +50,10 @@ func inCluster(t *testing.T, name string, test func(*cluster), prepare ...func(*
 				running.Go(func() { _ = p.Run(ctx) })
 			}
 			running.Go(func() {
-				Follow(ctx, cfg, func(peers []model.Peer) {
+				Watch(ctx, cfg, func(peers []model.Peer) {
 					c.mu.Lock()
 					defer c.mu.Unlock()
-					c.silent = model.SilentNodes("", peers)
+					c.silent = model.DeadNodes("", peers)
 				})
 			})
 			synctest.Wait()
@@ -67,14 +67,14 @@ func (c *cluster) hear(agents, peers string) {
 	var m heartbeat.Membership
 	for word := range strings.FieldsSeq(peers) {
 		if name, state, _ := strings.Cut(word, ":"); name == "doubtful" {
-			m.Doubtful = true
+			m.SuspectsLocalFault = true
 		} else {
 			m.Peers = append(m.Peers, model.Peer{NodeName: name, State: map[string]model.PeerState{"new": model.PeerNew,
-				"cut": model.PeerCutOff, "silent": model.PeerSilent, "stopped": model.PeerStopped}[state]})
+				"cut": model.PeerPartitioned, "silent": model.PeerDead, "stopped": model.PeerStopped}[state]})
 		}
 	}
 	for name := range strings.FieldsSeq(agents) {
-		c.agents[name].Hear(m)
+		c.agents[name].SetMembership(m)
 	}
 	synctest.Wait()
 }

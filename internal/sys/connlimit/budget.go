@@ -17,8 +17,8 @@ import (
 // A client gets another Claim only while it holds less than is free, so there is always room for the next client. A
 // host may hold three times what is free, and a namespace seven times.
 type Budget struct {
-	// Spare is the number of files for buffered bodies, and again for sessions of UDP.
-	Spare int
+	// SpareFiles is the number of files for buffered bodies, and again for sessions of UDP.
+	SpareFiles int
 
 	// quick counts the usual claims that are left for anybody. They need no lock, and a proxy rarely has more requests.
 	quick   atomic.Int64
@@ -52,7 +52,7 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	spare := max(files/16, 1)
 	claims := int64(files - 4*spare) // fewer than sockets, so that closing the idle ones always helps
 	quick := min(claims, memory/usualMemory) / 8
-	b := &Budget{Spare: spare, sockets: sockets{free: files - 2*spare, byOwner: map[Idler]int{}}, log: log,
+	b := &Budget{SpareFiles: spare, sockets: sockets{free: files - 2*spare, byOwner: map[IdleCloser]int{}}, log: log,
 		warning: rate.Sometimes{Interval: time.Hour}, held: map[Holder]amount{},
 		free: amount{claims - quick, memory - quick*usualMemory}}
 	b.all = b.free
@@ -75,7 +75,7 @@ type level struct {
 
 func (h Holder) levels() [3]level {
 	return [3]level{
-		{Holder{Client: Client(h.Client)}, 1},
+		{Holder{Client: ClientKey(h.Client)}, 1},
 		{Holder{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
 		{Holder{Namespace: cmp.Or(h.Namespace, "*")}, 7},
 	}
@@ -88,8 +88,8 @@ type Claim struct {
 	amount amount // zero: it is a quick one
 }
 
-// Take claims the room for a request, with some bytes more than usual.
-func (b *Budget) Take(h Holder, more int64) (c Claim, ok bool) {
+// Acquire claims the room for a request, with some bytes more than usual.
+func (b *Budget) Acquire(h Holder, more int64) (c Claim, ok bool) {
 	if more == 0 && !b.tight.Load() {
 		if b.quick.Add(-1) >= 0 {
 			return Claim{budget: b}, true
@@ -99,16 +99,16 @@ func (b *Budget) Take(h Holder, more int64) (c Claim, ok bool) {
 	return b.take(h, amount{1, usualMemory + more})
 }
 
-// Crowds reports whether a namespace holds as much as is free, so that its optional work should be left out.
-func (b *Budget) Crowds(namespace string) bool {
+// IsOverFairShare reports whether a namespace holds as much as is free, so that its optional work should be left out.
+func (b *Budget) IsOverFairShare(namespace string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	held := b.held[Holder{Namespace: namespace}]
 	return held[inFiles] >= b.free[inFiles] || held[inMemory] >= b.free[inMemory]
 }
 
-// TakeMemory claims only memory.
-func (b *Budget) TakeMemory(h Holder, size int64) (c Claim, ok bool) {
+// AcquireMemory claims only memory.
+func (b *Budget) AcquireMemory(h Holder, size int64) (c Claim, ok bool) {
 	return b.take(h, amount{0, size})
 }
 

@@ -19,14 +19,15 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 		"a namespace": {func(n int) Holder { return Holder{Namespace: "a", Host: fmt.Sprint(n)} }, Holder{}, 24 + 168*7/8},
 	} {
 		log := slog.New(slog.DiscardHandler)
-		for resource, b := range []*Budget{For(1024, 1<<40, log).Budget, For(1<<20, 48<<20, log).Budget} {
+		for resource, b := range []*Budget{NewWithCapacity(1024, 1<<40, log).Budget,
+			NewWithCapacity(1<<20, 48<<20, log).Budget} {
 			free, claims := b.free, []Claim{}
 			for n := range 1000 {
-				if claim, ok := b.Take(c.greedy(n), 0); ok {
+				if claim, ok := b.Acquire(c.greedy(n), 0); ok {
 					claims = append(claims, claim)
 				}
 			}
-			other, ok := b.Take(c.other, 0)
+			other, ok := b.Acquire(c.other, 0)
 			if refused := int(b.refused[resource].Load()); len(claims) != c.want || !ok || refused != 1000-c.want {
 				t.Errorf("%s gets %d claims of %s, want %d; %d refused; another one gets a claim: %t", name, len(claims),
 					resourceNames[resource], c.want, refused, ok)
@@ -43,16 +44,17 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 }
 
 func TestAClientWithItsShareGetsNoQuickClaim(t *testing.T) {
-	b, greedy := For(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget, Holder{Client: netip.MustParseAddr("192.0.2.1")}
-	b.TakeMemory(greedy, 12<<20)
-	if _, ok := b.Take(greedy, 0); ok {
+	b, greedy := NewWithCapacity(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget,
+		Holder{Client: netip.MustParseAddr("192.0.2.1")}
+	b.AcquireMemory(greedy, 12<<20)
+	if _, ok := b.Acquire(greedy, 0); ok {
 		t.Error("it has got one")
 	}
 }
 
 func TestOnlyTheNamespaceThatHoldsMuchLosesItsOptionalWork(t *testing.T) {
-	b := For(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget
-	if b.TakeMemory(Holder{Namespace: "b"}, 12<<20); b.Crowds("a") || !b.Crowds("b") {
-		t.Errorf("a: %t, b: %t", b.Crowds("a"), b.Crowds("b"))
+	b := NewWithCapacity(1024, 48<<20, slog.New(slog.DiscardHandler)).Budget
+	if b.AcquireMemory(Holder{Namespace: "b"}, 12<<20); b.IsOverFairShare("a") || !b.IsOverFairShare("b") {
+		t.Errorf("a: %t, b: %t", b.IsOverFairShare("a"), b.IsOverFairShare("b"))
 	}
 }

@@ -51,15 +51,15 @@ type Limits struct {
 
 // New makes the limits of this process. base is the memory that it needs without any client.
 func New(log *slog.Logger, base int64) *Limits {
-	usable := heap.Usable()
-	return For(fileLimit(), max(usable-base, usable/4), log)
+	usable := heap.MemoryLimit()
+	return NewWithCapacity(fileLimit(), max(usable-base, usable/4), log)
 }
 
 // usualFiles is the usual minimum of RLIMIT_NOFILE, for systems on which it cannot be read.
 const usualFiles = 1024
 
-// For makes the limits for a number of files, and for the memory that clients may use.
-func For(files int, memory int64, log *slog.Logger) *Limits {
+// NewWithCapacity makes the limits for a number of files, and for the memory that clients may use.
+func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 	s := shares[proxies]
 	l := &Limits{files: files, memory: memory, log: log, groups: map[string]*group{},
 		Budget: newBudget(files/s.part/s.files, memory/2, log)} // the rest is for connections, and for garbage
@@ -155,9 +155,9 @@ func (g *group) leave(client netip.Addr) {
 	}
 }
 
-// Client returns the address that counts as one client: an IPv4 address, or an IPv6 /64, since networks give a whole
+// ClientKey returns the address that counts as one client: an IPv4 address, or an IPv6 /64, since networks give a whole
 // /64 to one customer.
-func Client(addr netip.Addr) netip.Addr {
+func ClientKey(addr netip.Addr) netip.Addr {
 	if addr = addr.Unmap().WithZone(""); addr.Is6() {
 		return netip.PrefixFrom(addr, 64).Masked().Addr()
 	}
@@ -167,7 +167,7 @@ func Client(addr netip.Addr) netip.Addr {
 // clientOf is invalid for unix sockets.
 func clientOf(a net.Addr) netip.Addr {
 	if t, ok := a.(*net.TCPAddr); ok {
-		return Client(t.AddrPort().Addr())
+		return ClientKey(t.AddrPort().Addr())
 	}
 	return netip.Addr{}
 }
@@ -197,6 +197,6 @@ func (l *listener) Accept() (net.Conn, error) {
 			counted.evict = func() { counted.Close() }
 			return counted, nil
 		}
-		return OnClose(c.(Socket), leave), nil
+		return WithCloseHook(c.(Socket), leave), nil
 	}
 }

@@ -20,7 +20,8 @@ const wait = time.Minute
 
 func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 	var log bytes.Buffer
-	g := For(160, 1<<40, slog.New(slog.NewTextHandler(&log, nil))).group("api/127.0.0.1:6443") // a limit of 20 connections
+	// a limit of 20 connections
+	g := NewWithCapacity(160, 1<<40, slog.New(slog.NewTextHandler(&log, nil))).group("api/127.0.0.1:6443")
 	one, two, three := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	enter := func(client netip.Addr) (n int) {
 		for range 100 {
@@ -54,7 +55,7 @@ func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 
 func TestGroupsLeaveAReserve(t *testing.T) {
 	for _, files := range []int{1024, 1 << 20} {
-		l, used := For(files, 1<<40, slog.New(slog.DiscardHandler)), 0
+		l, used := NewWithCapacity(files, 1<<40, slog.New(slog.DiscardHandler)), 0
 		for _, name := range []string{"ingress", "api", "localhost", "dns", "tcp", "health", "control", "cni",
 			"image mirror"} {
 			used += l.group(name+"/x").limit * max(shares[name].files, 1)
@@ -81,7 +82,7 @@ func TestAClientIsAnIPv4AddressOrAnIPv6Network(t *testing.T) {
 
 // When one of the connections ends, there is room for another.
 func TestConnectionsBeyondTheLimitAreClosedAtOnce(t *testing.T) {
-	limits := For(1024, 1<<40, slog.New(slog.DiscardHandler)) // a limit of 8 connections, 4 for each client
+	limits := NewWithCapacity(1024, 1<<40, slog.New(slog.DiscardHandler)) // a limit of 8 connections, 4 for each client
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -150,16 +151,16 @@ minato_listener_refused_total{listener="health"} 1
 }
 
 func TestHandshakesOfQUICGetAnEighthOfTheConnections(t *testing.T) {
-	b := For(256, 1<<30, slog.New(slog.DiscardHandler)).Budget // 64 connections
-	connect := func(n int) *Handshake { return b.Connect(netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}), func() {}) }
-	var all []*Handshake
+	b := NewWithCapacity(256, 1<<30, slog.New(slog.DiscardHandler)).Budget // 64 connections
+	connect := func(n int) *QUICSlot { return b.AdmitQUIC(netip.AddrFrom4([4]byte{192, 0, 2, byte(n)}), func() {}) }
+	var all []*QUICSlot
 	for h := connect(0); h != nil; h = connect(len(all)) {
 		all = append(all, h)
 	}
 	if len(all) != 8 {
 		t.Fatalf("%d handshakes run at once", len(all))
 	}
-	all[0].Opened(time.Now())
+	all[0].FinishHandshake(time.Now())
 	all[0].Release()
 	all[1].Release()
 	if connect(1) == nil || connect(2) == nil || connect(3) != nil {
@@ -169,11 +170,11 @@ func TestHandshakesOfQUICGetAnEighthOfTheConnections(t *testing.T) {
 
 func TestOneClientGetsFewConnectionsOfQUIC(t *testing.T) {
 	for memory, want := range map[int64]int{192 << 20: 4, 1152 << 20: 12, 64 << 30: 64} {
-		b, got := For(4096, memory, slog.New(slog.DiscardHandler)).Budget, 0
-		for b.Connect(netip.MustParseAddr("192.0.2.1"), func() {}) != nil {
+		b, got := NewWithCapacity(4096, memory, slog.New(slog.DiscardHandler)).Budget, 0
+		for b.AdmitQUIC(netip.MustParseAddr("192.0.2.1"), func() {}) != nil {
 			got++
 		}
-		if other := b.Connect(netip.MustParseAddr("192.0.2.2"), func() {}); got != want || other == nil {
+		if other := b.AdmitQUIC(netip.MustParseAddr("192.0.2.2"), func() {}); got != want || other == nil {
 			t.Errorf("with %d MB, one client gets %d, want %d; another one gets %v", memory>>20, got, want, other)
 		}
 	}

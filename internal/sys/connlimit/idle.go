@@ -37,11 +37,11 @@ const (
 // relist is how exact the order of idle connections is. In between, a request needs no lock.
 const relist = 100 * time.Millisecond
 
-// Use begins a request. It returns false if the connection is closed, so that no response could be sent.
-func (c *Slot) Use() bool { return c == nil || c.uses.Add(1) > idle }
+// BeginRequest begins a request. It returns false if the connection is closed, so that no response could be sent.
+func (c *Slot) BeginRequest() bool { return c == nil || c.uses.Add(1) > idle }
 
-// Rest ends a request, or the first use.
-func (c *Slot) Rest(now time.Time) {
+// EndRequest ends a request, or the first use.
+func (c *Slot) EndRequest(now time.Time) {
 	if c == nil || c.uses.Add(-1) != idle || time.Duration(now.UnixNano()-c.listed.Load()).Abs() < relist {
 		return
 	}

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Handshake is the Slot of a connection that has no socket of its own. It cannot be closed before it is Opened.
-type Handshake struct {
+// QUICSlot is the Slot of a connection that has no socket of its own. It cannot be closed before it is Opened.
+type QUICSlot struct {
 	Slot
 	done func()
 }
 
-// Connect counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
+// AdmitQUIC counts a connection of QUIC among those of the HTTP proxies. It returns nil at a limit. closeConn is called
 // if the connection has to make room. The limits are low, since a client that is refused uses TCP: handshakes get an
 // eighth of all connections, and one client half of that at most.
-func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
-	g, client := b.limits.group(proxies), Client(from)
+func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
+	g, client := b.limits.group(proxies), ClientKey(from)
 	window := b.HTTP3Window()
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
@@ -25,7 +25,8 @@ func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
 		if g.quic[client] += conns; g.quic[client] == 0 {
 			delete(g.quic, client)
 		}
-		most := max(min(g.limit/16, int(b.limits.memory/2/(window.Streams*window.Memory))), 2) // it may fill each one
+		// it may fill each one
+		most := max(min(g.limit/16, int(b.limits.memory/2/(window.MaxStreams*window.MemoryPerStream))), 2)
 		if fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most; !fits && conns > 0 {
 			g.refused++
 		}
@@ -35,14 +36,14 @@ func (b *Budget) Connect(from netip.Addr, closeConn func()) *Handshake {
 		count(-1, -1)
 		return nil
 	}
-	h := &Handshake{Slot{group: g, client: client}, sync.OnceFunc(func() { count(-1, 0) })}
+	h := &QUICSlot{Slot{group: g, client: client}, sync.OnceFunc(func() { count(-1, 0) })}
 	h.leave = sync.OnceFunc(func() { h.done(); count(0, -1); g.leave(client) })
 	h.evict = func() { closeConn(); h.Release() }
 	return h
 }
 
-// Opened ends the handshake. The connection is then idle.
-func (h *Handshake) Opened(now time.Time) {
+// FinishHandshake ends the handshake. The connection is then idle.
+func (h *QUICSlot) FinishHandshake(now time.Time) {
 	h.done()
-	h.Rest(now)
+	h.EndRequest(now)
 }

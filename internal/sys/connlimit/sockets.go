@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// ErrNoRoom says that a Budget is used up.
-var ErrNoRoom = errors.New("the proxy has too many requests")
+// ErrBudgetExhausted says that a Budget is used up.
+var ErrBudgetExhausted = errors.New("the proxy has too many requests")
 
-// Idler keeps connections between requests.
-type Idler interface{ CloseIdle() }
+// IdleCloser keeps connections between requests.
+type IdleCloser interface{ CloseIdle() }
 
 // sockets counts the connections to backends. Claims do not bound them, because idle ones belong to no request.
 type sockets struct {
@@ -22,18 +22,18 @@ type sockets struct {
 
 	mu      sync.Mutex
 	free    int
-	byOwner map[Idler]int
+	byOwner map[IdleCloser]int
 }
 
 // Dial makes a TCP connection that counts until it is closed. At the limit, all owners first close their idle ones.
 // owner may be nil, and so may the Budget.
-func (b *Budget) Dial(owner Idler, dial func() (net.Conn, error)) (net.Conn, error) {
+func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn, error) {
 	if b == nil {
 		return dial()
 	}
 	if !b.sockets.open(owner) {
 		b.refuse(inFiles, Holder{})
-		return nil, ErrNoRoom
+		return nil, ErrBudgetExhausted
 	}
 	leave := func() { b.sockets.count(owner, -1) }
 	c, err := dial()
@@ -41,10 +41,10 @@ func (b *Budget) Dial(owner Idler, dial func() (net.Conn, error)) (net.Conn, err
 		leave()
 		return nil, err
 	}
-	return OnClose(c.(Socket), leave), nil
+	return WithCloseHook(c.(Socket), leave), nil
 }
 
-func (s *sockets) open(owner Idler) bool {
+func (s *sockets) open(owner IdleCloser) bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	if s.count(owner, 1) {
@@ -67,7 +67,7 @@ func (s *sockets) open(owner Idler) bool {
 	return false
 }
 
-func (s *sockets) count(owner Idler, by int) (ok bool) {
+func (s *sockets) count(owner IdleCloser, by int) (ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.free < by {
@@ -87,8 +87,8 @@ type Socket interface {
 	CloseWrite() error
 }
 
-// OnClose returns a Socket that calls f after its first Close.
-func OnClose(s Socket, f func()) Socket { return &watched{s, sync.OnceFunc(f)} }
+// WithCloseHook returns a Socket that calls f after its first Close.
+func WithCloseHook(s Socket, f func()) Socket { return &watched{s, sync.OnceFunc(f)} }
 
 type watched struct {
 	Socket

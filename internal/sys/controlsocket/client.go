@@ -35,8 +35,9 @@ func NewClient(socket string) *Client {
 	}}}
 }
 
-// ThroughAPI makes a Client that asks the Kubernetes API of an instance. It gets only the answers of Backend.ReadOnly.
-func ThroughAPI(api *url.URL, transport http.RoundTripper) *Client {
+// NewAPIClient makes a Client that asks the Kubernetes API of an instance. It gets only the answers of
+// Backend.ReadOnlyMux.
+func NewAPIClient(api *url.URL, transport http.RoundTripper) *Client {
 	base := *api
 	base.Path, base.RawPath = path.Join("/", api.Path, APIPath), ""
 	return &Client{http.Client{Transport: transport}, &base}
@@ -55,14 +56,14 @@ func (c *Client) Get(ctx context.Context, path string, q url.Values, out io.Writ
 	if _, err := io.Copy(out, res.Body); err != nil {
 		return 0, fmt.Errorf("read the answer: %w", err)
 	}
-	exit, _ = strconv.Atoi(res.Header.Get(ExitHeader)) // absent: 0
+	exit, _ = strconv.Atoi(res.Header.Get(ExitCodeHeader)) // absent: 0
 	return exit, nil
 }
 
-// Page serves the dashboard of the instance. It forwards only GET requests, and only to the instance's /dashboard, so
-// that visitors of the page cannot change anything through the control socket. The caller must authenticate the
-// visitors.
-func (c *Client) Page() http.Handler {
+// DashboardHandler serves the dashboard of the instance. It forwards only GET requests, and only to the instance's
+// /dashboard, so that visitors of the page cannot change anything through the control socket. The caller must
+// authenticate the visitors.
+func (c *Client) DashboardHandler() http.Handler {
 	proxy := &httputil.ReverseProxy{
 		Transport:     c.http.Transport,
 		FlushInterval: -1, // pass on events at once
@@ -91,21 +92,21 @@ func (c *Client) Nodes(ctx context.Context) ([]Node, error) {
 	return ask[[]Node](ctx, c, http.MethodGet, "/nodes", nil, nil)
 }
 
-// Change stops, kills or starts a node, or pauses its agent. It returns a description of the result.
-func (c *Client) Change(ctx context.Context, verb, node string, grace time.Duration) (result string, err error) {
+// ChangeNode stops, kills or starts a node, or pauses its agent. It returns a description of the result.
+func (c *Client) ChangeNode(ctx context.Context, verb, node string, grace time.Duration) (result string, err error) {
 	path := "/nodes/" + url.PathEscape(node) + "/" + url.PathEscape(verb)
 	return ask[string](ctx, c, http.MethodPost, path, url.Values{"grace": {grace.String()}}, nil)
 }
 
-// Service lists the URLs at which the host reaches a Service, one for each port. Without an error, there is at least
-// one.
-func (c *Client) Service(ctx context.Context, namespace, name string) (urls []string, err error) {
+// ServiceURLs lists the URLs at which the host reaches a Service, one for each port. Without an error, there is at
+// least one.
+func (c *Client) ServiceURLs(ctx context.Context, namespace, name string) (urls []string, err error) {
 	path := "/services/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
 	return ask[[]string](ctx, c, http.MethodGet, path, nil, nil)
 }
 
-// Services lists the names of the Services of a namespace.
-func (c *Client) Services(ctx context.Context, namespace string) (names []string, err error) {
+// ServiceNames lists the names of the Services of a namespace.
+func (c *Client) ServiceNames(ctx context.Context, namespace string) (names []string, err error) {
 	return ask[[]string](ctx, c, http.MethodGet, "/services/"+url.PathEscape(namespace), nil, nil)
 }
 
@@ -114,8 +115,8 @@ func (c *Client) Images(ctx context.Context) ([]string, error) {
 	return ask[[]string](ctx, c, http.MethodGet, "/images", nil, nil)
 }
 
-// Load sends an image archive and returns the names of the images in it.
-func (c *Client) Load(ctx context.Context, r io.Reader) (images []string, err error) {
+// LoadImages sends an image archive and returns the names of the images in it.
+func (c *Client) LoadImages(ctx context.Context, r io.Reader) (images []string, err error) {
 	return ask[[]string](ctx, c, http.MethodPost, "/images", nil, r)
 }
 

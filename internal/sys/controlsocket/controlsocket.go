@@ -34,8 +34,8 @@ type Node struct {
 	Condition string `json:"condition,omitempty"`
 }
 
-// ExitHeader carries the exit code for the CLI, for commands with more than two exit codes.
-const ExitHeader = "X-Minato-Exit"
+// ExitCodeHeader carries the exit code for the CLI, for commands with more than two exit codes.
+const ExitCodeHeader = "X-Minato-Exit"
 
 // Query holds the options of a request, named as on the command line.
 type Query struct {
@@ -53,47 +53,47 @@ type Query struct {
 
 // The output formats. Text is a table or plain lines.
 const (
-	Text = "text"
-	JSON = "json"
-	YAML = "yaml"
+	OutputText = "text"
+	OutputJSON = "json"
+	OutputYAML = "yaml"
 )
 
 // Backend holds the functions of a running instance. Each may be called at any time and concurrently.
 type Backend struct {
 	Status func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
 	Nodes  func(ctx context.Context) ([]Node, error)
-	// Change stops, kills or starts a node, or pauses its agent, and describes the result. grace applies to stop.
-	Change  func(ctx context.Context, verb, node string, grace time.Duration) (string, error)
-	Show    func(ctx context.Context, what string, q Query, w io.Writer) error
-	Diff    func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
-	Flows   func(ctx context.Context, q Query, w io.Writer) error
-	Explain func(ctx context.Context, dest string, q Query, w io.Writer) (exit int, err error)
+	// ChangeNode stops, kills or starts a node, or pauses its agent, and describes the result. grace applies to stop.
+	ChangeNode func(ctx context.Context, verb, node string, grace time.Duration) (string, error)
+	Show       func(ctx context.Context, what string, q Query, w io.Writer) error
+	Diff       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
+	Flows      func(ctx context.Context, q Query, w io.Writer) error
+	Explain    func(ctx context.Context, dest string, q Query, w io.Writer) (exit int, err error)
 	// Check lists the broken Services and Ingresses of Query.Namespace; "" stands for all.
-	Check   func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
-	Service func(ctx context.Context, namespace, name string) (urls []string, err error)
+	Check       func(ctx context.Context, q Query, w io.Writer) (exit int, err error)
+	ServiceURLs func(ctx context.Context, namespace, name string) (urls []string, err error)
 	// Probe is Explain with the real connection, which it announces through say. It may write an answer and still fail.
 	Probe func(ctx context.Context, dest string, q Query, say func(string), w io.Writer) (exit int, err error)
-	// Services lists the names of a namespace's Services.
-	Services func(ctx context.Context, namespace string) []string
-	Images   func(ctx context.Context) ([]string, error)
-	Load     func(ctx context.Context, r io.Reader) ([]string, error)
+	// ServiceNames lists the names of a namespace's Services.
+	ServiceNames func(ctx context.Context, namespace string) []string
+	Images       func(ctx context.Context) ([]string, error)
+	LoadImages   func(ctx context.Context, r io.Reader) ([]string, error)
 	// RemoveImage removes an image, and returns the names that are gone. With force, it may be in use.
 	RemoveImage func(ctx context.Context, name string, force bool) ([]string, error)
 	Backup      func(ctx context.Context, w io.Writer) error
-	Page        http.Handler // serves the paths below /dashboard
-	// Hold keeps the kubelets from syncing pods, calls held, and returns when ctx or the instance ends.
-	Hold func(ctx context.Context, held func())
+	Dashboard   http.Handler // serves the paths below /dashboard
+	// PausePodSync keeps the kubelets from syncing pods, calls held, and returns when ctx or the instance ends.
+	PausePodSync func(ctx context.Context, held func())
 	// Inspect reads one fact from the node of an agent, for a client that computes explain and doctor itself. It may be
 	// nil.
 	Inspect func(ctx context.Context, what string, v url.Values, w io.Writer) error
 }
 
-// A client reaches the control socket of a pod by running PodProgram with PodFlag in the pod's container. That process
+// A client reaches the control socket of a pod by running PodBinary with PodFlag in the pod's container. That process
 // writes Greeting when it is connected, and then passes on its input and output.
 const (
-	PodProgram = "/minato-agent"
-	PodFlag    = "control"
-	Greeting   = "minato control 1\n"
+	PodBinary = "/minato-agent"
+	PodFlag   = "control"
+	Greeting  = "minato control 1\n"
 )
 
 // ErrNotFound marks an error which means that the requested object does not exist.
@@ -123,7 +123,7 @@ func Serve(ctx context.Context, l net.Listener, b Backend) error {
 func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error {
 	const grace = 2 * time.Second
 	srv := &http.Server{Handler: routes, ReadHeaderTimeout: 10 * time.Second}
-	if err := drain.Until(ctx, srv, l, grace); err != nil {
+	if err := drain.ServeUntilDone(ctx, srv, l, grace); err != nil {
 		return fmt.Errorf("serve the control socket: %w", err)
 	}
 	return nil
@@ -152,21 +152,21 @@ func (b Backend) podRoutes() *http.ServeMux {
 	return mux
 }
 
-// APIPath is the path below which the Kubernetes API of an instance serves Backend.ReadOnly.
+// APIPath is the path below which the Kubernetes API of an instance serves Backend.ReadOnlyMux.
 const APIPath = "/minato"
 
-// ReadOnly returns the requests for the dashboard, status, show, diff and flows. The caller must authorize them.
-func (b Backend) ReadOnly() *http.ServeMux {
+// ReadOnlyMux returns the requests for the dashboard, status, show, diff and flows. The caller must authorize them.
+func (b Backend) ReadOnlyMux() *http.ServeMux {
 	mux := b.podRoutes()
 	mux.HandleFunc("GET /nodes", answers(func(r *http.Request) (any, error) { return b.Nodes(r.Context()) }))
-	if b.Page != nil {
-		mux.Handle("GET /dashboard/", http.StripPrefix("/dashboard", b.Page))
+	if b.Dashboard != nil {
+		mux.Handle("GET /dashboard/", http.StripPrefix("/dashboard", b.Dashboard))
 	}
 	return mux
 }
 
 func (b Backend) routes() http.Handler {
-	mux := withProfiles(b.ReadOnly())
+	mux := withProfiles(b.ReadOnlyMux())
 	mux.HandleFunc("GET /explain", prints(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Explain(r.Context(), r.URL.Query().Get("dest"), q, w)
 	}))
@@ -180,16 +180,17 @@ func (b Backend) routes() http.Handler {
 		if err != nil {
 			return nil, fmt.Errorf("read the parameter grace: %w", err)
 		}
-		return b.Change(r.Context(), r.PathValue("verb"), r.PathValue("node"), grace)
+		return b.ChangeNode(r.Context(), r.PathValue("verb"), r.PathValue("node"), grace)
 	}))
 	mux.HandleFunc("GET /services/{namespace}/{name}", answers(func(r *http.Request) (any, error) {
-		return b.Service(r.Context(), r.PathValue("namespace"), r.PathValue("name"))
+		return b.ServiceURLs(r.Context(), r.PathValue("namespace"), r.PathValue("name"))
 	}))
 	mux.HandleFunc("GET /services/{namespace}", answers(func(r *http.Request) (any, error) {
-		return b.Services(r.Context(), r.PathValue("namespace")), nil
+		return b.ServiceNames(r.Context(), r.PathValue("namespace")), nil
 	}))
 	mux.HandleFunc("GET /images", answers(func(r *http.Request) (any, error) { return b.Images(r.Context()) }))
-	mux.HandleFunc("POST /images", answers(func(r *http.Request) (any, error) { return b.Load(r.Context(), r.Body) }))
+	mux.HandleFunc("POST /images",
+		answers(func(r *http.Request) (any, error) { return b.LoadImages(r.Context(), r.Body) }))
 	mux.HandleFunc("DELETE /images", answers(func(r *http.Request) (any, error) {
 		return b.RemoveImage(r.Context(), r.URL.Query().Get("name"), r.URL.Query().Get("force") == "true")
 	}))
@@ -205,7 +206,7 @@ func query(r *http.Request) Query {
 	v := r.URL.Query()
 	width, _ := strconv.Atoi(v.Get("width")) // absent: 0
 	return Query{Node: v.Get("node"), From: v.Get("from"), Protocol: v.Get("protocol"), Namespace: v.Get("namespace"),
-		Output: cmp.Or(v.Get("output"), Text), Selector: v.Get("selector"), Watch: v.Get("watch") == "true",
+		Output: cmp.Or(v.Get("output"), OutputText), Selector: v.Get("selector"), Watch: v.Get("watch") == "true",
 		Width: width, Verbose: v.Get("verbose") == "true", Strict: v.Get("strict") == "true"}
 }
 
@@ -240,7 +241,7 @@ func prints(f output) http.HandlerFunc {
 			fail(w, err)
 			return
 		}
-		w.Header().Set(ExitHeader, strconv.Itoa(exit))
+		w.Header().Set(ExitCodeHeader, strconv.Itoa(exit))
 		_, _ = out.WriteTo(w) // an error means that the client has gone
 	}
 }

@@ -108,7 +108,7 @@ func TestListsAndArchives(t *testing.T) {
 	c, _ := serve(t, Backend{
 		Nodes:  func(context.Context) ([]Node, error) { return []Node{{Name: "node1", Ready: true}}, nil },
 		Images: func(context.Context) ([]string, error) { return []string{"nginx"}, nil },
-		Load: func(_ context.Context, r io.Reader) ([]string, error) {
+		LoadImages: func(_ context.Context, r io.Reader) ([]string, error) {
 			b, err := io.ReadAll(r)
 			loaded = string(b)
 			return []string{"busybox"}, err
@@ -122,7 +122,7 @@ func TestListsAndArchives(t *testing.T) {
 	if err != nil || len(images) != 1 || images[0] != "nginx" {
 		t.Errorf("images %v, %v", images, err)
 	}
-	images, err = c.Load(t.Context(), strings.NewReader("a tar"))
+	images, err = c.LoadImages(t.Context(), strings.NewReader("a tar"))
 	if err != nil || loaded != "a tar" || images[0] != "busybox" {
 		t.Errorf("loaded %q, %v, %v", loaded, images, err)
 	}
@@ -162,11 +162,11 @@ func TestThePageReachesNothingElseOfTheControlSocket(t *testing.T) {
 	asked := make(chan string, 1)
 	c, _ := serve(t, Backend{
 		Nodes: func(context.Context) ([]Node, error) { t.Error("a page listed the nodes"); return nil, nil },
-		Change: func(context.Context, string, string, time.Duration) (string, error) {
+		ChangeNode: func(context.Context, string, string, time.Duration) (string, error) {
 			t.Error("a page changed a node")
 			return "", nil
 		},
-		Page: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { asked <- r.URL.String() }),
+		Dashboard: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { asked <- r.URL.String() }),
 	})
 	for _, tt := range []struct{ method, path, want string }{
 		{"GET", "/", "/"},
@@ -181,7 +181,7 @@ func TestThePageReachesNothingElseOfTheControlSocket(t *testing.T) {
 	} {
 		t.Run(tt.method+" "+tt.path, func(t *testing.T) {
 			answer := httptest.NewRecorder()
-			c.Page().ServeHTTP(answer, httptest.NewRequest(tt.method, tt.path, nil))
+			c.DashboardHandler().ServeHTTP(answer, httptest.NewRequest(tt.method, tt.path, nil))
 			if tt.want == "" {
 				if answer.Code != http.StatusMethodNotAllowed {
 					t.Errorf("answered %d, want 405", answer.Code)

@@ -10,7 +10,7 @@ import (
 
 // Encode writes v for programs: as YAML if output is YAML, otherwise as JSON. The field names are those of the JSON.
 func Encode(w io.Writer, output string, v any) error {
-	if output != YAML {
+	if output != OutputYAML {
 		return json.NewEncoder(w).Encode(v)
 	}
 	text, err := yaml.Marshal(v)

@@ -8,12 +8,13 @@ import (
 
 // serveHold holds the kubelets as long as the request lasts, so that a client which dies cannot leave them held.
 func (b Backend) serveHold(w http.ResponseWriter, r *http.Request) {
-	b.Hold(r.Context(), func() { _ = http.NewResponseController(w).Flush() }) // an error means that the client has gone
+	// an error means that the client has gone
+	b.PausePodSync(r.Context(), func() { _ = http.NewResponseController(w).Flush() })
 }
 
-// Hold makes the kubelets leave their pods alone, until release is called or ctx ends. It fails if they have not
-// confirmed that within patience.
-func (c *Client) Hold(ctx context.Context, patience time.Duration) (release func(), err error) {
+// PausePodSync makes the kubelets leave their pods alone, until release is called or ctx ends. It fails if they have
+// not confirmed that within patience.
+func (c *Client) PausePodSync(ctx context.Context, patience time.Duration) (release func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer time.AfterFunc(patience, cancel).Stop()
 	res, err := c.do(ctx, http.MethodPost, "/hold", nil, nil)

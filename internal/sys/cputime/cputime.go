@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Of calls f, and returns the CPU time of its thread, in user space and in the kernel. Goroutines that f starts do not
-// count. On other systems than Linux, Of returns the wall time.
-func Of(f func()) time.Duration {
+// Measure calls f, and returns the CPU time of its thread, in user space and in the kernel. Goroutines that f starts do
+// not count. On other systems than Linux, Of returns the wall time.
+func Measure(f func()) time.Duration {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 

@@ -35,15 +35,15 @@ func workInKernel(t *testing.T) {
 }
 
 func TestTimeInTheKernelCounts(t *testing.T) {
-	if used := Of(func() { workInKernel(t) }); used < work/2 {
+	if used := Measure(func() { workInKernel(t) }); used < work/2 {
 		t.Errorf("counted %s of %s", used, work)
 	}
 }
 
 func TestWaitingForAnotherThreadDoesNotCount(t *testing.T) {
-	used := Of(func() {
+	used := Measure(func() {
 		done := make(chan time.Duration)
-		go func() { done <- Of(func() { workInKernel(t) }) }()
+		go func() { done <- Measure(func() { workInKernel(t) }) }()
 		<-done
 	})
 	if used > work/2 {

@@ -139,9 +139,9 @@ func (d *Server) asked() bool {
 // Close closes all connections at once.
 func (d *Server) Close() error { return d.http.Close() }
 
-// Until serves until ctx ends, with TLS if the server has a TLSConfig. It then gives requests in progress the time
-// grace to finish. It returns nil after that, or the error that stopped it earlier.
-func Until(ctx context.Context, s *http.Server, l net.Listener, grace time.Duration) error {
+// ServeUntilDone serves until ctx ends, with TLS if the server has a TLSConfig. It then gives requests in progress the
+// time grace to finish. It returns nil after that, or the error that stopped it earlier.
+func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace time.Duration) error {
 	d := New(s)
 	ended := make(chan error, 1)
 	stop := context.AfterFunc(ctx, func() {

@@ -150,7 +150,7 @@ func TestUntilServesAndEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Until(ctx, &http.Server{Handler: http.NotFoundHandler()}, l, time.Minute)
+		ended <- ServeUntilDone(ctx, &http.Server{Handler: http.NotFoundHandler()}, l, time.Minute)
 	}()
 	if r, err := ask(connect(t, l.Addr().String())); err != nil || r.StatusCode != http.StatusNotFound {
 		t.Error(r, err)
@@ -167,7 +167,8 @@ func TestUntilSaysWhyItCouldNotGoOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Close()
-	if err := Until(t.Context(), &http.Server{Handler: http.NotFoundHandler()}, l, 0); !errors.Is(err, net.ErrClosed) {
+	if err := ServeUntilDone(t.Context(), &http.Server{Handler: http.NotFoundHandler()}, l,
+		0); !errors.Is(err, net.ErrClosed) {
 		t.Error(err)
 	}
 }

@@ -10,22 +10,22 @@ import (
 	"strings"
 )
 
-// Panic is the error of a function that panicked.
-type Panic struct {
+// PanicError is the error of a function that panicked.
+type PanicError struct {
 	Value string // what panic was called with
-	Place string // the innermost calls, such as "corefile/tree.go:75 < corefile/corefile.go:124"
+	Stack string // the innermost calls, such as "corefile/tree.go:75 < corefile/corefile.go:124"
 }
 
-func (p *Panic) Error() string { return fmt.Sprintf("panic at %s: %s", p.Place, p.Value) }
+func (p *PanicError) Error() string { return fmt.Sprintf("panic at %s: %s", p.Stack, p.Value) }
 
 // longestValue keeps the text short enough for an Event, because a value may quote a whole object.
 const longestValue = 200
 
 // Run calls f, and returns its panic; nil if there was none.
-func Run(f func()) (failure *Panic) {
+func Run(f func()) (failure *PanicError) {
 	defer func() {
 		if v := recover(); v != nil {
-			failure = &Panic{Value: fmt.Sprintf("%.*s", longestValue, fmt.Sprint(v)), Place: place()}
+			failure = &PanicError{Value: fmt.Sprintf("%.*s", longestValue, fmt.Sprint(v)), Stack: place()}
 		}
 	}()
 	f()

@@ -23,7 +23,7 @@ func predecessor(t *testing.T, s *Set, path string, release func()) <-chan bool 
 	var serving sync.WaitGroup
 	t.Cleanup(func() { cancel(); serving.Wait() })
 	serving.Go(func() {
-		handed, err := s.Serve(ctx, path, release, func() {})
+		handed, err := s.AwaitSuccessor(ctx, path, release, func() {})
 		if err != nil {
 			t.Log(err)
 		}
@@ -62,7 +62,7 @@ func TestAConnectionThatWaitsIsServedByTheSuccessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,8 +71,8 @@ func TestAConnectionThatWaitsIsServedByTheSuccessor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer got.Close()
-	if !old.Handed() || next.Handed() {
-		t.Errorf("handed over: %t by the predecessor, %t by the successor", old.Handed(), next.Handed())
+	if !old.HasSuccessor() || next.HasSuccessor() {
+		t.Errorf("handed over: %t by the predecessor, %t by the successor", old.HasSuccessor(), next.HasSuccessor())
 	}
 	conn, err := got.Accept()
 	if err != nil {
@@ -88,7 +88,7 @@ func TestAConnectionThatWaitsIsServedByTheSuccessor(t *testing.T) {
 		t.Error("the predecessor ends before the successor is ready")
 	default:
 	}
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Error(err)
 	}
 	if !<-ended {
@@ -109,11 +109,11 @@ func TestPacketsThatWaitAreReadByTheSuccessor(t *testing.T) {
 	}
 	defer client.Close()
 	client.Write([]byte("one"))
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Ready()
+	defer next.NotifyReady()
 	client.Write([]byte("two")) // while no process reads
 	got, err := next.PacketConn("a", nil)
 	if err != nil {
@@ -133,11 +133,11 @@ func TestWhatIsNotAskedForIsClosed(t *testing.T) {
 	path, old := filepath.Join(t.TempDir(), "s"), New()
 	l := tcp(t, old, "a")
 	predecessor(t, old, path, func() { l.Close() })
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Fatal(err)
 	}
 	if c, err := net.Dial("tcp", l.Addr().String()); err == nil {
@@ -150,11 +150,11 @@ func TestAClosedSocketIsNotHandedOver(t *testing.T) {
 	path, old := filepath.Join(t.TempDir(), "s"), New()
 	tcp(t, old, "a").Close()
 	predecessor(t, old, path, func() {})
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Ready()
+	defer next.NotifyReady()
 	opened := false
 	l, err := next.Listener("a", func() (net.Listener, error) { opened = true; return net.Listen("tcp", "127.0.0.1:0") })
 	if err != nil || !opened {
@@ -171,11 +171,11 @@ func TestThePathOfAUnixSocketStaysUntilItsLastOwnerCloses(t *testing.T) {
 		t.Fatal(err)
 	}
 	predecessor(t, old, path, func() { l.Close() })
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Ready()
+	defer next.NotifyReady()
 	got, err := next.Listener("u", notOpened(t))
 	if err != nil {
 		t.Fatal(err)
@@ -204,14 +204,14 @@ func TestASuccessorThatGoesAwayBeforeItHasEverythingChangesNothing(t *testing.T)
 		c.Write([]byte(said))
 		c.Close()
 	}
-	if old.Handed() {
+	if old.HasSuccessor() {
 		t.Error("handed over")
 	}
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Ready()
+	defer next.NotifyReady()
 	got, err := next.Listener("a", notOpened(t))
 	if err != nil {
 		t.Fatal(err)
@@ -222,7 +222,7 @@ func TestASuccessorThatGoesAwayBeforeItHasEverythingChangesNothing(t *testing.T)
 func TestASuccessorThatDiesLaterEndsThePredecessor(t *testing.T) {
 	path, old := filepath.Join(t.TempDir(), "s"), New()
 	ended := predecessor(t, old, path, func() {})
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ func TestAPredecessorThatDiesMeanwhileIsNone(t *testing.T) {
 					}
 					c.Close()
 				}()
-				if _, err := Take(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
+				if _, err := Inherit(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
 					t.Errorf("unread message: %t: %v", unread, err)
 				}
 			}
@@ -274,7 +274,7 @@ func TestATakeoverThatIsInterruptedReturnsWhenThePredecessorHasLetGo(t *testing.
 		time.Sleep(10 * time.Millisecond) // Take must not return before this ends
 		close(released)
 	})
-	next, err := Take(ctx, path)
+	next, err := Inherit(ctx, path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,11 +294,11 @@ func TestHundredsOfSockets(t *testing.T) {
 		tcp(t, old, names[i])
 	}
 	predecessor(t, old, path, func() {})
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Ready()
+	defer next.NotifyReady()
 	for _, name := range names {
 		l, err := next.Listener(name, notOpened(t))
 		if err != nil {
@@ -310,7 +310,7 @@ func TestHundredsOfSockets(t *testing.T) {
 
 func TestNobodyToTakeOverFrom(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	if _, err := Take(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
+	if _, err := Inherit(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
 		t.Error(err)
 	}
 	l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -319,7 +319,7 @@ func TestNobodyToTakeOverFrom(t *testing.T) {
 	}
 	l.SetUnlinkOnClose(false)
 	l.Close() // as after a kill
-	if _, err := Take(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
+	if _, err := Inherit(t.Context(), path); !errors.Is(err, ErrNoPredecessor) {
 		t.Error(err)
 	}
 }
@@ -331,7 +331,7 @@ func TestANilSetOpens(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Close()
-	if s.Handed() || s.Ready() != nil {
+	if s.HasSuccessor() || s.NotifyReady() != nil {
 		t.Error("a nil Set has a predecessor or a successor")
 	}
 }
@@ -339,7 +339,7 @@ func TestANilSetOpens(t *testing.T) {
 func TestTheSuccessorGetsASocketThatIsOpenedWhileItStarts(t *testing.T) {
 	path, old := filepath.Join(t.TempDir(), "s"), New()
 	ended := predecessor(t, old, path, func() {})
-	next, err := Take(t.Context(), path)
+	next, err := Inherit(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -353,7 +353,7 @@ func TestTheSuccessorGetsASocketThatIsOpenedWhileItStarts(t *testing.T) {
 			t.Fatal("the successor does not get the socket")
 		}
 	}
-	if err := next.Ready(); err != nil {
+	if err := next.NotifyReady(); err != nil {
 		t.Fatal(err)
 	}
 	<-ended

@@ -39,20 +39,20 @@ const (
 	farewell = 5 * time.Second
 )
 
-// Take receives the sockets of the process that serves at path, and waits until that process has released its lock and
-// state. The predecessor continues to serve its clients until Ready. An error leaves the predecessor unchanged. If ctx
-// ends after the sockets were received, Take still waits: the predecessor is about to end, and the caller must know
+// Inherit receives the sockets of the process that serves at path, and waits until that process has released its lock
+// and state. The predecessor continues to serve its clients until Ready. An error leaves the predecessor unchanged. If
+// ctx ends after the sockets were received, Take still waits: the predecessor is about to end, and the caller must know
 // when.
-func Take(ctx context.Context, path string) (*Set, error) {
+func Inherit(ctx context.Context, path string) (*Set, error) {
 	s := New()
-	if err := s.Take(ctx, path); err != nil {
+	if err := s.Inherit(ctx, path); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// Take is like the function Take, for a Set that has no sockets yet. After an error, it may be called again.
-func (s *Set) Take(ctx context.Context, path string) error {
+// Inherit is like the function Take, for a Set that has no sockets yet. After an error, it may be called again.
+func (s *Set) Inherit(ctx context.Context, path string) error {
 	c, err := new(net.Dialer).DialContext(ctx, "unixpacket", path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("%w: %w", ErrNoPredecessor, err)
@@ -121,9 +121,9 @@ func (s *Set) receiveLater() {
 	}
 }
 
-// Ready tells the predecessor that this process is serving, and waits for the predecessor to finish. It then closes the
-// inherited sockets that were not requested.
-func (s *Set) Ready() error {
+// NotifyReady tells the predecessor that this process is serving, and waits for the predecessor to finish. It then
+// closes the inherited sockets that were not requested.
+func (s *Set) NotifyReady() error {
 	if s == nil || s.conn == nil {
 		return nil
 	}
@@ -157,11 +157,11 @@ func (s *Set) drop() {
 	s.inherited = nil
 }
 
-// Serve waits at path for a successor until ctx ends. When one connects, Serve sends it all open sockets. Once the
-// successor has them, Serve calls release, which must release the lock and the state. Once the successor is ready or
-// has died, Serve calls end, which must stop everything that only one process may do at a time. Serve then returns
+// AwaitSuccessor waits at path for a successor until ctx ends. When one connects, Serve sends it all open sockets. Once
+// the successor has them, Serve calls release, which must release the lock and the state. Once the successor is ready
+// or has died, Serve calls end, which must stop everything that only one process may do at a time. Serve then returns
 // true. Only root can be a successor.
-func (s *Set) Serve(ctx context.Context, path string, release, end func()) (handed bool, err error) {
+func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func()) (handed bool, err error) {
 	l, err := listen(path)
 	if err != nil {
 		return false, err

@@ -54,9 +54,9 @@ func (s *Set) Listener(name string, open func() (net.Listener, error)) (net.List
 	return s.guard(name, l), nil
 }
 
-// Guard wraps every listener that is opened from now on, for example to limit its connections. Call it before the first
-// Listener.
-func (s *Set) Guard(guard func(name string, l net.Listener) net.Listener) { s.guard = guard }
+// WrapListeners wraps every listener that is opened from now on, for example to limit its connections. Call it before
+// the first Listener.
+func (s *Set) WrapListeners(guard func(name string, l net.Listener) net.Listener) { s.guard = guard }
 
 func (s *Set) listener(name string, open func() (net.Listener, error)) (net.Listener, error) {
 	f := s.take(name)
@@ -93,23 +93,23 @@ func (s *Set) receive(name string, f *os.File) {
 	s.inherited[name] = f
 }
 
-// Succeeding reports whether there is a predecessor, which serves until Ready.
-func (s *Set) Succeeding() bool {
+// HasPredecessor reports whether there is a predecessor, which serves until Ready.
+func (s *Set) HasPredecessor() bool {
 	return s != nil && s.conn != nil
 }
 
-// Alone returns a channel that is closed once the predecessor has finished; nil if there is none. Anything that must
-// not run twice waits for it.
-func (s *Set) Alone() <-chan struct{} {
-	if !s.Succeeding() {
+// PredecessorDone returns a channel that is closed once the predecessor has finished; nil if there is none. Anything
+// that must not run twice waits for it.
+func (s *Set) PredecessorDone() <-chan struct{} {
+	if !s.HasPredecessor() {
 		return nil
 	}
 	return s.left
 }
 
-// Handed reports whether a successor has the sockets. If so, a process that stops must leave in place everything that
-// the successor needs too, such as the addresses at which it serves.
-func (s *Set) Handed() bool {
+// HasSuccessor reports whether a successor has the sockets. If so, a process that stops must leave in place everything
+// that the successor needs too, such as the addresses at which it serves.
+func (s *Set) HasSuccessor() bool {
 	if s == nil {
 		return false
 	}

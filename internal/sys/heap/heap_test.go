@@ -9,7 +9,7 @@ func percent() int { return int(readMetric("/gc/gogc:percent")) }
 
 func TestTheHeapGrowsFreelyUntilTheStartIsOver(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	usual := GrowFreely()
+	usual := RelaxGCForStartup()
 	if got := percent(); got != 400 {
 		t.Errorf("while starting, %d", got)
 	}
@@ -21,7 +21,7 @@ func TestTheHeapGrowsFreelyUntilTheStartIsOver(t *testing.T) {
 
 func TestGOGCDecides(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(50))
-	usual := GrowFreely()
+	usual := RelaxGCForStartup()
 	if got := percent(); got != 50 {
 		t.Errorf("while starting, %d", got)
 	}

@@ -18,16 +18,16 @@ const (
 	longestWait  = 100 * time.Second
 )
 
-// ReturnWhenIdle makes an idle program collect early and give all free pages back to the system, until ctx ends.
+// ReleaseWhenIdle makes an idle program collect early and give all free pages back to the system, until ctx ends.
 //
 // A burst leaves many pages nearly empty. Go fills their gaps with new objects, a few of which live for minutes, so the
 // pages never become free. But after a collection, it first reuses the pages that it has just filled. With little
 // garbage between collections, it needs only those, and the others drain.
-func ReturnWhenIdle(ctx context.Context) error { return idleCollector{early: idleBytes}.run(ctx) }
+func ReleaseWhenIdle(ctx context.Context) error { return idleCollector{early: idleBytes}.run(ctx) }
 
-// ReturnAfterBursts is ReturnWhenIdle, but collects early only after a burst, or while next to nothing happens.
+// ReleaseAfterBursts is ReleaseWhenIdle, but collects early only after a burst, or while next to nothing happens.
 // Otherwise its CPU time would add to that of a steady flow of changes.
-func ReturnAfterBursts(ctx context.Context) error {
+func ReleaseAfterBursts(ctx context.Context) error {
 	return idleCollector{early: idleBytes / 4}.run(ctx)
 }
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Usable returns the machine's memory, or the lowest limit of this process's cgroup and its parents. A file that
+// MemoryLimit returns the machine's memory, or the lowest limit of this process's cgroup and its parents. A file that
 // is missing, or that says "max", sets no limit.
-func Usable() int64 {
+func MemoryLimit() int64 {
 	read := func(file ...string) string {
 		text, _ := os.ReadFile("/" + path.Join(file...))
 		return string(text)

@@ -11,8 +11,8 @@ import (
 
 // The files with the maps of this process.
 const (
-	Users  = "/proc/self/uid_map"
-	Groups = "/proc/self/gid_map"
+	UIDMapFile = "/proc/self/uid_map"
+	GIDMapFile = "/proc/self/gid_map"
 )
 
 // Map is the ids of a user namespace. An empty one has all ids, as on a kernel without such namespaces.
@@ -37,12 +37,12 @@ func Parse(text []byte) (m Map) {
 	return m
 }
 
-// Partial reports whether some ids are missing, so that root is not the machine's root.
-func (m Map) Partial() bool { return len(m) > 0 }
+// IsPartial reports whether some ids are missing, so that root is not the machine's root.
+func (m Map) IsPartial() bool { return len(m) > 0 }
 
 // Has reports whether a process or a file can have the id.
 func (m Map) Has(id int64) bool {
-	return !m.Partial() || slices.ContainsFunc(m, func(s span) bool { return id >= s.first && id < s.first+s.count })
+	return !m.IsPartial() || slices.ContainsFunc(m, func(s span) bool { return id >= s.first && id < s.first+s.count })
 }
 
 // FirstMissing returns the lowest id that a partial map lacks.

@@ -18,19 +18,19 @@ import (
 
 // A log is rotated when it has reached Limit bytes, and older parts of it are kept.
 const (
-	Limit = 10 << 20
-	older = 3
+	MaxSize = 10 << 20
+	older   = 3
 )
 
 // Rotate rotates a log that has reached Limit. Those of the descriptors that write to the log are switched to a new
 // file, which loses no line. If none does, the log is trimmed.
 func Rotate(path string, descriptors ...int) error {
 	fi, err := os.Stat(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < Limit {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < MaxSize {
 		return err
 	}
 	own := writingTo(path, descriptors)
-	if len(own) == 0 || err == nil && fi.Size() > 2*Limit {
+	if len(own) == 0 || err == nil && fi.Size() > 2*MaxSize {
 		return Trim(path)
 	}
 	if err == nil { // otherwise somebody has deleted the log
@@ -67,7 +67,7 @@ func writingTo(path string, descriptors []int) (own []int) {
 // another process appends to the log, and on a full disk. A line that is written at that very moment can be lost.
 func Trim(path string) error {
 	fi, err := os.Stat(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < Limit {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < MaxSize {
 		return nil
 	}
 	if err != nil {
@@ -78,7 +78,7 @@ func Trim(path string) error {
 		return err
 	}
 	defer f.Close()
-	end, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*Limit), 2*Limit))
+	end, err := io.ReadAll(io.NewSectionReader(f, max(0, fi.Size()-2*MaxSize), 2*MaxSize))
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func TestALogStaysWithinItsLimits(t *testing.T) {
 			if own {
 				descriptors = []int{int(f.Fd())}
 			}
-			for _, size := range []int64{100 * Limit, Limit, Limit, Limit, Limit} {
+			for _, size := range []int64{100 * MaxSize, MaxSize, MaxSize, MaxSize, MaxSize} {
 				if err := f.Truncate(size); err != nil {
 					t.Fatal(err)
 				}
@@ -33,7 +33,7 @@ func TestALogStaysWithinItsLimits(t *testing.T) {
 				f.WriteString("after")
 				now, _ := os.ReadFile(path)
 				old, _ := os.ReadFile(path + ".1")
-				if string(now) != "after" || !strings.HasSuffix(string(old), "before") || len(old) > 2*Limit {
+				if string(now) != "after" || !strings.HasSuffix(string(old), "before") || len(old) > 2*MaxSize {
 					t.Fatalf("%d bytes became %d, and %d older ones", size, len(now), len(old))
 				}
 			}

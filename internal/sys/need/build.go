@@ -15,7 +15,7 @@ func Build(file, pkg string, flags ...string) error {
 	if _, err := runGo(slices.Concat([]string{"build", "-o", file}, flags, []string{pkg})...); err != nil {
 		return err
 	}
-	return Sources(pkg)
+	return TrackSources(pkg)
 }
 
 // BuildOnce is [Build] for a program that several tests share. The first call of path builds it. TestMain calls remove.
@@ -30,9 +30,9 @@ func BuildOnce(pkg string, flags ...string) (path func() (string, error), remove
 	}), func() { os.RemoveAll(dir) }
 }
 
-// Sources ties the test's result to the sources of a program that it starts. Go's cache of results knows only the files
-// that the test process itself has opened, and would hide a change in the program.
-func Sources(pkg string) error {
+// TrackSources ties the test's result to the sources of a program that it starts. Go's cache of results knows only the
+// files that the test process itself has opened, and would hide a change in the program.
+func TrackSources(pkg string) error {
 	sources, err := runGo("list", "-deps", "-f", `{{if and .Module .Module.Main}}{{.Module.GoMod}}
 {{.Dir}}{{range .EmbedFiles}}
 {{$.Dir}}/{{.}}{{end}}{{end}}`, pkg)

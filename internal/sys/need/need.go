@@ -9,60 +9,60 @@ import (
 	"testing"
 )
 
-// LeftOut begins the message of every skip of this package. test/tally lists what follows it.
-const LeftOut = "left out: "
+// SkipPrefix begins the message of every skip of this package. test/tally lists what follows it.
+const SkipPrefix = "left out: "
 
-// Missing ends a test that this machine cannot run. The reason ends with the cure.
-func Missing(t testing.TB, reason string) {
+// SkipUnsupported ends a test that this machine cannot run. The reason ends with the cure.
+func SkipUnsupported(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
 		t.Fatal("CI is set, so no test may be skipped: " + reason)
 	}
-	t.Skip(LeftOut + reason)
+	t.Skip(SkipPrefix + reason)
 }
 
-// Root is for tests that own files as root. Namespaces and mounts need [Privileges].
-func Root(t testing.TB) {
+// RequireRoot is for tests that own files as root. Namespaces and mounts need [Privileges].
+func RequireRoot(t testing.TB) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		Missing(t, "root is needed; run `sudo -v && make test`, or `make ci`")
+		SkipUnsupported(t, "root is needed; run `sudo -v && make test`, or `make ci`")
 	}
 }
 
-// Program returns the path of an installed program.
-func Program(t testing.TB, name string) string {
+// RequireBinary returns the path of an installed program.
+func RequireBinary(t testing.TB, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		Missing(t, name+" is not on the PATH; install it, or run `make ci`")
+		SkipUnsupported(t, name+" is not on the PATH; install it, or run `make ci`")
 	}
 	return path
 }
 
-// Env returns an environment variable that a target of make sets. A plain `go test` skips the test, also in CI.
-func Env(t testing.TB, name, target string) string {
+// RequireEnv returns an environment variable that a target of make sets. A plain `go test` skips the test, also in CI.
+func RequireEnv(t testing.TB, name, target string) string {
 	t.Helper()
 	value := os.Getenv(name)
 	if value == "" {
-		t.Skip(LeftOut + name + " is not set; run `make " + target + "`")
+		t.Skip(SkipPrefix + name + " is not set; run `make " + target + "`")
 	}
 	return value
 }
 
-// Asked keeps a test out of a plain `go test ./...`. It runs only if -run or -bench selects it, as the target of make
-// does.
-func Asked(t testing.TB, target string) {
+// SkipUnlessSelected keeps a test out of a plain `go test ./...`. It runs only if -run or -bench selects it, as the
+// target of make does.
+func SkipUnlessSelected(t testing.TB, target string) {
 	t.Helper()
 	if flag.Lookup("test.run").Value.String() == "" && flag.Lookup("test.bench").Value.String() == "" {
-		t.Skip(LeftOut + "too heavy for a plain `go test`; select it with -run, or run `make " + target + "`")
+		t.Skip(SkipPrefix + "too heavy for a plain `go test`; select it with -run, or run `make " + target + "`")
 	}
 }
 
-// Time skips a slow test under -short.
-func Time(t testing.TB) {
+// SkipIfShort skips a slow test under -short.
+func SkipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip(LeftOut + "too slow for -short; run `make ci`")
+		t.Skip(SkipPrefix + "too slow for -short; run `make ci`")
 	}
 }
 

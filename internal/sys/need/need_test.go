@@ -18,12 +18,12 @@ const subject = "MINATO_NEED"
 
 func TestWhatIsLackingIsNamed(t *testing.T) {
 	if need := map[string]func(testing.TB){
-		"sh":         func(t testing.TB) { Program(t, "sh") },
-		"absent":     func(t testing.TB) { Program(t, "no-such-program") },
-		"variable":   func(t testing.TB) { Env(t, "NO_SUCH_VARIABLE", "target") },
-		"request":    func(t testing.TB) { Asked(t, "target") },
-		"privileges": Privileges,
-		"time":       Time,
+		"sh":         func(t testing.TB) { RequireBinary(t, "sh") },
+		"absent":     func(t testing.TB) { RequireBinary(t, "no-such-program") },
+		"variable":   func(t testing.TB) { RequireEnv(t, "NO_SUCH_VARIABLE", "target") },
+		"request":    func(t testing.TB) { SkipUnlessSelected(t, "target") },
+		"privileges": RequirePrivileges,
+		"time":       SkipIfShort,
 	}[os.Getenv(subject)]; need != nil {
 		need(t)
 		return
@@ -46,8 +46,8 @@ func TestWhatIsLackingIsNamed(t *testing.T) {
 	} {
 		t.Run(strings.TrimSpace(c.need+" "+c.wrapper+c.flags), func(t *testing.T) {
 			if c.need == "privileges" {
-				Privileges(t)
-				Program(t, "setpriv")
+				RequirePrivileges(t)
+				RequireBinary(t, "setpriv")
 			}
 			out, err := exec.Command("env", slices.Concat([]string{"CI=", subject + "=" + c.need}, strings.Fields(c.wrapper),
 				[]string{os.Args[0], "-test.v", "-test.skip=Cached"}, strings.Fields(c.flags))...).CombinedOutput()
@@ -59,7 +59,7 @@ func TestWhatIsLackingIsNamed(t *testing.T) {
 }
 
 func TestACachedResultHidesNoChangeInAProgram(t *testing.T) {
-	Time(t)
+	SkipIfShort(t)
 	build, err := os.ReadFile("build.go")
 	if err != nil {
 		t.Fatal(err)

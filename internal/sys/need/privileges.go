@@ -12,25 +12,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Privileges is for tests that create namespaces, mounts or cgroups.
-func Privileges(t testing.TB) {
+// RequirePrivileges is for tests that create namespaces, mounts or cgroups.
+func RequirePrivileges(t testing.TB) {
 	t.Helper()
-	Root(t)
-	if !Privileged() {
-		Missing(t, "root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run `make test` on the host, or with docker --privileged")
+	RequireRoot(t)
+	if !IsPrivileged() {
+		SkipUnsupported(t, "root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run `make test` on the host, or with docker --privileged")
 	}
 }
 
-// Containers is for tests that start containerd, or a command that checks for it.
-func Containers(t testing.TB) {
+// RequireContainers is for tests that start containerd, or a command that checks for it.
+func RequireContainers(t testing.TB) {
 	t.Helper()
-	Privileges(t)
-	Program(t, "containerd")
-	Program(t, "runc")
+	RequirePrivileges(t)
+	RequireBinary(t, "containerd")
+	RequireBinary(t, "runc")
 }
 
-// Privileged reports whether [Privileges] lets a test run.
-func Privileged() bool { return os.Geteuid() == 0 && tryCapabilities() == nil }
+// IsPrivileged reports whether [Privileges] lets a test run.
+func IsPrivileged() bool { return os.Geteuid() == 0 && tryCapabilities() == nil }
 
 // tryCapabilities uses the capabilities, because seccomp or AppArmor may refuse what they allow.
 var tryCapabilities = sync.OnceValue(func() error {

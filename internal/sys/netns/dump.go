@@ -8,8 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Dump repeats a netlink dump that was interrupted by a concurrent change, because its result may be incomplete.
-func Dump[T any](dump func() ([]T, error)) (all []T, err error) {
+// RetryDump repeats a netlink dump that was interrupted by a concurrent change, because its result may be incomplete.
+func RetryDump[T any](dump func() ([]T, error)) (all []T, err error) {
 	for range 10 {
 		if all, err = dump(); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			return all, err

@@ -42,10 +42,10 @@ func (n NS) Do(fn func() error) error {
 	return fn()
 }
 
-// InNew is like Do, in a new namespace without a name. The thread returns, because it may be the main one, whose
-// namespace /proc/self shows as that of the process.
-func InNew(fn func() error) error {
-	return At("/proc/thread-self/ns/net").Do(func() error {
+// DoInNewNamespace is like Do, in a new namespace without a name. The thread returns, because it may be the main one,
+// whose namespace /proc/self shows as that of the process.
+func DoInNewNamespace(fn func() error) error {
+	return FromPath("/proc/thread-self/ns/net").Do(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("unshare network namespace: %w", err)
 		}

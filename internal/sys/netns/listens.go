@@ -18,8 +18,8 @@ const (
 	udpOpen        = 7
 )
 
-// Listens reports whether a program in the namespace listens at an address, over TCP or UDP.
-func (n NS) Listens(at netip.AddrPort, protocol uint8) (yes bool, err error) {
+// IsListening reports whether a program in the namespace listens at an address, over TCP or UDP.
+func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error) {
 	dump, state := netlink.SocketDiagTCP, uint8(tcpListen)
 	switch protocol {
 	case unix.IPPROTO_TCP:
@@ -43,8 +43,8 @@ func (n NS) Listens(at netip.AddrPort, protocol uint8) (yes bool, err error) {
 	return yes, err
 }
 
-// Connections calls yield for each established TCP connection from the namespace to a port of any address.
-func (n NS) Connections(port uint16, yield func(localPort uint16, remote netip.Addr)) error {
+// ForEachConnection calls yield for each established TCP connection from the namespace to a port of any address.
+func (n NS) ForEachConnection(port uint16, yield func(localPort uint16, remote netip.Addr)) error {
 	return n.Do(func() error {
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 			sockets, err := netlink.SocketDiagTCP(family)

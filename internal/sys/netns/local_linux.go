@@ -15,7 +15,7 @@ func (n NS) LocalRanges(ipv6 bool) (all []netip.Prefix, err error) {
 	if ipv6 {
 		family = netlink.FAMILY_V6
 	}
-	routes, err := Dump(func() ([]netlink.Route, error) {
+	routes, err := RetryDump(func() ([]netlink.Route, error) {
 		return open(n, func() ([]netlink.Route, error) {
 			return netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL},
 				netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)

@@ -45,7 +45,7 @@ func Create(path string) error {
 
 // mountNew makes a new namespace and mounts it at an existing file.
 func mountNew(path string) error {
-	return InNew(func() error {
+	return DoInNewNamespace(func() error {
 		if err := unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("mount network namespace at %s: %w", path, err)
 		}

@@ -22,7 +22,7 @@ import (
 // alone runs the test again in a separate process with an empty /run. It returns true there.
 func alone(t *testing.T) bool {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	const inside = "MINATO_TEST_ALONE"
 	if os.Getenv(inside) != "" {
 		if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, ""); err != nil {
@@ -40,7 +40,7 @@ func alone(t *testing.T) bool {
 }
 
 func TestTheFirstNamespaceOfIproute2CoversNoneOfOurs(t *testing.T) {
-	ip := need.Program(t, "ip")
+	ip := need.RequireBinary(t, "ip")
 	if !alone(t) {
 		return
 	}

@@ -22,8 +22,8 @@ const Dir = "/run/netns"
 // is safe for concurrent use.
 type NS struct{ path string }
 
-// At returns the namespace that is mounted at path. An empty path means the process's own namespace.
-func At(path string) NS { return NS{path} }
+// FromPath returns the namespace that is mounted at path. An empty path means the process's own namespace.
+func FromPath(path string) NS { return NS{path} }
 
 // Path returns the mount point of the namespace; empty for the process's own.
 func (n NS) Path() string { return n.path }
@@ -38,8 +38,8 @@ func (n NS) String() string {
 	return filepath.Base(n.path)
 }
 
-// OwnAddrs returns the addresses in the process's own namespace.
-func OwnAddrs() (addrs []netip.Addr, err error) {
+// HostAddrs returns the addresses in the process's own namespace.
+func HostAddrs() (addrs []netip.Addr, err error) {
 	all, err := net.InterfaceAddrs()
 	for _, a := range all {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {

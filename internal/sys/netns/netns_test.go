@@ -19,7 +19,7 @@ import (
 
 func create(t *testing.T) NS {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	path := filepath.Join(Dir, fmt.Sprintf("netns-test-%d", os.Getpid()))
 	if err := Create(path); err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func create(t *testing.T) NS {
 			t.Error(err)
 		}
 	})
-	return At(path)
+	return FromPath(path)
 }
 
 func TestANewNamespaceHasOnlyLoopback(t *testing.T) {
@@ -111,7 +111,7 @@ func TestDeleteOfNothingIsNoError(t *testing.T) {
 }
 
 func TestAMissingNamespaceIsNamed(t *testing.T) {
-	err := At("/run/netns/is-not-there").Do(func() error { return nil })
+	err := FromPath("/run/netns/is-not-there").Do(func() error { return nil })
 	var path *fs.PathError
 	if !errors.As(err, &path) || path.Path != "/run/netns/is-not-there" {
 		t.Errorf("got %v", err)

@@ -14,9 +14,12 @@ import (
 )
 
 func TestNoThreadStaysInANewNamespace(t *testing.T) {
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	var made string
-	if err := InNew(func() (err error) { made, err = os.Readlink("/proc/thread-self/ns/net"); return err }); err != nil {
+	if err := DoInNewNamespace(func() (err error) {
+		made, err = os.Readlink("/proc/thread-self/ns/net")
+		return err
+	}); err != nil {
 		t.Fatal(err)
 	}
 	threads, _ := filepath.Glob("/proc/self/task/*/ns/net")

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RouteEvents opens a socket that receives the messages of rtnetlink's multicast groups, such as unix.RTNLGRP_LINK.
-func (n NS) RouteEvents(groups ...int) (*os.File, error) {
+// SubscribeRouteEvents opens a socket that receives the messages of rtnetlink's multicast groups, such as
+// unix.RTNLGRP_LINK.
+func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	address := &unix.SockaddrNetlink{Family: unix.AF_NETLINK}
 	for _, g := range groups {
 		address.Groups |= 1 << (g - 1)
@@ -35,7 +36,8 @@ const settleTime = 200 * time.Millisecond
 // WatchLinks calls read at once, and after every change of a link or an address, and every message of the further
 // groups. It returns when read fails, or nil when ctx ends.
 func (n NS) WatchLinks(ctx context.Context, read func() error, groups ...int) error {
-	events, err := n.RouteEvents(append(groups, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)...)
+	events, err := n.SubscribeRouteEvents(append(groups, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+		unix.RTNLGRP_IPV6_IFADDR)...)
 	if err != nil {
 		return fmt.Errorf("watch the links in %s: %w", n, err)
 	}

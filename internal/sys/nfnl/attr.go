@@ -100,24 +100,24 @@ func Attr(b []byte, typ uint16) []byte {
 	return nil
 }
 
-// U32 decodes a number. It returns 0 if there are too few bytes. U64 and Text do the same for other types.
-func U32(b []byte) uint32 {
+// DecodeU32 decodes a number. It returns 0 if there are too few bytes. U64 and Text do the same for other types.
+func DecodeU32(b []byte) uint32 {
 	if len(b) < 4 {
 		return 0
 	}
 	return binary.BigEndian.Uint32(b)
 }
 
-// U64 decodes a number.
-func U64(b []byte) uint64 {
+// DecodeU64 decodes a number.
+func DecodeU64(b []byte) uint64 {
 	if len(b) < 8 {
 		return 0
 	}
 	return binary.BigEndian.Uint64(b)
 }
 
-// Text decodes a text, which may end with a zero byte.
-func Text(b []byte) string {
+// DecodeString decodes a text, which may end with a zero byte.
+func DecodeString(b []byte) string {
 	before, _, _ := bytes.Cut(b, []byte{0})
 	return string(before)
 }
@@ -125,12 +125,12 @@ func Text(b []byte) string {
 func getComment(b []byte) string {
 	for len(b) >= 2 && 2+int(b[1]) <= len(b) {
 		if b[0] == 0 {
-			return Text(b[2 : 2+b[1]])
+			return DecodeString(b[2 : 2+b[1]])
 		}
 		b = b[2+b[1]:]
 	}
 	return ""
 }
 
-// Number encodes a 32-bit number in the machine's byte order, as nf_tables stores numbers in registers and maps.
-func Number(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
+// NativeU32 encodes a 32-bit number in the machine's byte order, as nf_tables stores numbers in registers and maps.
+func NativeU32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }

@@ -14,9 +14,9 @@ import (
 // maxElements limits a message's list of elements, because an attribute can hold at most 64 KB.
 const maxElements = 60000
 
-// MaxComment is the maximum length of an element's comment in bytes. The kernel limits all user data to 256 bytes
+// MaxCommentLen is the maximum length of an element's comment in bytes. The kernel limits all user data to 256 bytes
 // (NFT_USERDATA_MAXLEN).
-const MaxComment = 250
+const MaxCommentLen = 250
 
 // Batch is a list of changes that is applied as one transaction. Conn.Commit returns the first error made while
 // building the batch, so the code that builds it needs no error handling. Only one goroutine may use a Batch.
@@ -46,12 +46,12 @@ func (b *Batch) Reset() {
 	b.b.add(message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, u32(unix.NFNL_BATCH_GENID, 0)))
 }
 
-// Expect makes the kernel refuse the batch, with ErrOtherGeneration, if the ruleset is at another generation. This
-// detects changes by other programs. 0 accepts any generation.
-func (b *Batch) Expect(id uint32) { binary.BigEndian.PutUint32(b.b[generation:], id) }
+// ExpectGeneration makes the kernel refuse the batch, with ErrGenerationMismatch, if the ruleset is at another
+// generation. This detects changes by other programs. 0 accepts any generation.
+func (b *Batch) ExpectGeneration(id uint32) { binary.BigEndian.PutUint32(b.b[generation:], id) }
 
-// Expected returns the value set by Expect, for fakes of the kernel.
-func (b *Batch) Expected() uint32 { return binary.BigEndian.Uint32(b.b[generation:]) }
+// ExpectedGeneration returns the value set by Expect, for fakes of the kernel.
+func (b *Batch) ExpectedGeneration() uint32 { return binary.BigEndian.Uint32(b.b[generation:]) }
 
 // Len returns the number of messages.
 func (b *Batch) Len() int { return b.n }
@@ -174,7 +174,7 @@ func (b *Batch) AddSet(s Set) {
 	}
 	if s.Flags&Concatenated != 0 {
 		var fields attrs
-		for _, n := range s.Fields {
+		for _, n := range s.FieldLens {
 			if n > 0 {
 				fields.add(nested(unix.NFTA_LIST_ELEM, u32(setFieldLen, n)))
 			}
@@ -213,21 +213,21 @@ func (b *Batch) FlushSet(f Family, table, set string) {
 // AddElements adds elements to a set. An identical element may already exist. An element with the same key but other
 // data is an error (EEXIST): to replace one, delete it first in the same batch.
 func (b *Batch) AddElements(f Family, table, set string, es ...Element) {
-	b.AddEach(f, table, set, slices.Values(es))
+	b.AddElementsSeq(f, table, set, slices.Values(es))
 }
 
 // DeleteElements deletes elements by their keys. They must exist.
 func (b *Batch) DeleteElements(f Family, table, set string, es ...Element) {
-	b.DeleteEach(f, table, set, slices.Values(es))
+	b.DeleteElementsSeq(f, table, set, slices.Values(es))
 }
 
-// AddEach is like AddElements. It needs each element only until the next one.
-func (b *Batch) AddEach(f Family, table, set string, es iter.Seq[Element]) {
+// AddElementsSeq is like AddElements. It needs each element only until the next one.
+func (b *Batch) AddElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
 	b.elements(unix.NFT_MSG_NEWSETELEM, unix.NLM_F_CREATE, f, table, set, es)
 }
 
-// DeleteEach is like DeleteElements. It needs each element only until the next one.
-func (b *Batch) DeleteEach(f Family, table, set string, es iter.Seq[Element]) {
+// DeleteElementsSeq is like DeleteElements. It needs each element only until the next one.
+func (b *Batch) DeleteElementsSeq(f Family, table, set string, es iter.Seq[Element]) {
 	b.elements(unix.NFT_MSG_DELSETELEM, 0, f, table, set, es)
 }
 
@@ -237,8 +237,8 @@ func (b *Batch) elements(op, flags uint16, f Family, table, set string, es iter.
 		switch {
 		case len(e.Key) == 0 && !e.CatchAll:
 			b.fail("element without a key")
-		case len(e.Comment) > MaxComment:
-			b.fail("element comment of %d bytes, %d are allowed", len(e.Comment), MaxComment)
+		case len(e.Comment) > MaxCommentLen:
+			b.fail("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
 		}
 		if list == 0 {
 			b.add(op, flags, f, []string{table, set})
@@ -259,7 +259,7 @@ func (a *attrs) element(e *Element, whole bool) {
 	switch {
 	case e.CatchAll:
 		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, elemCatchAll))
-	case e.End:
+	case e.IntervalEnd:
 		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, unix.NFT_SET_ELEM_INTERVAL_END))
 	}
 	if !e.CatchAll {
@@ -280,10 +280,10 @@ func (a *attrs) elementData(e *Element) {
 	} else if len(e.Data) > 0 {
 		a.data(unix.NFTA_SET_ELEM_DATA, e.Data)
 	}
-	if e.Timeout > 0 {
-		a.add(u64(unix.NFTA_SET_ELEM_TIMEOUT, e.Timeout))
+	if e.TimeoutMS > 0 {
+		a.add(u64(unix.NFTA_SET_ELEM_TIMEOUT, e.TimeoutMS))
 	}
-	if e.Counted {
+	if e.HasCounter {
 		// The counter belongs to the element, not to the set. Until Linux 6.10, the kernel allocates counters that it
 		// copies from a set without waiting for memory, and fails if many are needed at once.
 		a.add(nested(unix.NFTA_SET_ELEM_EXPR, str(unix.NFTA_EXPR_NAME, "counter")))

@@ -109,7 +109,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 				continue
 			}
 			if m.Flags&unix.NLM_F_DUMP_INTR != 0 {
-				spoilt = ErrChanged
+				spoilt = ErrDumpInterrupted
 			}
 			switch {
 			case m.errno != 0:
@@ -129,7 +129,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 func repeat(f func() error) (err error) {
 	const attempts = 10
 	for range attempts {
-		if err = f(); !errors.Is(err, unix.EINTR) && !errors.Is(err, ErrChanged) {
+		if err = f(); !errors.Is(err, unix.EINTR) && !errors.Is(err, ErrDumpInterrupted) {
 			break
 		}
 	}
@@ -177,7 +177,7 @@ func (c *Conn) commit(b *Batch) error {
 				refusal = newError(m, b)
 				outcome = refusal
 			case m.errno != 0:
-				refusal.Others++
+				refusal.OtherFailures++
 			case refusal == nil && m.last && int(m.seq) == b.n:
 				outcome = nil
 			}

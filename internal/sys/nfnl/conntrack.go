@@ -19,7 +19,7 @@ type Flow struct {
 	ReplySrc, ReplyDst netip.AddrPort // of the replies: the translated destination, and the client as seen there
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
-	Left               time.Duration  // until the kernel forgets the flow, if no more packets come
+	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
 	Unacknowledged     bool           // one end of TCP has sent data that the other has not acknowledged
 }
 
@@ -82,7 +82,7 @@ func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flo
 
 func (c *Conn) flows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
 	req := slices.Concat(nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
-		nested(ctaFilter, attr(ctaFilterOrig, Number(ctFilterProtoNum|filter)), attr(ctaFilterReply, Number(0))))
+		nested(ctaFilter, attr(ctaFilterOrig, NativeU32(ctFilterProtoNum|filter)), attr(ctaFilterReply, NativeU32(0))))
 	err := c.request(conntrack|ctGet, unix.NLM_F_DUMP, f, req, func(b []byte) {
 		if flow := decodeFlow(f, b); flow.Protocol == protocol && Attr(b, ctaZone) == nil {
 			yield(flow)
@@ -144,13 +144,13 @@ func decodeFlow(f Family, b []byte) Flow {
 		case ctaTupleReply:
 			flow.ReplySrc, flow.ReplyDst, _ = decodeTuple(v)
 		case ctaID:
-			flow.ID = U32(v)
+			flow.ID = DecodeU32(v)
 		case ctaTimeout:
-			flow.Left = time.Duration(U32(v)) * time.Second
+			flow.TTL = time.Duration(DecodeU32(v)) * time.Second
 		case ctaStatus:
 			if flow.State == "" {
 				flow.State = Unreplied
-				if U32(v)&statusReplied != 0 {
+				if DecodeU32(v)&statusReplied != 0 {
 					flow.State = Replied
 				}
 			}
@@ -174,8 +174,8 @@ const (
 	Established = "established"
 )
 
-// Closed reports whether both ends have closed a TCP flow with this state, or one has reset it.
-func Closed(state string) bool {
+// IsClosedState reports whether both ends have closed a TCP flow with this state, or one has reset it.
+func IsClosedState(state string) bool {
 	return state == "last ack" || state == "time wait" || state == "close"
 }
 

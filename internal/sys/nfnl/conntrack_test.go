@@ -15,7 +15,7 @@ import (
 )
 
 func TestAFlowIsFoundByItsReplyAndDeleted(t *testing.T) {
-	ns := netnstest.Namespace(t, "flows")
+	ns := netnstest.NewNamespace(t, "flows")
 	netnstest.Run(t, ns, "ip", "link", "set", "lo", "up")
 	netnstest.Run(t, ns, "nft", "add table inet t; add chain inet t c { type nat hook output priority -100; }; "+
 		"add rule inet t c udp dport 443 redirect to :8443")

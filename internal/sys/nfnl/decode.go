@@ -10,8 +10,8 @@ import (
 
 // DecodeTable decodes the attributes of a table message. The other Decode functions do the same for their objects.
 func DecodeTable(f Family, b []byte) Table {
-	return Table{Family: f, Name: Text(Attr(b, unix.NFTA_TABLE_NAME)), Comment: getComment(Attr(b, tableUserdata)),
-		Dormant: U32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0}
+	return Table{Family: f, Name: DecodeString(Attr(b, unix.NFTA_TABLE_NAME)), Comment: getComment(Attr(b, tableUserdata)),
+		Dormant: DecodeU32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0}
 }
 
 // DecodeChain decodes a chain.
@@ -20,16 +20,16 @@ func DecodeChain(f Family, b []byte) Chain {
 	for t, v := range Attrs(b) {
 		switch t {
 		case unix.NFTA_CHAIN_TABLE:
-			ch.Table = Text(v)
+			ch.Table = DecodeString(v)
 		case unix.NFTA_CHAIN_NAME:
-			ch.Name = Text(v)
+			ch.Name = DecodeString(v)
 		case unix.NFTA_CHAIN_TYPE:
-			ch.Type = Text(v)
+			ch.Type = DecodeString(v)
 		case unix.NFTA_CHAIN_POLICY:
-			ch.Drops = VerdictCode(U32(v)) == Drop
+			ch.PolicyDrop = VerdictCode(DecodeU32(v)) == Drop
 		case unix.NFTA_CHAIN_HOOK:
-			ch.Hook = Hook(U32(Attr(v, unix.NFTA_HOOK_HOOKNUM)))
-			ch.Priority = int32(U32(Attr(v, unix.NFTA_HOOK_PRIORITY)))
+			ch.Hook = Hook(DecodeU32(Attr(v, unix.NFTA_HOOK_HOOKNUM)))
+			ch.Priority = int32(DecodeU32(Attr(v, unix.NFTA_HOOK_PRIORITY)))
 		}
 	}
 	return ch
@@ -41,17 +41,17 @@ func DecodeRule(f Family, b []byte) Rule {
 	for t, v := range Attrs(b) {
 		switch t {
 		case unix.NFTA_RULE_TABLE:
-			r.Table = Text(v)
+			r.Table = DecodeString(v)
 		case unix.NFTA_RULE_CHAIN:
-			r.Chain = Text(v)
+			r.Chain = DecodeString(v)
 		case unix.NFTA_RULE_HANDLE:
-			r.Handle = U64(v)
+			r.Handle = DecodeU64(v)
 		case unix.NFTA_RULE_USERDATA:
 			r.Comment = getComment(v)
 		case unix.NFTA_RULE_EXPRESSIONS:
 			for _, x := range Attrs(v) {
 				data := Attr(x, unix.NFTA_EXPR_DATA)
-				r.Exprs = append(r.Exprs, Expr{Text(Attr(x, unix.NFTA_EXPR_NAME)), append([]byte(nil), data...)})
+				r.Exprs = append(r.Exprs, Expr{DecodeString(Attr(x, unix.NFTA_EXPR_NAME)), append([]byte(nil), data...)})
 			}
 		}
 	}
@@ -64,28 +64,28 @@ func DecodeSet(f Family, b []byte) Set {
 	for t, v := range Attrs(b) {
 		switch t {
 		case unix.NFTA_SET_TABLE:
-			s.Table = Text(v)
+			s.Table = DecodeString(v)
 		case unix.NFTA_SET_NAME:
-			s.Name = Text(v)
+			s.Name = DecodeString(v)
 		case unix.NFTA_SET_FLAGS:
-			s.Flags = SetFlags(U32(v))
+			s.Flags = SetFlags(DecodeU32(v))
 		case unix.NFTA_SET_KEY_TYPE:
-			s.KeyType = Type(U32(v))
+			s.KeyType = Type(DecodeU32(v))
 		case unix.NFTA_SET_KEY_LEN:
-			s.KeyLen = U32(v)
+			s.KeyLen = DecodeU32(v)
 		case unix.NFTA_SET_DATA_TYPE:
-			s.DataType = Type(U32(v))
+			s.DataType = Type(DecodeU32(v))
 		case unix.NFTA_SET_DATA_LEN:
-			s.DataLen = U32(v)
+			s.DataLen = DecodeU32(v)
 		case unix.NFTA_SET_DESC:
-			s.Size = U32(Attr(v, unix.NFTA_SET_DESC_SIZE))
+			s.Size = DecodeU32(Attr(v, unix.NFTA_SET_DESC_SIZE))
 			i := 0
 			for _, f := range Attrs(Attr(v, setDescConcat)) {
-				s.Fields[min(i, len(s.Fields)-1)] = U32(Attr(f, setFieldLen))
+				s.FieldLens[min(i, len(s.FieldLens)-1)] = DecodeU32(Attr(f, setFieldLen))
 				i++
 			}
 		case unix.NFTA_SET_TIMEOUT:
-			s.DefaultTimeoutMS = U64(v)
+			s.DefaultTimeoutMS = DecodeU64(v)
 		}
 	}
 	return s
@@ -112,17 +112,17 @@ func decodeElement(b []byte) (e Element) {
 		case unix.NFTA_SET_ELEM_DATA:
 			e.Data, e.Verdict = DecodeData(v)
 		case unix.NFTA_SET_ELEM_FLAGS:
-			f := U32(v)
-			e.CatchAll, e.End = f&elemCatchAll != 0, f&unix.NFT_SET_ELEM_INTERVAL_END != 0
+			f := DecodeU32(v)
+			e.CatchAll, e.IntervalEnd = f&elemCatchAll != 0, f&unix.NFT_SET_ELEM_INTERVAL_END != 0
 		case unix.NFTA_SET_ELEM_TIMEOUT:
-			e.Timeout = U64(v)
+			e.TimeoutMS = DecodeU64(v)
 		case unix.NFTA_SET_ELEM_EXPIRATION:
-			e.Expires = U64(v)
+			e.ExpiresMS = DecodeU64(v)
 		case unix.NFTA_SET_ELEM_USERDATA:
 			e.Comment = getComment(v)
 		case unix.NFTA_SET_ELEM_EXPR:
-			e.Counted = Text(Attr(v, unix.NFTA_EXPR_NAME)) == "counter"
-			e.Packets = U64(Attr(Attr(v, unix.NFTA_EXPR_DATA), unix.NFTA_COUNTER_PACKETS))
+			e.HasCounter = DecodeString(Attr(v, unix.NFTA_EXPR_NAME)) == "counter"
+			e.Packets = DecodeU64(Attr(Attr(v, unix.NFTA_EXPR_DATA), unix.NFTA_COUNTER_PACKETS))
 		}
 	}
 	return e
@@ -132,8 +132,8 @@ func decodeElement(b []byte) (e Element) {
 func DecodeData(b []byte) ([]byte, *Verdict) {
 	if v := Attr(b, unix.NFTA_DATA_VERDICT); v != nil {
 		return nil, &Verdict{
-			Code:  VerdictCode(int32(U32(Attr(v, unix.NFTA_VERDICT_CODE)))),
-			Chain: Text(Attr(v, unix.NFTA_VERDICT_CHAIN)),
+			Code:  VerdictCode(int32(DecodeU32(Attr(v, unix.NFTA_VERDICT_CODE)))),
+			Chain: DecodeString(Attr(v, unix.NFTA_VERDICT_CHAIN)),
 		}
 	}
 	return Attr(b, unix.NFTA_DATA_VALUE), nil

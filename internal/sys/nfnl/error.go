@@ -15,16 +15,17 @@ import (
 // caller must read the current state.
 var ErrUnknownOutcome = errors.New("the kernel's answer was lost, so the batch may or may not have been applied")
 
-// ErrOtherGeneration is the error number of an Error if the generation given to Batch.Expect is out of date.
-const ErrOtherGeneration = unix.ERESTART
+// ErrGenerationMismatch is the error number of an Error if the generation given to Batch.ExpectGeneration is out of
+// date.
+const ErrGenerationMismatch = unix.ERESTART
 
 // Error means that the kernel refused a batch. Nothing in the batch was applied. It unwraps to the error number.
 type Error struct {
-	Errno   unix.Errno
-	Index   int    // of the first failed message; -1 for the batch as a whole
-	Message string // the operation of that message, such as "add elements to minato svc"
-	Reason  string // the kernel's explanation, if there is one
-	Others  int    // number of other messages that failed
+	Errno         unix.Errno
+	Index         int    // of the first failed message; -1 for the batch as a whole
+	Message       string // the operation of that message, such as "add elements to minato svc"
+	Reason        string // the kernel's explanation, if there is one
+	OtherFailures int    // number of other messages that failed
 }
 
 func (e *Error) Error() string {
@@ -32,17 +33,17 @@ func (e *Error) Error() string {
 	if e.Reason != "" {
 		s += ": " + e.Reason
 	}
-	if e.Others > 0 {
-		s += fmt.Sprintf(" (and %d more)", e.Others)
+	if e.OtherFailures > 0 {
+		s += fmt.Sprintf(" (and %d more)", e.OtherFailures)
 	}
 	return s
 }
 
 func (e *Error) Unwrap() error { return e.Errno }
 
-// Absent reports whether an error says that the kernel lacks a feature, as it does without the feature's module. With
-// other errors, the kernel knows the feature but refuses its use.
-func Absent(err error) bool {
+// IsUnsupported reports whether an error says that the kernel lacks a feature, as it does without the feature's module.
+// With other errors, the kernel knows the feature but refuses its use.
+func IsUnsupported(err error) bool {
 	errno, _ := errors.AsType[unix.Errno](err)
 	_, aboutFile := errors.AsType[*fs.PathError](err)
 	return !aboutFile && slices.Contains([]unix.Errno{unix.ENOENT, unix.ENODEV, unix.EOPNOTSUPP, unix.EPROTONOSUPPORT,
@@ -60,7 +61,7 @@ func newError(m Message, b *Batch) *Error {
 		i++
 	}
 	if m.Flags&unix.NLM_F_ACK_TLVS != 0 && len(m.Body) > unix.NLMSG_HDRLEN {
-		e.Reason = Text(Attr(m.Body[unix.NLMSG_HDRLEN:], unix.NLMSGERR_ATTR_MSG))
+		e.Reason = DecodeString(Attr(m.Body[unix.NLMSG_HDRLEN:], unix.NLMSGERR_ATTR_MSG))
 	}
 	return e
 }
@@ -81,7 +82,7 @@ func describe(m Message) string {
 	s := fmt.Sprintf("%s %s", operations[m.Op], m.Family)
 	for i := range 2 {
 		if name := Attr(m.Body, nameAttr(m.Op, i)); name != nil {
-			s += " " + Text(name)
+			s += " " + DecodeString(name)
 		}
 	}
 	return s

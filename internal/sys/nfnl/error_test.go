@@ -30,7 +30,7 @@ func TestAbsentIsTrueOnlyIfTheKernelLacksAFeature(t *testing.T) {
 		"an error without number": {errors.New("no answer"), false},
 		"no error":                {nil, false},
 	} {
-		if got := nfnl.Absent(c.err); got != c.absent {
+		if got := nfnl.IsUnsupported(c.err); got != c.absent {
 			t.Errorf("%s: Absent(%v) = %v", name, c.err, got)
 		}
 	}

@@ -26,17 +26,17 @@ const verdictReg Reg = unix.NFT_REG_VERDICT
 
 func expr(name string, attributes ...attrs) Expr { return Expr{name, slices.Concat(attributes...)} }
 
-// Base is the header at which a payload offset starts.
-type Base uint32
+// PayloadBase is the header at which a payload offset starts.
+type PayloadBase uint32
 
 // The headers of a packet.
 const (
-	NetworkHeader   Base = unix.NFT_PAYLOAD_NETWORK_HEADER
-	TransportHeader Base = unix.NFT_PAYLOAD_TRANSPORT_HEADER
+	NetworkHeader   PayloadBase = unix.NFT_PAYLOAD_NETWORK_HEADER
+	TransportHeader PayloadBase = unix.NFT_PAYLOAD_TRANSPORT_HEADER
 )
 
 // Payload loads bytes from the packet.
-func Payload(base Base, offset, length uint32, dst Reg) Expr {
+func Payload(base PayloadBase, offset, length uint32, dst Reg) Expr {
 	return expr("payload", u32(unix.NFTA_PAYLOAD_DREG, dst), u32(unix.NFTA_PAYLOAD_BASE, base),
 		u32(unix.NFTA_PAYLOAD_OFFSET, offset), u32(unix.NFTA_PAYLOAD_LEN, length))
 }
@@ -46,16 +46,16 @@ type MetaKey uint32
 
 // The metadata that minato uses. Interface names are 16 bytes, padded with zeros.
 const (
-	MetaIIF        MetaKey = unix.NFT_META_IIF // 0 for a packet that the namespace itself has sent
-	MetaIIFName    MetaKey = unix.NFT_META_IIFNAME
-	MetaOIFName    MetaKey = unix.NFT_META_OIFNAME
-	MetaL4Proto    MetaKey = unix.NFT_META_L4PROTO
-	MetaMark       MetaKey = unix.NFT_META_MARK
-	MetaPriority   MetaKey = unix.NFT_META_PRIORITY
-	MetaEtherType  MetaKey = unix.NFT_META_PROTOCOL
-	MetaIIFKind    MetaKey = 26 // NFT_META_IIFKIND: bridge, veth, tun; hardware has no kind, which ends the rule
-	MetaOIFKind    MetaKey = 27
-	InterfaceBytes         = unix.IFNAMSIZ
+	MetaIIF           MetaKey = unix.NFT_META_IIF // 0 for a packet that the namespace itself has sent
+	MetaIIFName       MetaKey = unix.NFT_META_IIFNAME
+	MetaOIFName       MetaKey = unix.NFT_META_OIFNAME
+	MetaL4Proto       MetaKey = unix.NFT_META_L4PROTO
+	MetaMark          MetaKey = unix.NFT_META_MARK
+	MetaPriority      MetaKey = unix.NFT_META_PRIORITY
+	MetaEtherType     MetaKey = unix.NFT_META_PROTOCOL
+	MetaIIFKind       MetaKey = 26 // NFT_META_IIFKIND: bridge, veth, tun; hardware has no kind, which ends the rule
+	MetaOIFKind       MetaKey = 27
+	InterfaceNameSize         = unix.IFNAMSIZ
 )
 
 // Meta loads metadata of the packet.
@@ -70,15 +70,17 @@ func SetMeta(key MetaKey, src Reg) Expr {
 
 // InterfaceName encodes a complete interface name for a comparison with Meta's value.
 func InterfaceName(name string) []byte {
-	b := make([]byte, InterfaceBytes)
+	b := make([]byte, InterfaceNameSize)
 	copy(b, name)
 	return b
 }
 
-// LongName ends the rule unless the name of an interface has a prefix, and the greatest length that a name can have.
-func LongName(key MetaKey, prefix string) []Expr {
-	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)), Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, Number(0)),
-		Cmp(NotEqual, R(3), Number(0))}
+// MatchMaxLengthName ends the rule unless the name of an interface has a prefix, and the greatest length that a name
+// can have.
+func MatchMaxLengthName(key MetaKey, prefix string) []Expr {
+	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)),
+		Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, NativeU32(0)),
+		Cmp(NotEqual, R(3), NativeU32(0))}
 }
 
 // CmpOp is an operator that compares a register with a constant, byte by byte.
@@ -102,9 +104,9 @@ func Bitwise(src, dst Reg, mask, xor []byte) Expr {
 		u32(unix.NFTA_BITWISE_LEN, len(mask)), data(unix.NFTA_BITWISE_MASK, mask), data(unix.NFTA_BITWISE_XOR, xor))
 }
 
-// HasBits ends the rule unless the word that load puts into R(0) has one of the bits, or with Equal none of them.
-func HasBits(load Expr, bits uint32, op CmpOp) []Expr {
-	return []Expr{load, Bitwise(R(0), R(0), Number(bits), Number(0)), Cmp(op, R(0), Number(0))}
+// MatchBits ends the rule unless the word that load puts into R(0) has one of the bits, or with Equal none of them.
+func MatchBits(load Expr, bits uint32, op CmpOp) []Expr {
+	return []Expr{load, Bitwise(R(0), R(0), NativeU32(bits), NativeU32(0)), Cmp(op, R(0), NativeU32(0))}
 }
 
 // Immediate loads a constant.
@@ -112,8 +114,8 @@ func Immediate(dst Reg, value []byte) Expr {
 	return expr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, dst), data(unix.NFTA_IMMEDIATE_DATA, value))
 }
 
-// Decide ends the rule with a verdict.
-func Decide(v Verdict) Expr {
+// ImmediateVerdict ends the rule with a verdict.
+func ImmediateVerdict(v Verdict) Expr {
 	return expr("immediate", u32(unix.NFTA_IMMEDIATE_DREG, verdictReg), verdict(unix.NFTA_IMMEDIATE_DATA, v))
 }
 
@@ -125,9 +127,9 @@ func verdict(typ uint16, v Verdict) attrs {
 	return nested(typ, nested(unix.NFTA_DATA_VERDICT, u32(unix.NFTA_VERDICT_CODE, v.Code), chain))
 }
 
-// SourceRouted loads 1 if the route to the packet's source address uses the interface at which the packet arrived,
+// ReversePathCheck loads 1 if the route to the packet's source address uses the interface at which the packet arrived,
 // otherwise 0. Packets of duplicate address detection have no source address yet, and count as routed.
-func SourceRouted(dst Reg) Expr {
+func ReversePathCheck(dst Reg) Expr {
 	return expr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_OIF),
 		u32(unix.NFTA_FIB_FLAGS, unix.NFTA_FIB_F_SADDR|unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_PRESENT))
 }
@@ -192,9 +194,9 @@ func Dynset(set string, op DynsetOp, key, value Reg, timeoutMS uint64) Expr {
 		u32(unix.NFTA_DYNSET_SREG_KEY, key), u32(unix.NFTA_DYNSET_SREG_DATA, value), timeout)
 }
 
-// CountIn counts the packet in an element of a set, which it adds or keeps from expiring. It ends the rule if the set
-// is full.
-func CountIn(set string, key Reg) Expr {
+// CountInSet counts the packet in an element of a set, which it adds or keeps from expiring. It ends the rule if the
+// set is full.
+func CountInSet(set string, key Reg) Expr {
 	counter := Counter()
 	return expr("dynset", str(unix.NFTA_DYNSET_SET_NAME, set), u32(unix.NFTA_DYNSET_OP, DynsetUpdate),
 		u32(unix.NFTA_DYNSET_SREG_KEY, key), nested(unix.NFTA_DYNSET_EXPR, str(unix.NFTA_EXPR_NAME, counter.Name),
@@ -276,8 +278,9 @@ func RejectReset() Expr {
 	return expr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_TCP_RST))
 }
 
-// RejectPort answers with ICMP port unreachable. TCP over IPv6 ignores this response, so use RejectReset there.
-func RejectPort(f Family) Expr {
+// RejectPortUnreachable answers with ICMP port unreachable. TCP over IPv6 ignores this response, so use RejectReset
+// there.
+func RejectPortUnreachable(f Family) Expr {
 	code := uint8(3)
 	if f == IPv6 {
 		code = 4
@@ -285,14 +288,14 @@ func RejectPort(f Family) Expr {
 	return expr("reject", u32(unix.NFTA_REJECT_TYPE, unix.NFT_REJECT_ICMP_UNREACH), u8(unix.NFTA_REJECT_ICMP_CODE, code))
 }
 
-// Match ends the rule unless a match of iptables holds. info is the kernel's structure for that match.
-func Match(name string, revision uint8, info []byte) Expr {
+// XTablesMatch ends the rule unless a match of iptables holds. info is the kernel's structure for that match.
+func XTablesMatch(name string, revision uint8, info []byte) Expr {
 	return expr("match", str(unix.NFTA_MATCH_NAME, name), u32(unix.NFTA_MATCH_REV, uint32(revision)),
 		attr(unix.NFTA_MATCH_INFO, info))
 }
 
-// Jump returns the chain in which a rule continues; empty if there is none.
-func (r Rule) Jump() string {
+// JumpTarget returns the chain in which a rule continues; empty if there is none.
+func (r Rule) JumpTarget() string {
 	for _, e := range r.Exprs {
 		if e.Name == "immediate" {
 			if _, v := DecodeData(Attr(e.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil {
@@ -312,7 +315,7 @@ func Counter() Expr {
 func (r Rule) Packets() (n uint64) {
 	for _, e := range r.Exprs {
 		if e.Name == "counter" {
-			n = U64(Attr(e.Data, unix.NFTA_COUNTER_PACKETS))
+			n = DecodeU64(Attr(e.Data, unix.NFTA_COUNTER_PACKETS))
 		}
 	}
 	return n

@@ -42,8 +42,8 @@ func (h Header) SetTTL(src Reg) Expr {
 		u32(unix.NFTA_PAYLOAD_CSUM_TYPE, checksum), u32(unix.NFTA_PAYLOAD_CSUM_OFFSET, offset))
 }
 
-// IsProtocol matches the packets of a transport protocol.
-func IsProtocol(protocol uint8) []Expr {
+// MatchProtocol matches the packets of a transport protocol.
+func MatchProtocol(protocol uint8) []Expr {
 	return []Expr{Meta(MetaL4Proto, R(0)), Cmp(Equal, R(0), []byte{protocol})}
 }
 
@@ -54,8 +54,8 @@ const (
 	ACK = 0x10
 )
 
-// HasTCPFlags is HasBits for the flags of a TCP packet.
-func HasTCPFlags(flags uint8, op CmpOp) []Expr {
+// MatchTCPFlags is MatchBits for the flags of a TCP packet.
+func MatchTCPFlags(flags uint8, op CmpOp) []Expr {
 	const offset = 13
 	return []Expr{Payload(TransportHeader, offset, 1, R(0)), Bitwise(R(0), R(0), []byte{flags}, []byte{0}),
 		Cmp(op, R(0), []byte{0})}

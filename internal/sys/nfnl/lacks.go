@@ -9,16 +9,16 @@ import (
 	"syscall"
 )
 
-// LacksVariable lets tests imitate another kernel. It names the expressions to do without, as in "numgen,fib".
-const LacksVariable = "MINATO_KERNEL_LACKS"
+// UnsupportedExprsEnv lets tests imitate another kernel. It names the expressions to do without, as in "numgen,fib".
+const UnsupportedExprsEnv = "MINATO_KERNEL_LACKS"
 
-// Lacks reports whether the kernel has no module for the last expression of a rule. Any other error is left to the
+// LacksExpr reports whether the kernel has no module for the last expression of a rule. Any other error is left to the
 // commit of the real rules.
-func (c *Conn) Lacks(f Family, rule ...Expr) bool { return Absent(c.Try(f, rule...)) }
+func (c *Conn) LacksExpr(f Family, rule ...Expr) bool { return IsUnsupported(c.ProbeRule(f, rule...)) }
 
-// Try commits a rule, in a table that the same transaction deletes.
-func (c *Conn) Try(f Family, rule ...Expr) error {
-	if slices.Contains(strings.Split(os.Getenv(LacksVariable), ","), rule[len(rule)-1].Name) {
+// ProbeRule commits a rule, in a table that the same transaction deletes.
+func (c *Conn) ProbeRule(f Family, rule ...Expr) error {
+	if slices.Contains(strings.Split(os.Getenv(UnsupportedExprsEnv), ","), rule[len(rule)-1].Name) {
 		return syscall.ENOENT
 	}
 	const name = "trial-of-minato"
@@ -30,5 +30,5 @@ func (c *Conn) Try(f Family, rule ...Expr) error {
 	return c.Commit(b)
 }
 
-// LacksFib reports whether DestinationType and SourceRouted are missing.
-func (c *Conn) LacksFib(f Family) bool { return c.Lacks(f, DestinationType(R(0))) }
+// LacksFIB reports whether DestinationType and ReversePathCheck are missing.
+func (c *Conn) LacksFIB(f Family) bool { return c.LacksExpr(f, DestinationType(R(0))) }

@@ -15,8 +15,8 @@ import (
 // nftables is the subsystem in the type of a message.
 const nftables = unix.NFNL_SUBSYS_NFTABLES << 8
 
-// ErrChanged means that a list changed while it was being read.
-var ErrChanged = errors.New("changed while being read")
+// ErrDumpInterrupted means that a list changed while it was being read.
+var ErrDumpInterrupted = errors.New("changed while being read")
 
 // Tables lists the tables of a family.
 func (c *Conn) Tables(f Family) ([]Table, error) {
@@ -77,7 +77,7 @@ func names(table, object string) attrs {
 // including those of other programs; it is never 0. The call takes a few microseconds, whatever the size of the
 // ruleset.
 func (c *Conn) Generation() (id uint32, err error) {
-	err = c.request(nftables|unix.NFT_MSG_GETGEN, 0, 0, nil, func(b []byte) { id = U32(Attr(b, unix.NFTA_GEN_ID)) })
+	err = c.request(nftables|unix.NFT_MSG_GETGEN, 0, 0, nil, func(b []byte) { id = DecodeU32(Attr(b, unix.NFTA_GEN_ID)) })
 	return id, wrap(err, "read the generation")
 }
 
@@ -87,7 +87,7 @@ func (c *Conn) Generation() (id uint32, err error) {
 func (c *Conn) Count(f Family, table, set string) (n int, ok bool, err error) {
 	err = c.request(nftables|unix.NFT_MSG_GETSET, 0, f, names(table, set), func(b []byte) {
 		v := Attr(b, setCount)
-		n, ok = int(U32(v)), v != nil
+		n, ok = int(DecodeU32(v)), v != nil
 	})
 	return n, ok, wrap(ignoreMissing(err), "count elements of %s %s", table, set)
 }
@@ -115,7 +115,7 @@ func ignoreMissing(err error) error {
 
 // Elements calls yield for every element of a set. The element's memory is valid only during the call. If the set
 // changes meanwhile, Elements calls restart and yields all elements again. If packets change a set all the time, this
-// may never succeed; the error is then [ErrChanged].
+// may never succeed; the error is then [ErrDumpInterrupted].
 func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(Element)) error {
 	var seen distinct
 	err := repeat(func() error {
@@ -147,7 +147,7 @@ func (d *distinct) add(e Element) {
 	h.SetSeed(seed)
 	h.Write(e.Key)
 	h.Write(e.KeyEnd)
-	if e.End {
+	if e.IntervalEnd {
 		h.WriteByte(1) // an interval may end at the key where the next one starts
 	}
 	*d = append(*d, h.Sum64())
@@ -156,7 +156,7 @@ func (d *distinct) add(e Element) {
 func (d *distinct) check() error {
 	slices.Sort(*d)
 	if n := len(*d); len(slices.Compact(*d)) < n {
-		return ErrChanged
+		return ErrDumpInterrupted
 	}
 	return nil
 }

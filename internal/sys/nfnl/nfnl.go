@@ -61,8 +61,8 @@ func (f Family) String() string {
 	return "any"
 }
 
-// Label returns the family's name in kube-proxy's metrics.
-func (f Family) Label() string {
+// MetricLabel returns the family's name in kube-proxy's metrics.
+func (f Family) MetricLabel() string {
 	if f == IPv6 {
 		return "IPv6"
 	}
@@ -105,14 +105,14 @@ const (
 
 // Chain is an nftables chain. With a Type ("nat", "filter", "route"), it is a base chain at Hook.
 type Chain struct {
-	Family   Family
-	Table    string
-	Name     string
-	Type     string
-	Hook     Hook
-	Priority int32
-	Device   string // the link of a chain of family Netdev; only when written
-	Drops    bool   // its policy is drop; only when read from the kernel
+	Family     Family
+	Table      string
+	Name       string
+	Type       string
+	Hook       Hook
+	Priority   int32
+	Device     string // the link of a chain of family Netdev; only when written
+	PolicyDrop bool   // its policy is drop; only when read from the kernel
 }
 
 // Rule is an nftables rule. The kernel assigns the Handle, which is needed to delete the rule.
@@ -171,7 +171,7 @@ type Set struct {
 	Flags            SetFlags
 	KeyType          Type
 	KeyLen           uint32    // bytes
-	Fields           [4]uint32 // length of each key field in bytes, if Concatenated
+	FieldLens        [4]uint32 // length of each key field in bytes, if Concatenated
 	DataType         Type
 	DataLen          uint32 // bytes, 0 for verdicts
 	Size             uint32 // maximum number of elements; 0: unlimited
@@ -180,17 +180,17 @@ type Set struct {
 
 // Element is one element of a set. In a map, it has Data, or a Verdict if the data type is TypeVerdict.
 type Element struct {
-	Key      []byte
-	KeyEnd   []byte // last key of each field's range, if the set is Concatenated
-	Data     []byte
-	Verdict  *Verdict
-	CatchAll bool   // matches if no other element does; has no Key
-	End      bool   // marks the first key after an interval
-	Timeout  uint64 // milliseconds; 0: the set's default
-	Expires  uint64 // remaining milliseconds; only when read from the kernel
-	Comment  string // at most 250 bytes; shown by nft
-	Counted  bool   // count the packets that match it, starting at 0
-	Packets  uint64 // counted packets; only when read from the kernel
+	Key         []byte
+	KeyEnd      []byte // last key of each field's range, if the set is Concatenated
+	Data        []byte
+	Verdict     *Verdict
+	CatchAll    bool   // matches if no other element does; has no Key
+	IntervalEnd bool   // marks the first key after an interval
+	TimeoutMS   uint64 // milliseconds; 0: the set's default
+	ExpiresMS   uint64 // remaining milliseconds; only when read from the kernel
+	Comment     string // at most 250 bytes; shown by nft
+	HasCounter  bool   // count the packets that match it, starting at 0
+	Packets     uint64 // counted packets; only when read from the kernel
 }
 
 // Verdict ends the evaluation, or continues in another chain.

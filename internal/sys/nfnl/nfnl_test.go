@@ -42,7 +42,7 @@ func both(t *testing.T, test func(t *testing.T, c nftables)) {
 // open makes an empty namespace for the test and opens a connection to it.
 func open(t *testing.T) *nfnl.Conn {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	path := filepath.Join(t.TempDir(), "netns")
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func open(t *testing.T) *nfnl.Conn {
 			t.Error(err)
 		}
 	})
-	c, err := nfnl.Open(netns.At(path))
+	c, err := nfnl.Open(netns.FromPath(path))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestWhatIsCommittedIsInTheDump(t *testing.T) {
 		rule := nfnl.Rule{Family: nfnl.IPv4, Table: table, Chain: "pre", Comment: "a comment", Exprs: []nfnl.Expr{
 			nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)),
 			nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.InterfaceName("eth0")),
-			nfnl.Decide(nfnl.Verdict{Code: nfnl.Accept}),
+			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}}
 		mustCommit(t, c, func(b *nfnl.Batch) { b.AddChain(chain); b.AddRule(rule) })
 
@@ -148,7 +148,7 @@ func TestElementsAreCountedWithoutAList(t *testing.T) {
 			t.Skip("this kernel does not count elements")
 		}
 		element := func(i uint32) nfnl.Element {
-			return nfnl.Element{Key: nfnl.Number(i), Data: nfnl.Number(i)}
+			return nfnl.Element{Key: nfnl.NativeU32(i), Data: nfnl.NativeU32(i)}
 		}
 		for i := range uint32(3) {
 			mustCommit(t, c, func(b *nfnl.Batch) { b.AddElements(nfnl.IPv4, table, "numbers", element(i)) })
@@ -202,7 +202,7 @@ func TestManyElementsAreSplitIntoMessages(t *testing.T) {
 		b := nfnl.NewBatch()
 		es := make([]nfnl.Element, n)
 		for i := range es {
-			es[i] = nfnl.Element{Key: nfnl.Number(uint32(i)), Data: nfnl.Number(uint32(2 * i))}
+			es[i] = nfnl.Element{Key: nfnl.NativeU32(uint32(i)), Data: nfnl.NativeU32(uint32(2 * i))}
 		}
 		b.AddElements(nfnl.IPv4, table, "numbers", es...)
 		if b.Len() < 2 {
@@ -212,8 +212,8 @@ func TestManyElementsAreSplitIntoMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := dump(t, c, "numbers")
-		if len(got) != n || got[fmt.Sprintf("%x", nfnl.Number(77))] != fmt.Sprintf("%x", nfnl.Number(154)) {
-			t.Errorf("%d elements, 77 is %s", len(got), got[fmt.Sprintf("%x", nfnl.Number(77))])
+		if len(got) != n || got[fmt.Sprintf("%x", nfnl.NativeU32(77))] != fmt.Sprintf("%x", nfnl.NativeU32(154)) {
+			t.Errorf("%d elements, 77 is %s", len(got), got[fmt.Sprintf("%x", nfnl.NativeU32(77))])
 		}
 	})
 }
@@ -227,7 +227,7 @@ func TestDumpOfAGrowingSetIsWhole(t *testing.T) {
 			mustCommit(t, c, func(b *nfnl.Batch) {
 				es := make([]nfnl.Element, step)
 				for j := range es {
-					es[j] = nfnl.Element{Key: nfnl.Number(uint32(i*step + j)), Data: nfnl.Number(1)}
+					es[j] = nfnl.Element{Key: nfnl.NativeU32(uint32(i*step + j)), Data: nfnl.NativeU32(1)}
 				}
 				b.AddElements(nfnl.IPv4, table, "numbers", es...)
 			})
@@ -242,16 +242,16 @@ func TestRefusalNamesTheMessageAndUndoesTheBatch(t *testing.T) {
 	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		err := commit(t, c, func(b *nfnl.Batch) {
-			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(1)})
-			b.DeleteElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(99)})
-			b.AddElements(nfnl.IPv4, table, "nowhere", nfnl.Element{Key: nfnl.Number(1)})
+			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(1)})
+			b.DeleteElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.NativeU32(99)})
+			b.AddElements(nfnl.IPv4, table, "nowhere", nfnl.Element{Key: nfnl.NativeU32(1)})
 		})
 		var refusal *nfnl.Error
 		if !errors.As(err, &refusal) || !errors.Is(err, unix.ENOENT) {
 			t.Fatalf("got %v", err)
 		}
 		if _, real := c.(*nfnl.Conn); real &&
-			(refusal.Index != 1 || refusal.Message != "delete elements of ip t numbers" || refusal.Others != 1) {
+			(refusal.Index != 1 || refusal.Message != "delete elements of ip t numbers" || refusal.OtherFailures != 1) {
 			t.Errorf("got %+v", refusal)
 		}
 		if got := dump(t, c, "numbers"); len(got) != 0 {
@@ -263,7 +263,7 @@ func TestRefusalNamesTheMessageAndUndoesTheBatch(t *testing.T) {
 func TestElementWithOtherDataIsRefusedUnlessDeletedBefore(t *testing.T) {
 	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
-		put := func(v uint32) nfnl.Element { return nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(v)} }
+		put := func(v uint32) nfnl.Element { return nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(v)} }
 		mustCommit(t, c, func(b *nfnl.Batch) { b.AddElements(nfnl.IPv4, table, "numbers", put(1)) })
 		mustCommit(t, c, func(b *nfnl.Batch) { b.AddElements(nfnl.IPv4, table, "numbers", put(1)) })
 		if err := commit(t, c, func(b *nfnl.Batch) { b.AddElements(nfnl.IPv4, table, "numbers", put(2)) }); !errors.Is(err,
@@ -281,12 +281,13 @@ func TestElementWithACounterIsToldApart(t *testing.T) {
 	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		mustCommit(t, c, func(b *nfnl.Batch) {
-			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(10), Counted: true},
-				nfnl.Element{Key: nfnl.Number(2), Data: nfnl.Number(20)})
+			b.AddElements(nfnl.IPv4, table, "numbers",
+				nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(10), HasCounter: true},
+				nfnl.Element{Key: nfnl.NativeU32(2), Data: nfnl.NativeU32(20)})
 		})
 		for key, want := range map[uint32]bool{1: true, 2: false} {
-			e, ok, err := c.Element(nfnl.IPv4, table, "numbers", nfnl.Number(key))
-			if err != nil || !ok || e.Counted != want || e.Packets != 0 {
+			e, ok, err := c.Element(nfnl.IPv4, table, "numbers", nfnl.NativeU32(key))
+			if err != nil || !ok || e.HasCounter != want || e.Packets != 0 {
 				t.Errorf("%d: %+v, %t, %v", key, e, ok, err)
 			}
 		}
@@ -297,7 +298,8 @@ func TestElementKeepsItsComment(t *testing.T) {
 	both(t, func(t *testing.T, c nftables) {
 		numbers(t, c)
 		mustCommit(t, c, func(b *nfnl.Batch) {
-			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(1), Comment: "one"})
+			b.AddElements(nfnl.IPv4, table, "numbers",
+				nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(1), Comment: "one"})
 		})
 		var got string
 		err := c.Elements(nfnl.IPv4, table, "numbers", func() {}, func(e nfnl.Element) { got = e.Comment })
@@ -331,11 +333,11 @@ func TestRefusedCommitOfTheWholeBatchIsAnswered(t *testing.T) {
 		}
 		for _, n := range [][2]string{{"a", "b"}, {"b", "a"}} {
 			b.AddRule(nfnl.Rule{Family: nfnl.IPv4, Table: table, Chain: n[0], Exprs: []nfnl.Expr{
-				nfnl.Decide(nfnl.Verdict{Code: nfnl.Jump, Chain: n[1]})}})
+				nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: n[1]})}})
 		}
 		b.AddChain(nfnl.Chain{Family: nfnl.IPv4, Table: table, Name: "base", Type: "filter", Hook: nfnl.Forward})
 		b.AddRule(nfnl.Rule{Family: nfnl.IPv4, Table: table, Chain: "base", Exprs: []nfnl.Expr{
-			nfnl.Decide(nfnl.Verdict{Code: nfnl.Jump, Chain: "a"})}})
+			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: "a"})}})
 	}
 	if err := commit(t, c, loop); err == nil || errors.Is(err, nfnl.ErrUnknownOutcome) {
 		t.Errorf("got %v, want a refusal", err)
@@ -354,7 +356,7 @@ func TestGenerationGrowsByOneWithEachChange(t *testing.T) {
 			return g
 		}
 		element := func(b *nfnl.Batch) {
-			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(1)})
+			b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(1)})
 		}
 		before := generation()
 		mustCommit(t, c, element)
@@ -385,14 +387,14 @@ func TestABatchForAnotherGenerationIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := nfnl.NewBatch()
-		b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.Number(1), Data: nfnl.Number(1)})
-		b.Expect(g - 1)
+		b.AddElements(nfnl.IPv4, table, "numbers", nfnl.Element{Key: nfnl.NativeU32(1), Data: nfnl.NativeU32(1)})
+		b.ExpectGeneration(g - 1)
 		var refusal *nfnl.Error
-		if err := c.Commit(b); !errors.Is(err, nfnl.ErrOtherGeneration) || !errors.As(err, &refusal) {
+		if err := c.Commit(b); !errors.Is(err, nfnl.ErrGenerationMismatch) || !errors.As(err, &refusal) {
 			t.Errorf("got %v, want a refusal for the generation", err)
 		}
 		for _, expect := range []uint32{g, 0} {
-			b.Expect(expect)
+			b.ExpectGeneration(expect)
 			if err := c.Commit(b); err != nil {
 				t.Errorf("expecting %d at %d: %v", expect, g, err)
 			}
@@ -429,10 +431,10 @@ type intervalSet struct {
 var intervalSets = []intervalSet{
 	{nfnl.Set{Family: nfnl.IPv4, Table: table, Name: "ranges", Flags: nfnl.Interval, KeyType: nfnl.TypeAddr4, KeyLen: 4},
 		func(first, last byte) []nfnl.Element {
-			return []nfnl.Element{{Key: []byte{10, 0, 0, first}}, {Key: []byte{10, 0, 0, last + 1}, End: true}}
+			return []nfnl.Element{{Key: []byte{10, 0, 0, first}}, {Key: []byte{10, 0, 0, last + 1}, IntervalEnd: true}}
 		}},
 	{nfnl.Set{Family: nfnl.IPv4, Table: table, Name: "concatenated", Flags: nfnl.Interval | nfnl.Concatenated,
-		KeyType: nfnl.Concat(nfnl.TypeMark, nfnl.TypeAddr4), KeyLen: 8, Fields: [4]uint32{4, 4}},
+		KeyType: nfnl.Concat(nfnl.TypeMark, nfnl.TypeAddr4), KeyLen: 8, FieldLens: [4]uint32{4, 4}},
 		func(first, last byte) []nfnl.Element {
 			return []nfnl.Element{{Key: []byte{1, 0, 0, 0, 10, 0, 0, first}, KeyEnd: []byte{1, 0, 0, 0, 10, 0, 0, last}}}
 		}},
@@ -495,7 +497,7 @@ func TestMemoryRefusesTheIntervalsThatTheKernelRefuses(t *testing.T) {
 
 func intervals(t *rapid.T, c nftables, set string) (all []string) {
 	err := c.Elements(nfnl.IPv4, table, set, func() { all = nil }, func(e nfnl.Element) {
-		all = append(all, fmt.Sprintf("%x-%x %t", e.Key, e.KeyEnd, e.End))
+		all = append(all, fmt.Sprintf("%x-%x %t", e.Key, e.KeyEnd, e.IntervalEnd))
 	})
 	if err != nil {
 		t.Fatal(err)

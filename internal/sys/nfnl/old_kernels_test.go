@@ -19,7 +19,7 @@ func TestMemoryRefusesALookupInAMapThatLoadsNothing(t *testing.T) {
 		return commit(t, c, func(b *nfnl.Batch) {
 			b.AddChain(nfnl.Chain{Family: nfnl.IPv4, Table: table, Name: "c"})
 			b.AddRule(nfnl.Rule{Family: nfnl.IPv4, Table: table, Chain: "c",
-				Exprs: []nfnl.Expr{nfnl.Immediate(nfnl.R(0), nfnl.Number(1)), lookup}})
+				Exprs: []nfnl.Expr{nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(1)), lookup}})
 		})
 	}
 	if err := add(nfnl.Lookup(set.Name, nfnl.R(0))); !errors.Is(err, unix.EINVAL) {
@@ -34,7 +34,7 @@ func TestMemoryLosesACatchAllThatIsFlushedAndAddedInOneBatch(t *testing.T) {
 	for _, deleteFirst := range []bool{false, true} {
 		c := nfnltest.New()
 		set := numbers(t, c)
-		catchAll := nfnl.Element{CatchAll: true, Data: nfnl.Number(1)}
+		catchAll := nfnl.Element{CatchAll: true, Data: nfnl.NativeU32(1)}
 		add := func(b *nfnl.Batch) { b.AddElements(set.Family, table, set.Name, catchAll) }
 		err := errors.Join(commit(t, c, add), commit(t, c, func(b *nfnl.Batch) {
 			if deleteFirst {

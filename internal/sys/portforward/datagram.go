@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// DefaultIdle is conntrack's timeout for UDP flows that are not streams (nf_conntrack_udp_timeout). After that time
-	// the node chooses a new endpoint in any case.
-	DefaultIdle = 30 * time.Second
-	// DefaultSessions limits the sockets of one port.
-	DefaultSessions = 256
-	// MostDatagram is larger than the largest payload of a UDP datagram.
-	MostDatagram = 65535
+	// DefaultIdleTimeout is conntrack's timeout for UDP flows that are not streams (nf_conntrack_udp_timeout). After that
+	// time the node chooses a new endpoint in any case.
+	DefaultIdleTimeout = 30 * time.Second
+	// DefaultMaxSessions limits the sockets of one port.
+	DefaultMaxSessions = 256
+	// MaxDatagramSize is larger than the largest payload of a UDP datagram.
+	MaxDatagramSize = 65535
 )
 
 // ErrNoTarget is an error of a Dial for UDP that only drops the datagram. Other errors are reported too.
@@ -30,7 +30,7 @@ var ErrNoTarget = errors.New("there is no address to forward to")
 type relay struct {
 	f    *Forwarder
 	conn net.PacketConn
-	dial Dial
+	dial DialFunc
 
 	done chan struct{} // closed when everything that was read has been forwarded
 
@@ -47,8 +47,8 @@ type session struct {
 
 func (c *session) touch() { c.used.Store(time.Now().UnixNano()) }
 
-// UDP serves the datagrams of a port in the background, until the result is closed. That closes the port too.
-func (f *Forwarder) UDP(conn net.PacketConn, dial Dial) io.Closer {
+// ServeUDP serves the datagrams of a port in the background, until the result is closed. That closes the port too.
+func (f *Forwarder) ServeUDP(conn net.PacketConn, dial DialFunc) io.Closer {
 	r := &relay{f: f, conn: conn, dial: dial, done: make(chan struct{}), sessions: map[netip.AddrPort]*session{}}
 	f.work.Go(r.run)
 	return r
@@ -68,7 +68,7 @@ func (r *relay) Close() error {
 func (r *relay) run() {
 	defer close(r.done)
 	defer r.endAll()
-	buf := make([]byte, MostDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	for {
 		n, from, err := r.conn.ReadFrom(buf)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -106,7 +106,7 @@ func (r *relay) session(client netip.AddrPort) (*session, error) {
 	if c := r.sessions[client]; c != nil {
 		return c, nil
 	}
-	if len(r.sessions) >= r.f.cfg.Sessions {
+	if len(r.sessions) >= r.f.cfg.MaxSessions {
 		r.endQuietest()
 	}
 	conn, err := r.dial(r.f.ctx)
@@ -126,9 +126,9 @@ func (r *relay) session(client netip.AddrPort) (*session, error) {
 func (r *relay) answers(client netip.AddrPort, c *session) {
 	defer r.end(client, c)
 	to := net.UDPAddrFromAddrPort(client)
-	buf := make([]byte, MostDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	for {
-		until := time.Unix(0, c.used.Load()).Add(r.f.cfg.Idle)
+		until := time.Unix(0, c.used.Load()).Add(r.f.cfg.IdleTimeout)
 		_ = c.SetReadDeadline(until)
 		if r.ending() { // checked only now, because SetReadDeadline may have overwritten the deadline of endAll
 			return
@@ -138,7 +138,7 @@ func (r *relay) answers(client netip.AddrPort, c *session) {
 		case err == nil:
 			c.touch()
 			_, _ = r.conn.WriteTo(buf[:n], to)
-		case errors.Is(err, os.ErrDeadlineExceeded) && c.used.Load() > until.Add(-r.f.cfg.Idle).UnixNano():
+		case errors.Is(err, os.ErrDeadlineExceeded) && c.used.Load() > until.Add(-r.f.cfg.IdleTimeout).UnixNano():
 		default: // idle, closed, or refused by the endpoint: the next datagram starts a new session
 			return
 		}
@@ -184,8 +184,8 @@ func (r *relay) endAll() {
 	r.work.Wait()
 }
 
-// JoinDatagrams is like Join for connections on which each Read returns one datagram. The first error ends both.
-func JoinDatagrams(ctx context.Context, a, b net.Conn) {
+// PipeDatagrams is like Join for connections on which each Read returns one datagram. The first error ends both.
+func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 	closeBoth := func() {
 		a.Close()
 		b.Close()
@@ -193,7 +193,7 @@ func JoinDatagrams(ctx context.Context, a, b net.Conn) {
 	defer context.AfterFunc(ctx, closeBoth)()
 	pass := func(to, from net.Conn) {
 		defer closeBoth()
-		for buf := make([]byte, MostDatagram); ; {
+		for buf := make([]byte, MaxDatagramSize); ; {
 			n, err := from.Read(buf)
 			if err != nil {
 				return

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// Dial connects one client. For TCP it must return a Stream. It is called concurrently.
-type Dial func(ctx context.Context) (net.Conn, error)
+// DialFunc connects one client. For TCP it must return a Stream. It is called concurrently.
+type DialFunc func(ctx context.Context) (net.Conn, error)
 
 // Stream is a net.TCPConn, or a wrapper that can end in the same ways.
 type Stream interface {
@@ -25,19 +25,19 @@ type Stream interface {
 
 // Config configures a Forwarder.
 type Config struct {
-	// Failed reports that a port has lost a client, for example because too many files are open.
-	Failed func(port net.Addr, err error)
-	// Idle is the time without a datagram after which a UDP client is forgotten; the default is DefaultIdle. Sessions
-	// is the limit of clients for each port; the default is DefaultSessions. Beyond it, a new client replaces the one
-	// that was idle for the longest time.
-	Idle     time.Duration
-	Sessions int
-	// HalfClosed is how long a TCP connection may be silent after one side has ended; 0 is forever.
-	HalfClosed time.Duration
+	// OnError reports that a port has lost a client, for example because too many files are open.
+	OnError func(port net.Addr, err error)
+	// IdleTimeout is the time without a datagram after which a UDP client is forgotten; the default is DefaultIdleTimeout.
+	// Sessions is the limit of clients for each port; the default is DefaultMaxSessions. Beyond it, a new client replaces
+	// the one that was idle for the longest time.
+	IdleTimeout time.Duration
+	MaxSessions int
+	// HalfCloseTimeout is how long a TCP connection may be silent after one side has ended; 0 is forever.
+	HalfCloseTimeout time.Duration
 }
 
-// UntrustedHalfClosed is Config.HalfClosed for clients that could keep a limited place by never closing.
-const UntrustedHalfClosed = time.Minute
+// UntrustedHalfCloseTimeout is Config.HalfCloseTimeout for clients that could keep a limited place by never closing.
+const UntrustedHalfCloseTimeout = time.Minute
 
 // Forwarder serves any number of ports.
 type Forwarder struct {
@@ -49,7 +49,8 @@ type Forwarder struct {
 
 // New returns a Forwarder without ports.
 func New(cfg Config) *Forwarder {
-	cfg.Idle, cfg.Sessions = cmp.Or(cfg.Idle, DefaultIdle), cmp.Or(cfg.Sessions, DefaultSessions)
+	cfg.IdleTimeout, cfg.MaxSessions = cmp.Or(cfg.IdleTimeout, DefaultIdleTimeout),
+		cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
 	f := &Forwarder{cfg: cfg}
 	f.ctx, f.end = context.WithCancel(context.Background())
 	return f
@@ -58,9 +59,9 @@ func New(cfg Config) *Forwarder {
 // lastConnections is how long existing connections may continue after the next process has taken over the ports.
 const lastConnections = time.Minute
 
-// Finish ends all connections, and waits for that. Close the ports first. If they were handed to the next process,
+// Shutdown ends all connections, and waits for that. Close the ports first. If they were handed to the next process,
 // existing connections get a minute to end by themselves.
-func (f *Forwarder) Finish(handed bool) {
+func (f *Forwarder) Shutdown(handed bool) {
 	if handed {
 		defer time.AfterFunc(lastConnections, f.end).Stop()
 	} else {
@@ -70,9 +71,9 @@ func (f *Forwarder) Finish(handed bool) {
 	f.end()
 }
 
-// TCP serves the connections of a listener in the background, until it is closed. If dial fails, the client gets a
+// ServeTCP serves the connections of a listener in the background, until it is closed. If dial fails, the client gets a
 // reset.
-func (f *Forwarder) TCP(l net.Listener, dial Dial) {
+func (f *Forwarder) ServeTCP(l net.Listener, dial DialFunc) {
 	f.work.Go(func() {
 		for {
 			c, err := l.Accept()
@@ -88,19 +89,19 @@ func (f *Forwarder) TCP(l net.Listener, dial Dial) {
 	})
 }
 
-func (f *Forwarder) pass(client Stream, dial Dial) {
+func (f *Forwarder) pass(client Stream, dial DialFunc) {
 	server, err := dial(f.ctx)
 	if err != nil {
 		_ = client.SetLinger(0)
 		client.Close()
 		return
 	}
-	Join(f.ctx, client, server.(Stream), f.cfg.HalfClosed)
+	Pipe(f.ctx, client, server.(Stream), f.cfg.HalfCloseTimeout)
 }
 
-// Join copies in both directions until both have ended, or ctx has. Then it closes the connections. See Config
+// Pipe copies in both directions until both have ended, or ctx has. Then it closes the connections. See Config
 // for halfClosed.
-func Join(ctx context.Context, a, b Stream, halfClosed time.Duration) {
+func Pipe(ctx context.Context, a, b Stream, halfClosed time.Duration) {
 	closeBoth := func() {
 		a.Close()
 		b.Close()
@@ -136,7 +137,7 @@ func (f *Forwarder) pause(port net.Addr, err error) bool {
 	if f.ctx.Err() != nil {
 		return false
 	}
-	f.cfg.Failed(port, err)
+	f.cfg.OnError(port, err)
 	select {
 	case <-f.ctx.Done():
 		return false

@@ -31,7 +31,7 @@ func TestAHalfClosedConnectionLastsWhileItIsUsed(t *testing.T) {
 			client, a := pair()
 			b, server := pair()
 			ended := make(chan struct{})
-			go func() { Join(t.Context(), a, b, limit); close(ended) }()
+			go func() { Pipe(t.Context(), a, b, limit); close(ended) }()
 			time.Sleep(time.Hour) // silence is fine while both directions are open
 			_ = client.CloseWrite()
 			for range 5 {

@@ -31,8 +31,8 @@ func Available() bool {
 	return err == nil
 }
 
-// InLogin reports whether this process belongs to a user's login, and not to a service of the system.
-func InLogin() bool {
+// InLoginSession reports whether this process belongs to a user's login, and not to a service of the system.
+func InLoginSession() bool {
 	cgroups, _ := os.ReadFile("/proc/self/cgroup")
 	return inLogin(string(cgroups))
 }
@@ -61,15 +61,15 @@ type ShutdownUnit struct {
 	Name, Description string
 	Script            string // for /bin/sh
 	Timeout           time.Duration
-	Paths             []string // stay mounted until the script has ended
-	Processes         []int    // their units are stopped only after the script
+	RequiredMounts    []string // stay mounted until the script has ended
+	PIDs              []int    // their units are stopped only after the script
 }
 
 // Start creates the service. No unit of its name may exist.
 func (u ShutdownUnit) Start(ctx context.Context) error {
 	return connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		after := []string{"network.target", "network-online.target", "nss-lookup.target", "remote-fs.target", "dbus.service"}
-		for _, pid := range u.Processes {
+		for _, pid := range u.PIDs {
 			// An error means that the process has ended.
 			if unit, err := conn.GetUnitNameByPID(ctx, uint32(pid)); err == nil && !slices.Contains(after, unit) {
 				after = append(after, unit)
@@ -78,7 +78,7 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 		script := dbus.PropExecStart([]string{"/bin/sh", "-c", u.Script}, false)
 		script.Name = "ExecStop"
 		return start(ctx, conn, u.Name, []dbus.Property{dbus.PropDescription(u.Description), dbus.PropType("oneshot"),
-			dbus.PropRemainAfterExit(true), script, dbus.PropAfter(after...), dbus.PropRequiresMountsFor(u.Paths...),
+			dbus.PropRemainAfterExit(true), script, dbus.PropAfter(after...), dbus.PropRequiresMountsFor(u.RequiredMounts...),
 			property("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
 			property("IgnoreOnIsolate", true)}) // a switch to another target, such as `init 3`, is no shutdown
 	})
@@ -101,9 +101,9 @@ func Stop(ctx context.Context, name string) error {
 	})
 }
 
-// StopServiceOf begins to stop the service whose main process is pid, and reports whether such a service exists.
+// StopServiceByPID begins to stop the service whose main process is pid, and reports whether such a service exists.
 // systemd then signals the process, and does not start it again, however it ends.
-func StopServiceOf(ctx context.Context, pid int) (stopping bool, err error) {
+func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
 	err = connected(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		name, err := conn.GetUnitNameByPID(ctx, uint32(pid))
 		if err != nil {

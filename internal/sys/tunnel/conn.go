@@ -58,7 +58,7 @@ type datagrams struct {
 }
 
 func newDatagrams(s stream) datagrams {
-	return datagrams{s, bufio.NewReaderSize(s, lengthBytes+portforward.MostDatagram)}
+	return datagrams{s, bufio.NewReaderSize(s, lengthBytes+portforward.MaxDatagramSize)}
 }
 
 // Read consumes only whole datagrams, so it can be repeated after a timeout.

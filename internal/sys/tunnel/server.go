@@ -14,8 +14,8 @@ import (
 	"minato/internal/sys/portforward"
 )
 
-// Services is where the server's connections go. Its methods are called concurrently.
-type Services interface {
+// ServiceDialer is where the server's connections go. Its methods are called concurrently.
+type ServiceDialer interface {
 	// Ports ignores the port and the protocol of the Target.
 	Ports(Target) ([]Port, error)
 	// Dial returns a portforward.Stream for TCP.
@@ -33,14 +33,16 @@ const lastRequests = 3 * time.Second
 
 // Errors of Serve.
 var (
-	ErrBadRequest = errors.New("a connection needs a port, the protocol tcp or udp, and HTTP/1.1 with Upgrade: " + upgrade)
-	ErrTooMany    = fmt.Errorf("too many connections through the API: a namespace may have %d, and the cluster %d; "+
-		"close some", mostOfNamespace, mostConnections)
+	ErrBadRequest = errors.New("a connection needs a port, the protocol tcp or udp, and HTTP/1.1 with Upgrade: " +
+		upgrade)
+	ErrTooManyConnections = fmt.Errorf(
+		"too many connections through the API: a namespace may have %d, and the cluster %d; "+
+			"close some", mostOfNamespace, mostConnections)
 )
 
 // Server answers the requests that the API has authorized.
 type Server struct {
-	Services Services
+	Services ServiceDialer
 
 	mu          sync.Mutex
 	open        int
@@ -66,7 +68,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		return ErrBadRequest
 	}
 	if !s.count(namespace, 1) {
-		return ErrTooMany
+		return ErrTooManyConnections
 	}
 	defer s.count(namespace, -1)
 	backend, err := s.Services.Dial(r.Context(), t)
@@ -84,9 +86,9 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(lastRequests, end) })()
 	if client := (stream{conn, buffered}); t.Protocol == "tcp" {
-		portforward.Join(open, client, backend.(portforward.Stream), portforward.UntrustedHalfClosed)
+		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
 	} else {
-		portforward.JoinDatagrams(open, newDatagrams(client), backend)
+		portforward.PipeDatagrams(open, newDatagrams(client), backend)
 	}
 	return nil
 }
@@ -108,5 +110,5 @@ func (s *Server) count(namespace string, change int) bool {
 	return true
 }
 
-// UDPClients is how many clients of one UDP port a command should serve, to leave room for others in the namespace.
-const UDPClients = mostOfNamespace / 8
+// MaxUDPClients is how many clients of one UDP port a command should serve, to leave room for others in the namespace.
+const MaxUDPClients = mostOfNamespace / 8

@@ -126,7 +126,7 @@ func TestDatagramsKeepTheirBoundsAlsoAfterATimeout(t *testing.T) {
 	}
 	defer echo.Close()
 	conn := dial(t, connectTo(t, echo.LocalAddr()), web("a", "udp"))
-	buf := make([]byte, portforward.MostDatagram)
+	buf := make([]byte, portforward.MaxDatagramSize)
 	_ = conn.SetReadDeadline(time.Unix(1, 0))
 	if _, err := conn.Read(buf); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatal(err)
@@ -153,7 +153,7 @@ func TestANamespaceCannotUseUpTheConnections(t *testing.T) {
 	for range mostOfNamespace {
 		dial(t, c, web("a", "tcp"))
 	}
-	if _, err := c.Dial(t.Context(), web("a", "tcp")); err == nil || err.Error() != ErrTooMany.Error() {
+	if _, err := c.Dial(t.Context(), web("a", "tcp")); err == nil || err.Error() != ErrTooManyConnections.Error() {
 		t.Errorf("beyond the limit: %v", err)
 	}
 	dial(t, c, web("b", "tcp"))
@@ -170,11 +170,11 @@ func TestTheClusterHasALimitAndAnEndMakesRoom(t *testing.T) {
 		s.count(fmt.Sprint(i), 1)
 	}
 	for range 2 {
-		if err := serve(); err == nil || errors.Is(err, ErrTooMany) {
+		if err := serve(); err == nil || errors.Is(err, ErrTooManyConnections) {
 			t.Errorf("got %v, want the error of Dial", err)
 		}
 	}
-	if s.count("b", 1); !errors.Is(serve(), ErrTooMany) {
+	if s.count("b", 1); !errors.Is(serve(), ErrTooManyConnections) {
 		t.Error("the limit does not hold")
 	}
 }

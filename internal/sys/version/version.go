@@ -9,7 +9,7 @@ import (
 // Release is set by the Makefile, with a linker flag.
 var Release = "0.1.0-dev"
 
-// Line returns what a program prints for --version.
-func Line(program string) string {
+// String returns what a program prints for --version.
+func String(program string) string {
 	return fmt.Sprintf("%s %s (%s)", program, Release, runtime.Version())
 }

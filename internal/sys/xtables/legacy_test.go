@@ -14,7 +14,7 @@ import (
 )
 
 func TestOnlyAChangeNeedsTheLock(t *testing.T) {
-	ns := netnstest.Namespace(t, "node")
+	ns := netnstest.NewNamespace(t, "node")
 	netnstest.Run(t, ns, "iptables-legacy", "-w", "-N", "mine")
 	lock, err := os.Open(xtables.LockFile)
 	if err != nil {

@@ -27,16 +27,16 @@ type Match struct {
 
 // Expr returns the match as iptables-nft writes it. Every version of iptables can list this form, while a table with an
 // expression that iptables does not know cannot be used with it at all.
-func (m Match) Expr() nfnl.Expr { return nfnl.Match(m.Name, m.Revision, m.Info) }
+func (m Match) Expr() nfnl.Expr { return nfnl.XTablesMatch(m.Name, m.Revision, m.Info) }
 
 // The bits of State.
 const (
-	UnderWay   = 1<<1 | 1<<2 // ESTABLISHED,RELATED
-	Translated = 1 << 7      // DNAT
+	StateEstablishedRelated = 1<<1 | 1<<2 // ESTABLISHED,RELATED
+	StateDNAT               = 1 << 7      // DNAT
 )
 
-// State is `-m conntrack --ctstate` (struct xt_conntrack_mtinfo3).
-func State(bits uint16) Match {
+// MatchState is `-m conntrack --ctstate` (struct xt_conntrack_mtinfo3).
+func MatchState(bits uint16) Match {
 	const matchFlags, stateMask, size = 146, 150, 168
 	info := make([]byte, size)
 	order.PutUint16(info[matchFlags:], 1) // XT_CONNTRACK_STATE
@@ -44,16 +44,16 @@ func State(bits uint16) Match {
 	return Match{"conntrack", 3, info}
 }
 
-// Mark is `-m mark --mark BITS/BITS` (struct xt_mark_mtinfo1).
-func Mark(bits uint32) Match {
+// MatchMark is `-m mark --mark BITS/BITS` (struct xt_mark_mtinfo1).
+func MatchMark(bits uint32) Match {
 	info := make([]byte, 16)
 	order.PutUint32(info, bits)
 	order.PutUint32(info[4:], bits)
 	return Match{"mark", 1, info}
 }
 
-// TCPPort is `-m tcp --dport PORT` (struct xt_tcp). Its rule must have the protocol TCP.
-func TCPPort(port uint16) Match {
+// MatchTCPPort is `-m tcp --dport PORT` (struct xt_tcp). Its rule must have the protocol TCP.
+func MatchTCPPort(port uint16) Match {
 	info := make([]byte, 16)
 	for i, p := range []uint16{0, 0xffff, port, port} { // the ranges of source and destination
 		order.PutUint16(info[2*i:], p)

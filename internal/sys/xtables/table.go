@@ -32,7 +32,7 @@ var builtIn = [...]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTI
 
 // Rule is a rule of a Chain.
 type Rule struct {
-	Jump string // the chain to which the rule leads; empty if it has another target
+	JumpTarget string // the chain to which the rule leads; empty if it has another target
 
 	entry []byte // struct ipt_entry, with matches and target
 	index int    // among the entries that were read, plus 1; 0: new
@@ -75,26 +75,26 @@ func (t *Table) AddChain(name string) *Chain {
 	return c
 }
 
-// Drops reports whether the policy of a chain is DROP.
-func (t *Table) Drops(c *Chain) bool {
+// HasDropPolicy reports whether the policy of a chain is DROP.
+func (t *Table) HasDropPolicy(c *Chain) bool {
 	v, _ := t.verdict(c.end)
 	return v == drop
 }
 
-// Accept returns a rule that accepts packets of a protocol, or with 0 of all protocols, if the match holds.
-func (t *Table) Accept(protocol uint8, m Match) Rule {
+// AcceptRule returns a rule that accepts packets of a protocol, or with 0 of all protocols, if the match holds.
+func (t *Table) AcceptRule(protocol uint8, m Match) Rule {
 	return t.rule(protocol, &m, "", verdict(accept))
 }
 
-// JumpTo returns a rule that sends all packets through a chain.
-func (t *Table) JumpTo(chain string) Rule {
+// JumpRule returns a rule that sends all packets through a chain.
+func (t *Table) JumpRule(chain string) Rule {
 	r := t.rule(0, nil, "", verdict(0))
-	r.Jump = chain
+	r.JumpTarget = chain
 	return r
 }
 
-// Matches reports whether a rule has a match.
-func (t *Table) Matches(r Rule, m Match) bool {
+// RuleHasMatch reports whether a rule has a match.
+func (t *Table) RuleHasMatch(r Rule, m Match) bool {
 	l := t.layout()
 	return bytes.Contains(r.entry[l.size:order.Uint16(r.entry[l.target:])], m.append(nil))
 }
@@ -197,7 +197,7 @@ func (t *Table) decode(h hooks, entries []byte) error {
 			if at, jumps := leadsTo[r.index]; jumps && starts[at] == nil {
 				return errors.New("a rule leads into the middle of a chain")
 			} else if jumps {
-				c.Rules[i].Jump = starts[at].Name
+				c.Rules[i].JumpTarget = starts[at].Name
 			}
 		}
 	}
@@ -229,11 +229,11 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 		if v, standard := t.verdict(r); !standard || v < 0 {
 			continue
 		}
-		to, exists := starts[r.Jump]
-		if r.Jump == "" {
+		to, exists := starts[r.JumpTarget]
+		if r.JumpTarget == "" {
 			to = uint32(len(entries))
 		} else if !exists {
-			return h, nil, nil, fmt.Errorf("a rule leads to the missing chain %s", r.Jump)
+			return h, nil, nil, fmt.Errorf("a rule leads to the missing chain %s", r.JumpTarget)
 		}
 		_, info := t.target(Rule{entry: entries[len(entries)-len(r.entry):]})
 		order.PutUint32(info, to)

@@ -16,8 +16,8 @@ import (
 
 // Position is a line of a file.
 type Position struct {
-	File   string
-	Number int
+	File       string
+	LineNumber int
 }
 
 // Error is an error in a line of a file.
@@ -26,7 +26,7 @@ type Error struct {
 	Text string
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("%s, line %d: %s", e.File, e.Number, e.Text) }
+func (e *Error) Error() string { return fmt.Sprintf("%s, line %d: %s", e.File, e.LineNumber, e.Text) }
 
 // Errorf returns an Error at this position.
 func (p Position) Errorf(format string, v ...any) error {
@@ -36,9 +36,9 @@ func (p Position) Errorf(format string, v ...any) error {
 // Line is a server block with its keys, a directive or an option, with the lines of the block that it opens.
 type Line struct {
 	Position
-	Words  []string // at least one
-	Block  []*Line
-	Closes bool // the } of the enclosing block is on this line
+	Words       []string // at least one
+	Block       []*Line
+	ClosesBlock bool // the } of the enclosing block is on this line
 }
 
 // Import is an import of files.
@@ -50,19 +50,19 @@ type Import struct {
 
 // Tree is a Corefile in which all imports are replaced.
 type Tree struct {
-	Servers []*Line
-	Imports []Import
-	Implied []string // files that were read although nothing imports them
+	Servers         []*Line
+	Imports         []Import
+	ImplicitImports []string // files that were read although nothing imports them
 }
 
-// Main is the name of the Corefile in positions.
-const Main = "Corefile"
+// MainFile is the name of the Corefile in positions.
+const MainFile = "Corefile"
 
-// Read parses a Corefile that can import the files, which are keyed by name. Files whose names end with .server have
+// Parse parses a Corefile that can import the files, which are keyed by name. Files whose names end with .server have
 // further server blocks, even if the Corefile imports none of them: clusters with coredns-custom work that way.
-func Read(text string, files map[string]string) (*Tree, error) {
+func Parse(text string, files map[string]string) (*Tree, error) {
 	p := &parser{files: files, snippets: map[string][]token{}}
-	p.push(lex(Main, text))
+	p.push(lex(MainFile, text))
 	if err := p.servers(); err != nil {
 		return nil, err
 	}
@@ -72,20 +72,20 @@ func Read(text string, files map[string]string) (*Tree, error) {
 	}) {
 		return &p.tree, nil
 	}
-	if err := p.expand(Position{Main, 1}, "*.server"); err != nil {
+	if err := p.expand(Position{MainFile, 1}, "*.server"); err != nil {
 		return nil, err
 	}
 	if _, isSnippet := p.snippets["*.server"]; !isSnippet {
 		last := len(p.tree.Imports) - 1
-		p.tree.Implied, p.tree.Imports = p.tree.Imports[last].Files, p.tree.Imports[:last]
+		p.tree.ImplicitImports, p.tree.Imports = p.tree.Imports[last].Files, p.tree.Imports[:last]
 	}
 	return &p.tree, p.servers()
 }
 
 var variable = regexp.MustCompile(`\{\$[^}]+\}|\{%.+?%\}`)
 
-// Variable returns the first environment variable that CoreDNS would expand in the words, "" if there is none.
-func Variable(words ...string) string {
+// FirstEnvVar returns the first environment variable that CoreDNS would expand in the words, "" if there is none.
+func FirstEnvVar(words ...string) string {
 	for _, w := range words {
 		if v := variable.FindString(w); v != "" {
 			return v
@@ -223,7 +223,7 @@ func (p *parser) arguments(l *Line, depth int) error {
 		case t.text == "}" && depth == 0:
 			return t.Errorf("unexpected }: the } of a server block must be on a line of its own")
 		case t.text == "}":
-			l.Closes = !opened
+			l.ClosesBlock = !opened
 			return nil
 		case opened:
 			return t.Errorf("unexpected %q after }: it must be on a line of its own", t.text)

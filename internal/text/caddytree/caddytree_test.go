@@ -41,7 +41,7 @@ func TestLayoutsThatCoreDNSAccepts(t *testing.T) {
 		if !strings.Contains(in, "(s)") {
 			want += " b"
 		}
-		if tree, err := Read(in, files); err != nil {
+		if tree, err := Parse(in, files); err != nil {
 			t.Errorf("%q: %v", in, err)
 		} else if got := text(tree.Servers); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
@@ -69,7 +69,7 @@ func TestErrorsNameTheirLine(t *testing.T) {
 		doubling + ". {\n import s40\n}":        "there are more than",
 		". {\n" + strings.Repeat("a {\n", 1000): "blocks are nested",
 	} {
-		if _, err := Read(in, map[string]string{"self": "import self"}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Parse(in, map[string]string{"self": "import self"}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.40q: error %v, want %q", in, err, want)
 		}
 	}

@@ -19,16 +19,16 @@ const (
 	Fail Level = "fail"
 )
 
-// Finding is the result of one check.
-type Finding struct {
-	Check string `json:"check"`
-	Level Level  `json:"level"`
-	Found string `json:"found"`
-	Do    string `json:"do,omitempty"` // suggested fix in one line; empty if OK
+// Result is the result of one check.
+type Result struct {
+	Check   string `json:"check"`
+	Level   Level  `json:"level"`
+	Message string `json:"found"`
+	Fix     string `json:"do,omitempty"` // suggested fix in one line; empty if OK
 }
 
-// Worst returns the most severe level among the findings.
-func Worst(all []Finding) Level {
+// WorstLevel returns the most severe level among the findings.
+func WorstLevel(all []Result) Level {
 	worst := OK
 	for _, f := range all {
 		if f.Level == Fail || f.Level == Warn && worst == OK {
@@ -39,13 +39,13 @@ func Worst(all []Finding) Level {
 }
 
 // Print writes the findings for people; paint colours a level.
-func Print(w io.Writer, all []Finding, paint func(Level) string) error {
+func Print(w io.Writer, all []Result, paint func(Level) string) error {
 	const levelWidth, checkWidth = 6, 12
 	var b strings.Builder
 	for _, f := range all {
-		fmt.Fprintf(&b, "%s%*s%-*s%s\n", paint(f.Level), levelWidth-len(f.Level), "", checkWidth, f.Check, f.Found)
-		if f.Do != "" {
-			fmt.Fprintf(&b, "%*s=> %s\n", levelWidth+checkWidth, "", f.Do)
+		fmt.Fprintf(&b, "%s%*s%-*s%s\n", paint(f.Level), levelWidth-len(f.Level), "", checkWidth, f.Check, f.Message)
+		if f.Fix != "" {
+			fmt.Fprintf(&b, "%*s=> %s\n", levelWidth+checkWidth, "", f.Fix)
 		}
 	}
 	_, err := io.WriteString(w, b.String())
@@ -53,7 +53,7 @@ func Print(w io.Writer, all []Finding, paint func(Level) string) error {
 }
 
 // PrintJSON writes the findings for programs.
-func PrintJSON(w io.Writer, all []Finding) error {
+func PrintJSON(w io.Writer, all []Result) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
 	return e.Encode(all)

@@ -28,19 +28,19 @@ type Setting struct {
 	Values []string
 }
 
-// Wrap adds the file and the line to an error, which should name the key.
-func (s Setting) Wrap(err error) error { return &lineError{s.File, s.Line, err} }
+// WrapError adds the file and the line to an error, which should name the key.
+func (s Setting) WrapError(err error) error { return &lineError{s.File, s.Line, err} }
 
-// One returns the value of a setting that is no list; empty if there is none.
-func (s Setting) One() (string, error) {
+// SingleValue returns the value of a setting that is no list; empty if there is none.
+func (s Setting) SingleValue() (string, error) {
 	if len(s.Values) > 1 {
 		return "", fmt.Errorf("%s takes one value, not a list of %d", s.Name, len(s.Values))
 	}
 	return strings.Join(s.Values, ""), nil
 }
 
-// Bool translates YAML's other words for true and false into those that a flag accepts.
-func Bool(text string) string {
+// NormalizeBool translates YAML's other words for true and false into those that a flag accepts.
+func NormalizeBool(text string) string {
 	switch strings.ToLower(text) {
 	case "yes", "on":
 		return "true"
@@ -96,13 +96,13 @@ func (r *reader) mapping(n *yaml.Node, merged bool) error {
 		case key.ShortTag() == "!!merge":
 			merges = append(merges, value)
 		case resolved(key).Kind != yaml.ScalarNode || len(s.Name) > maxKey:
-			return s.Wrap(errors.New("a key must be the name of a flag" + found(key)))
+			return s.WrapError(errors.New("a key must be the name of a flag" + found(key)))
 		case again && !merged:
-			return s.Wrap(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, first))
+			return s.WrapError(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, first))
 		case !again:
 			r.lines[s.Name] = s.Line
 			if err := r.setting(s, resolved(value)); err != nil {
-				return s.Wrap(err)
+				return s.WrapError(err)
 			}
 		}
 	}

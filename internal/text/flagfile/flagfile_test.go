@@ -141,7 +141,7 @@ func TestAPathMayBeginWithTheHomeFolder(t *testing.T) {
 		"~" + me.Username + "/lab": filepath.Join(me.HomeDir, "lab"), "": "", "./~/lab": "./~/lab", "/a/~": "/a/~",
 		"/dev/null": "/dev/null",
 	} {
-		if got, err := FilePath(text); got != want || err != nil {
+		if got, err := ExpandFilePath(text); got != want || err != nil {
 			t.Errorf("%q: %q, %v, want %q", text, got, err, want)
 		}
 	}
@@ -153,7 +153,7 @@ func TestAPathMayBeginWithTheHomeFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"~no-such-user/lab", "$PWD/lab", "/dev/zero", huge} {
-		if got, err := FilePath(text); err == nil {
+		if got, err := ExpandFilePath(text); err == nil {
 			t.Errorf("%q is accepted as %q", text, got)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// Path replaces ~, ~USER or $HOME at the start of a path by a home folder. No shell does that in a configuration file,
-// or after the = of a flag.
-func Path(text string) (string, error) {
+// ExpandPath replaces ~, ~USER or $HOME at the start of a path by a home folder. No shell does that in a configuration
+// file, or after the = of a flag.
+func ExpandPath(text string) (string, error) {
 	first, rest, _ := strings.Cut(text, "/")
 	name, tilde := strings.CutPrefix(first, "~")
 	switch {
@@ -50,9 +50,9 @@ func home(name string) (string, error) {
 	return u.HomeDir, nil
 }
 
-// FilePath is like Path, for a file that is read into memory, such as a kubeconfig. The file need not exist.
-func FilePath(text string) (string, error) {
-	path, err := Path(text)
+// ExpandFilePath is like Path, for a file that is read into memory, such as a kubeconfig. The file need not exist.
+func ExpandFilePath(text string) (string, error) {
+	path, err := ExpandPath(text)
 	if err != nil {
 		return "", err
 	}

@@ -14,11 +14,11 @@ type Layout struct {
 	Verbose bool // show everything on a terminal too
 }
 
-// Terminal reports whether the text goes to a terminal.
-func (l Layout) Terminal() bool { return l.Width > 0 }
+// IsTerminal reports whether the text goes to a terminal.
+func (l Layout) IsTerminal() bool { return l.Width > 0 }
 
-// Folded reports whether the healthy parts should be summarized.
-func (l Layout) Folded() bool { return l.Terminal() && !l.Verbose }
+// IsCompact reports whether the healthy parts should be summarized.
+func (l Layout) IsCompact() bool { return l.IsTerminal() && !l.Verbose }
 
 // gap is the space between the widest label and the texts.
 const gap = 2
@@ -43,8 +43,8 @@ func (l *Lines) Add(label string, texts ...string) {
 	}
 }
 
-// AddFitting adds one line with the first text that needs no wrapping, or else with the last one.
-func (l *Lines) AddFitting(label, text string, shorter ...string) {
+// AddFirstFit adds one line with the first text that needs no wrapping, or else with the last one.
+func (l *Lines) AddFirstFit(label, text string, shorter ...string) {
 	l.rows = append(l.rows, row{label: label, texts: append([]string{text}, shorter...)})
 }
 
@@ -66,7 +66,7 @@ func (l *Lines) Flush(w io.Writer) error {
 			continue
 		}
 		indent := column
-		if l.Terminal() && (l.continues(i) || l.continues(i+1)) {
+		if l.IsTerminal() && (l.continues(i) || l.continues(i+1)) {
 			indent += gap // tells the rest of an item from the next item
 		}
 		start := r.label + strings.Repeat(" ", column-Width(r.label))
@@ -86,7 +86,7 @@ func (l *Lines) continues(i int) bool {
 }
 
 func (l *Lines) fitting(texts []string, column int) string {
-	fits := func(text string) bool { return !l.Terminal() || column+Width(Escape(text)) <= l.Width }
+	fits := func(text string) bool { return !l.IsTerminal() || column+Width(Escape(text)) <= l.Width }
 	if i := slices.IndexFunc(texts, fits); i >= 0 {
 		return texts[i]
 	}

@@ -83,7 +83,7 @@ func TestVerbatimTextIsNotWrapped(t *testing.T) {
 func TestTheFirstTextThatFitsIsChosen(t *testing.T) {
 	for width, want := range map[int]string{0: "to  a, b and c\n", 14: "to  a, b and c\n", 13: "to  3 pods\n",
 		8: "to  3\n    pods\n"} {
-		if got := printed(t, width, func(l *Lines) { l.AddFitting("to", "a, b and c", "3 pods") }); got != want {
+		if got := printed(t, width, func(l *Lines) { l.AddFirstFit("to", "a, b and c", "3 pods") }); got != want {
 			t.Errorf("%d columns: got %q, want %q", width, got, want)
 		}
 	}

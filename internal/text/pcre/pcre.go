@@ -22,8 +22,8 @@ const (
 
 var (
 	errSyntax = errors.New("it is not a regular expression that minato supports")
-	// ErrLimit means that nobody knows whether the text matches.
-	ErrLimit = errors.New("a regular expression takes too long")
+	// ErrTimeout means that nobody knows whether the text matches.
+	ErrTimeout = errors.New("a regular expression takes too long")
 )
 
 // misread matches what means something else to regexp2 than to nginx: the subtraction of classes, and escapes such as
@@ -61,7 +61,7 @@ func Compile(expression string) (*Regexp, error) {
 	return r, nil
 }
 
-// Backtracks reports whether Groups may return ErrLimit.
+// Backtracks reports whether Groups may return ErrTimeout.
 func (r *Regexp) Backtracks() bool { return r.other != nil }
 
 // Names returns the name of each group, which is empty if it has only a number.
@@ -77,7 +77,7 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 		m, err = r.other.FindStringMatch(text)
 	}
 	if err != nil {
-		return nil, ErrLimit
+		return nil, ErrTimeout
 	}
 	if m == nil {
 		return nil, nil

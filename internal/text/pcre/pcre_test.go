@@ -58,7 +58,7 @@ func TestASearchHasALimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if groups, err := r.Groups(strings.Repeat("a", 200) + "!"); !errors.Is(err, ErrLimit) {
+	if groups, err := r.Groups(strings.Repeat("a", 200) + "!"); !errors.Is(err, ErrTimeout) {
 		t.Errorf("%q, %v", groups, err)
 	}
 }
@@ -69,7 +69,7 @@ func FuzzGroups(f *testing.F) {
 	f.Add(`(?<=/)(?<first>\w)(\d)\2`, "/é/a11")
 	f.Add(`(?i)^(?>x|(.*?))(?(1)b|c){1,2}$`, "a\xffb")
 	f.Fuzz(func(t *testing.T, expression, text string) {
-		if regexsize.Of(expression) > regexsize.Max {
+		if regexsize.Estimate(expression) > regexsize.Max {
 			return // no caller compiles it
 		}
 		r, err := Compile(expression)

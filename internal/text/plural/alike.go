@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// Alike keeps only the first of three or more lines that end in the same reason, and adds their number.
-func Alike(lines []string) (folded []string) {
+// CollapseSimilar keeps only the first of three or more lines that end in the same reason, and adds their number.
+func CollapseSimilar(lines []string) (folded []string) {
 	count, shown := map[string]int{}, map[string]bool{}
 	for _, line := range lines {
 		count[reasonOf(line)]++

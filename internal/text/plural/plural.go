@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Of is "1 node" or "2 nodes".
-func Of(n int, thing string) string {
+// Count is "1 node" or "2 nodes".
+func Count(n int, thing string) string {
 	if n != 1 && strings.HasSuffix(thing, "ss") {
 		thing += "es"
 	} else if n != 1 {
@@ -16,8 +16,8 @@ func Of(n int, thing string) string {
 	return strconv.Itoa(n) + " " + thing
 }
 
-// Few returns the first ones of many texts, and then one such as "and 3 more".
-func Few(all []string, most int) []string {
+// Truncate returns the first ones of many texts, and then one such as "and 3 more".
+func Truncate(all []string, most int) []string {
 	if len(all) <= most {
 		return all
 	}
@@ -29,5 +29,5 @@ func List(all []string, most int) string {
 	if len(all) <= most {
 		return strings.Join(all, ", ")
 	}
-	return strings.Join(all[:most], ", ") + " " + Few(all, most)[most]
+	return strings.Join(all[:most], ", ") + " " + Truncate(all, most)[most]
 }

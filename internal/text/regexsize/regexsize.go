@@ -13,8 +13,8 @@ const Max = 500_000
 // wideClass matches the classes of characters that take milliseconds to parse, because they reach beyond ASCII.
 var wideClass = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 
-// Of estimates the number of instructions of a regular expression, with its repetitions written out.
-func Of(expression string) int {
+// Estimate estimates the number of instructions of a regular expression, with its repetitions written out.
+func Estimate(expression string) int {
 	const wideClassSize = 2000
 	size := wideClassSize * len(wideClass.FindAllStringIndex(expression, -1))
 	if size > Max || !strings.Contains(expression, "{") {

@@ -12,29 +12,29 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// Section takes one section of a script. For a command, it returns the output and true.
-type Section func(name string, text []byte) (output string, isCommand bool)
+// SectionFunc takes one section of a script. For a command, it returns the output and true.
+type SectionFunc func(name string, text []byte) (output string, isCommand bool)
 
 // Scripts are the archives in one folder.
 type Scripts struct {
-	Folder string
-	Least  int  // fewer scripts mean that some were lost
-	Update bool // write the output into the scripts, and do not compare it
+	Dir        string
+	MinScripts int  // fewer scripts mean that some were lost
+	Update     bool // write the output into the scripts, and do not compare it
 }
 
 // Run runs each script as a subtest, with the Section that begin returns for it.
-func (s Scripts) Run(t *testing.T, begin func(*testing.T) Section) {
-	folder, err := filepath.Abs(s.Folder) // a script may change the working directory
+func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
+	folder, err := filepath.Abs(s.Dir) // a script may change the working directory
 	files, _ := filepath.Glob(filepath.Join(folder, "*.txtar"))
-	if err != nil || len(files) < max(s.Least, 1) {
-		t.Fatalf("found only %d scripts in %s: %v", len(files), s.Folder, err)
+	if err != nil || len(files) < max(s.MinScripts, 1) {
+		t.Fatalf("found only %d scripts in %s: %v", len(files), s.Dir, err)
 	}
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) { s.run(t, file, begin(t)) })
 	}
 }
 
-func (s Scripts) run(t *testing.T, file string, section Section) {
+func (s Scripts) run(t *testing.T, file string, section SectionFunc) {
 	a, err := txtar.ParseFile(file)
 	if err != nil {
 		t.Fatal(err)

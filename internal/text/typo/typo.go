@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Similar reports whether one of two different names may be a typing error for the other: they are one letter put in,
+// IsSimilar reports whether one of two different names may be a typing error for the other: they are one letter put in,
 // left out, changed or swapped with the next apart, or two in names of more than four letters.
-func Similar(a, b string) bool {
+func IsSimilar(a, b string) bool {
 	limit := 1
 	if min(len(a), len(b)) > 4 {
 		limit = 2
@@ -16,9 +16,9 @@ func Similar(a, b string) bool {
 	return a != b && abs(len(a)-len(b)) <= limit && edits(a, b) <= limit
 }
 
-// Extends reports whether a name has all words of a shorter or equal one. Charts add their release, their own name or
-// a role to names, at either end or in the middle.
-func Extends(name, short string) bool {
+// ContainsWords reports whether a name has all words of a shorter or equal one. Charts add their release, their own
+// name or a role to names, at either end or in the middle.
+func ContainsWords(name, short string) bool {
 	words := strings.Split(name, "-")
 	return !slices.ContainsFunc(strings.Split(short, "-"), func(word string) bool { return !slices.Contains(words, word) })
 }

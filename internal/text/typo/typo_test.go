@@ -12,7 +12,7 @@ func TestSimilar(t *testing.T) {
 		{"nginx", "nginks", true}, {"nginx", "ngixn", true}, {"front", "backend", false}, {"", "a", true},
 		{"a", "bcd", false},
 	} {
-		if Similar(c.a, c.b) != c.want || Similar(c.b, c.a) != c.want {
+		if IsSimilar(c.a, c.b) != c.want || IsSimilar(c.b, c.a) != c.want {
 			t.Errorf("%q and %q: want %t", c.a, c.b, c.want)
 		}
 	}
@@ -21,7 +21,7 @@ func TestSimilar(t *testing.T) {
 func TestANameExtendsThoseWhoseWordsItHas(t *testing.T) {
 	for short, want := range map[string]bool{"shop": true, "web": true, "shop-web": true, "shop-chart-web": true,
 		"sho": false, "shop-db": false, "": false} {
-		if Extends("shop-chart-web", short) != want {
+		if ContainsWords("shop-chart-web", short) != want {
 			t.Errorf("%q: want %t", short, want)
 		}
 	}

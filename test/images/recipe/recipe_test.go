@@ -68,7 +68,7 @@ var lookups = map[string][]string{
 }
 
 func TestEveryImageRunsWhatTheWalkthroughsRunInIt(t *testing.T) {
-	need.Root(t) // for chroot
+	need.RequireRoot(t) // for chroot
 	for _, name := range Names() {
 		t.Run(name, func(t *testing.T) {
 			if len(uses[name]) == 0 {
@@ -85,7 +85,7 @@ func TestEveryImageRunsWhatTheWalkthroughsRunInIt(t *testing.T) {
 }
 
 func TestNamesResolveInTheImages(t *testing.T) {
-	need.Root(t) // for chroot
+	need.RequireRoot(t) // for chroot
 	ns := webNamespace(t)
 	for name, commands := range lookups {
 		t.Run(name, func(t *testing.T) {
@@ -193,8 +193,8 @@ func cache(t *testing.T) string {
 
 func load(t *testing.T, name string) v1.Image {
 	t.Helper()
-	need.Program(t, "apt-get")
-	need.Asked(t, "ci") // it downloads the packages of all images
+	need.RequireBinary(t, "apt-get")
+	need.SkipUnlessSelected(t, "ci") // it downloads the packages of all images
 	files, err := allTars()
 	if err != nil {
 		t.Fatal(err)
@@ -286,7 +286,7 @@ func inside(t *testing.T, root string, ns netns.NS, args ...string) (string, err
 // webNamespace has a name server on its loopback, which knows web.two.test alone, and a web server there.
 func webNamespace(t *testing.T) netns.NS {
 	t.Helper()
-	ns := netnstest.Namespace(t, "web")
+	ns := netnstest.NewNamespace(t, "web")
 	packets, err := ns.ListenPacket(t.Context(), "udp", "127.0.0.1:53")
 	if err != nil {
 		t.Fatal(err)

@@ -184,8 +184,8 @@ func (b *bench) compare(t *testing.T, plain, files map[string]string) (o outcome
 
 	config := &model.DNSConfig{Corefile: files["Corefile"], Custom: maps.Clone(files)}
 	delete(config.Custom, "Corefile")
-	host := corefile.Host{Domain: zone.Domain, Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}}
-	for _, p := range corefile.Problems(config, host) {
+	host := corefile.Environment{Domain: zone.Domain, Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}}
+	for _, p := range corefile.Validate(config, host) {
 		o.events, o.refused = append(o.events, p.Text), o.refused || p.Invalid
 	}
 	if o.refused || o.refusal != nil {
@@ -209,14 +209,14 @@ func (b *bench) compare(t *testing.T, plain, files map[string]string) (o outcome
 	return o
 }
 
-func (b *bench) runMinato(t *testing.T, config *model.DNSConfig, host corefile.Host) (at string, stop func()) {
+func (b *bench) runMinato(t *testing.T, config *model.DNSConfig, host corefile.Environment) (at string, stop func()) {
 	t.Helper()
 	table, err := dns.NewTable(zone)
 	must(t, err)
 	log := slog.New(slog.DiscardHandler)
 	s, err := server.New(server.Config{Addrs: zone.Addrs, Port: 10053, Table: table, Log: log})
 	must(t, err)
-	applier := &corefile.Applier{Host: host, Table: table, Server: s, Log: log}
+	applier := &corefile.Applier{Env: host, Table: table, Server: s, Log: log}
 	if applier.Restore(config); applier.Problem() != "" {
 		t.Fatal(applier.Problem())
 	}

@@ -156,7 +156,7 @@ func TestCorefilesMeanWhatTheyMeanToCoreDNS(t *testing.T) {
 // compareCorefiles gives one Corefile to minato and one to CoreDNS, and both the same questions.
 func compareCorefiles(t *testing.T, ours, theirs string) {
 	t.Helper()
-	c, err := corefile.Parse(ours, nil, corefile.Host{Domain: "cluster.local"})
+	c, err := corefile.Parse(ours, nil, corefile.Environment{Domain: "cluster.local"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,8 +48,8 @@ func TestSeveralDomains(t *testing.T) {
 	for what, text := range severalDomains {
 		t.Run(what, func(t *testing.T) {
 			files := map[string]string{"Corefile": shorthand.Replace(text)}
-			config, host := &model.DNSConfig{Corefile: files["Corefile"]}, corefile.Host{Domain: zone.Domain}
-			if problems := corefile.Problems(config, host); len(problems) > 0 {
+			config, host := &model.DNSConfig{Corefile: files["Corefile"]}, corefile.Environment{Domain: zone.Domain}
+			if problems := corefile.Validate(config, host); len(problems) > 0 {
 				t.Errorf("got the Events %v", problems)
 			}
 			defer startUpstreams(t, upstreamsOf(files), b.secure)()

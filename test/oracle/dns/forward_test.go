@@ -196,7 +196,7 @@ func trace(t *testing.T, lines, steps string, start func(*testing.T, string) str
 
 // startForwarder runs minato's server with a Corefile that causes no warning.
 func startForwarder(t *testing.T, text string) string {
-	c, err := corefile.Parse(text, nil, corefile.Host{Domain: "cluster.local"})
+	c, err := corefile.Parse(text, nil, corefile.Environment{Domain: "cluster.local"})
 	if err != nil || len(c.Warnings) > 0 {
 		t.Fatalf("%v, %+v", err, c)
 	}

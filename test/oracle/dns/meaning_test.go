@@ -149,7 +149,7 @@ func TestBothServersReadTheSameCorefileAlike(t *testing.T) {
 }
 
 func TestPluginsHaveCoreDNSsOrder(t *testing.T) {
-	ours := filter(corefile.Order(), func(name string) bool { return name != "proxy" && name != "k8s_gateway" })
+	ours := filter(corefile.PluginOrder(), func(name string) bool { return name != "proxy" && name != "k8s_gateway" })
 	theirs := filter(dnsserver.Directives, func(name string) bool { return slices.Contains(ours, name) })
 	if !slices.Equal(ours, theirs) {
 		t.Errorf("minato:  %v\nCoreDNS: %v", ours, theirs)

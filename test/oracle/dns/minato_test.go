@@ -22,7 +22,7 @@ import (
 
 var zone = dns.Zone{
 	Domain: "cluster.local",
-	Reverse: []netip.Prefix{
+	ReverseCIDRs: []netip.Prefix{
 		netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("10.244.0.0/16"),
 		netip.MustParsePrefix("10.0.0.0/16"), netip.MustParsePrefix("192.168.0.0/16"),
 		netip.MustParsePrefix("1234:abcd::/64"), netip.MustParsePrefix("fd00:77:30::/64"),
@@ -102,11 +102,11 @@ func (m *minato) become(t *testing.T, w *world) {
 	m.builder.Update(func(b *source.Batch) {
 		var services []*source.ServiceObject
 		for _, s := range w.services {
-			services = append(services, source.Service(s))
+			services = append(services, source.ConvertService(s))
 		}
 		var slices []*source.SliceObject
 		for _, s := range w.slices {
-			if o, ok := source.Slice(s); ok {
+			if o, ok := source.ConvertEndpointSlice(s); ok {
 				slices = append(slices, o)
 			}
 		}

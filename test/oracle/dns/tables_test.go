@@ -236,7 +236,7 @@ func TestTheCasesOfCoreDNSsOwnTablesHold(t *testing.T) {
 		}
 		m := newMinatoAsking(t, options, func(q *mdns.Msg) *mdns.Msg { return fromTable(q, known) })
 		if tb.Name == "not synced" {
-			if err := m.table.Publish(context.Background(), model.Empty(), nil); err != nil {
+			if err := m.table.Publish(context.Background(), model.EmptySnapshot(), nil); err != nil {
 				t.Fatal(err)
 			}
 		} else {

@@ -33,8 +33,8 @@ func TestMain(m *testing.M) {
 }
 
 func TestHealthyConnectionsStayAndDeadOnesEnd(t *testing.T) {
-	need.Asked(t, "stress-connections")
-	need.Privileges(t)
+	need.SkipUnlessSelected(t, "stress-connections")
+	need.RequirePrivileges(t)
 	if _, err := agentBinary(); err != nil {
 		t.Fatal(err)
 	}

@@ -67,7 +67,7 @@ type lan struct {
 }
 
 func newLAN(t *testing.T) *lan {
-	l := &lan{NS: netnstest.Namespace(t, "lan"), ongoing: map[int]silence{}, silences: map[int][]silence{},
+	l := &lan{NS: netnstest.NewNamespace(t, "lan"), ongoing: map[int]silence{}, silences: map[int][]silence{},
 		moves: map[netip.Addr][]move{}, replies: map[netip.Addr][]int{}}
 	shell(t, l.NS, "ip link add lan address %s type bridge; ip link set lan promisc on up", macOf(observer))
 	if err := l.Do(l.openSocket); err != nil {

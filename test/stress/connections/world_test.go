@@ -194,8 +194,8 @@ func (w *world) report() {
 
 // plugIn returns a new machine on the LAN.
 func (w *world) plugIn(machine int, name string) netns.NS {
-	ns := netnstest.Namespace(w.t, name)
-	netnstest.Link(w.t, ns, "eth0", lanAddr(machine).String()+"/24", w.lan.NS, name, "")
+	ns := netnstest.NewNamespace(w.t, name)
+	netnstest.AddVethPair(w.t, ns, "eth0", lanAddr(machine).String()+"/24", w.lan.NS, name, "")
 	shell(w.t, ns, "ip link set eth0 address %s", macOf(machine))
 	shell(w.t, w.lan.NS, "ip link set %s master lan", name)
 	return ns
@@ -203,12 +203,12 @@ func (w *world) plugIn(machine int, name string) netns.NS {
 
 // powerOn gives a node an empty kernel. One further namespace has the addresses of all its pods.
 func (w *world) powerOn(n *node) {
-	n.boot = &boot{started: time.Now(), ns: w.plugIn(n.number, n.name), podNS: netnstest.Namespace(w.t, "pods"),
+	n.boot = &boot{started: time.Now(), ns: w.plugIn(n.number, n.name), podNS: netnstest.NewNamespace(w.t, "pods"),
 		api: &http.Server{Handler: http.HandlerFunc(w.serveAgent)}}
 	n.boots = append(n.boots, n.boot)
 
 	pods := fmt.Sprint("10.244.", n.number)
-	netnstest.Link(w.t, n.ns, "pods", pods+".1/30", n.podNS, "eth0", pods+".2/30")
+	netnstest.AddVethPair(w.t, n.ns, "pods", pods+".1/30", n.podNS, "eth0", pods+".2/30")
 	shell(w.t, n.podNS, "ip route add default via %s.1; ip route add local %[1]s.128/25 dev lo", pods)
 
 	script := fmt.Sprintf(`sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.{all,eth0}.send_redirects=0

@@ -74,9 +74,9 @@ func startLaptop(t *testing.T, mode string) *laptop {
 	if mode == hostNode {
 		up = []string{"--host", "--lb-range", "198.51.100.200-198.51.100.210"}
 	}
-	equip := func(w *netnstest.World) {
-		netnstest.Link(t, w.Host, "vpn0", "192.0.2.1/24", w.Internet, "vpn0", "192.0.2.2/24")
-		netnstest.Link(t, w.Host, "docker0", "172.17.0.1/16", w.Internet, "container0", "")
+	equip := func(w *netnstest.Topology) {
+		netnstest.AddVethPair(t, w.Host, "vpn0", "192.0.2.1/24", w.Internet, "vpn0", "192.0.2.2/24")
+		netnstest.AddVethPair(t, w.Host, "docker0", "172.17.0.1/16", w.Internet, "container0", "")
 		netnstest.Run(t, w.Host, "sysctl", "-w", "net.ipv4.conf.all.rp_filter=0")
 		netnstest.Run(t, w.Internet, "sysctl", "-w", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.vpn0.rp_filter=0")
 		for _, link := range []string{netnstest.InternetLink, "vpn0"} { // a veth passes bundled segments of any length
@@ -117,11 +117,11 @@ func (l *laptop) change(t *testing.T, group string, random *rand.Rand) (did stri
 
 func (l *laptop) shell(c hostChange, line string) error {
 	if !c.ofMinato {
-		if _, err := netnstest.Try(l.twin, "sh", "-c", line); err != nil && line == c.do {
+		if _, err := netnstest.TryRun(l.twin, "sh", "-c", line); err != nil && line == c.do {
 			return fmt.Errorf("on the twin: %w", err)
 		}
 	}
-	_, err := netnstest.Try(l.w.Host, "env", "LINK="+nodes.HostLink(l.w.Name), "sh", "-c", line)
+	_, err := netnstest.TryRun(l.w.Host, "env", "LINK="+nodes.HostLinkName(l.w.Name), "sh", "-c", line)
 	return err
 }
 

@@ -30,11 +30,11 @@ type way func(context.Context) error
 
 const (
 	wayTime  = 2 * time.Second
-	download = "http://" + netnstest.FarAddr + ":8081/"
+	download = "http://" + netnstest.RemoteAddr + ":8081/"
 )
 
 func startTraffic(t *testing.T, w *world.World, mode string) *traffic {
-	w.Internet.Serve(t, netnstest.FarAddr+":8081", http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
+	w.Internet.Serve(t, netnstest.RemoteAddr+":8081", http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
 		_, _ = rw.Write(make([]byte, 20_000)) // a client that has left is no concern of the server
 	}))
 	w.Kubectl(t, "run", "web", "--image=nginx", "--port=80")
@@ -53,7 +53,7 @@ func startTraffic(t *testing.T, w *world.World, mode string) *traffic {
 	}
 	pod, client, node := w.PodNetns(t, "default", "web"), w.Host, world.Default().Node(1)
 	if mode == hostNode {
-		client, node = w.World.Internet, netnstest.HostAddr
+		client, node = w.Topology.Internet, netnstest.HostAddr
 	}
 	return &traffic{
 		online: fetchFrom(w.Host, download),

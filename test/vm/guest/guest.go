@@ -53,7 +53,7 @@ type Guest struct {
 // Boot starts a fresh machine. It has copies of files and folders in /mnt, under their keys in the map.
 func Boot(t *testing.T, s System, files map[string]string) *Guest {
 	t.Helper()
-	g := &Guest{System: s, LAN: netnstest.Namespace(t, "lan"), dir: t.TempDir()}
+	g := &Guest{System: s, LAN: netnstest.NewNamespace(t, "lan"), dir: t.TempDir()}
 	var err error
 	if g.built, err = s.Build(t.Context()); err != nil {
 		t.Fatal(err)

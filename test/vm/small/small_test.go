@@ -65,7 +65,7 @@ echo $! >/tmp/unshare`
 const inside = `first=$(pgrep -P $(cat /tmp/unshare)); minato() { nsenter -t $first -a minato "$@"; }; `
 
 func TestTheKernelOfDebian12(t *testing.T) {
-	minato := need.Env(t, "MINATO_BIN", "ci")
+	minato := need.RequireEnv(t, "MINATO_BIN", "ci")
 	files := guest.Linux61.Images(t, "busybox")
 	files["minato"] = minato
 	guest.Linux61.Compile(t, files, suites...)

@@ -18,12 +18,12 @@ const commandTimeout = 5 * time.Minute
 // errTimeout means that a command has not ended within commandTimeout.
 var errTimeout = fmt.Errorf("no result after %v", commandTimeout)
 
-// ask is Host.Ask with a timeout.
-func ask(ctx context.Context, host Host, command string) (tutorial.Answer, error) {
+// ask is Host.Capture with a timeout.
+func ask(ctx context.Context, host Host, command string) (tutorial.CommandResult, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
 	defer cancel()
 
-	answer, err := host.Ask(ctx, command)
+	answer, err := host.Capture(ctx, command)
 	if err != nil && errors.Is(context.Cause(ctx), errTimeout) {
 		return answer, fmt.Errorf("run `%s`: %w; check the cluster with `minato status`", command, errTimeout)
 	}
@@ -37,20 +37,20 @@ func (g *Guide) run(ctx context.Context, s tutorial.Step) error {
 		if err := g.learn(ctx, c.Line, false); err != nil {
 			return err
 		}
-		line, err := g.repeatable(ctx, tutorial.Fill(c.Line, g.values))
+		line, err := g.repeatable(ctx, tutorial.Expand(c.Line, g.values))
 		if err != nil {
 			return err
 		}
 
-		fmt.Fprintln(g.Out, g.Paint(Command, "$ "+strings.ReplaceAll(line, "\n", "\n> ")))
+		fmt.Fprintln(g.Out, g.Colorize(StyleCommand, "$ "+strings.ReplaceAll(line, "\n", "\n> ")))
 		code, err := g.runWithTimeout(ctx, line)
 		switch {
 		case errors.Is(err, errTimeout):
 			return g.reportTimeout(ctx, s)
 		case err != nil:
 			return err
-		case code != 0 && !c.Fails:
-			g.say("%s", "%s", g.Paint(Bad, g.Lang.Say("(exit code %d)", "(終了コード %d で終わりました)", code)))
+		case code != 0 && !c.ExpectFailure:
+			g.say("%s", "%s", g.Colorize(StyleFailure, g.Lang.Sprintf("(exit code %d)", "(終了コード %d で終わりました)", code)))
 		}
 		fmt.Fprintln(g.Out)
 	}
@@ -80,7 +80,7 @@ func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 	if cause != nil {
 		g.tell(*cause)
 	}
-	return ErrNotAsExpected
+	return ErrCheckFailed
 }
 
 // creatingCommand matches the commands that fail if their object exists.
@@ -103,7 +103,7 @@ func (g *Guide) repeatable(ctx context.Context, line string) (string, error) {
 
 	kubectl := match[1]
 	existing, err := ask(ctx, g.Host, manifest+" | "+kubectl+" get -f -")
-	if err != nil || existing.Code != 0 {
+	if err != nil || existing.ExitCode != 0 {
 		return line, err
 	}
 	return manifest + " |\n  " + kubectl + " replace -f -", nil

@@ -14,20 +14,20 @@ type finding struct{ want, found, hint string }
 
 // look compares the cluster with the conditions of a step. It returns the first difference, or nil.
 func (g *Guide) look(ctx context.Context, s tutorial.Step) (*finding, error) {
-	for _, e := range s.Expected {
+	for _, e := range s.Expectations {
 		if err := g.learn(ctx, e.Line+e.Hint, false); err != nil {
 			return nil, err
 		}
-		check, err := tutorial.ParseCheck(tutorial.Fill(e.Line, g.values))
+		check, err := tutorial.ParseCheck(tutorial.Expand(e.Line, g.values))
 		if err != nil {
 			return nil, err
 		}
-		answer, err := ask(ctx, g.Host, check.Ask(g.Lesson.Name))
+		answer, err := ask(ctx, g.Host, check.Command(g.Lesson.Name))
 		if err != nil {
 			return nil, err
 		}
-		if found := check.Judge(g.Lang, answer); found != "" {
-			return &finding{check.Want(g.Lang), found, tutorial.Fill(e.Hint, g.values)}, nil
+		if found := check.Mismatch(g.Lang, answer); found != "" {
+			return &finding{check.Describe(g.Lang), found, tutorial.Expand(e.Hint, g.values)}, nil
 		}
 	}
 	return nil, nil
@@ -36,7 +36,7 @@ func (g *Guide) look(ctx context.Context, s tutorial.Step) (*finding, error) {
 // await waits until all conditions of a step are met. After a time limit, it returns the remaining difference.
 func (g *Guide) await(ctx context.Context, s tutorial.Step) (*finding, error) {
 	limit := patience
-	for _, e := range s.Expected {
+	for _, e := range s.Expectations {
 		if strings.HasPrefix(e.Line, "pods ") {
 			limit = podPatience
 		}
@@ -48,7 +48,7 @@ func (g *Guide) await(ctx context.Context, s tutorial.Step) (*finding, error) {
 		if err != nil || f == nil || time.Now().After(deadline) {
 			return f, err
 		}
-		if waiting := g.Lang.Say("… waiting: %s", "… 待っています: %s", firstLine(f.want+": "+f.found)); waiting != said {
+		if waiting := g.Lang.Sprintf("… waiting: %s", "… 待っています: %s", firstLine(f.want+": "+f.found)); waiting != said {
 			g.clearLine(said)
 			said = waiting
 			g.progress(said)
@@ -63,24 +63,25 @@ func (g *Guide) await(ctx context.Context, s tutorial.Step) (*finding, error) {
 
 // progress prints a line. On a terminal, the line is later overwritten.
 func (g *Guide) progress(text string) {
-	if g.Live {
-		fmt.Fprint(g.Out, g.Paint(Dim, cut(text, 76)))
+	if g.IsTerminal {
+		fmt.Fprint(g.Out, g.Colorize(StyleDim, cut(text, 76)))
 	} else {
 		fmt.Fprintln(g.Out, text)
 	}
 }
 
 func (g *Guide) clearLine(said string) {
-	if g.Live && said != "" {
+	if g.IsTerminal && said != "" {
 		fmt.Fprint(g.Out, "\r\x1b[K")
 	}
 }
 
 // tell prints how the cluster differs from the expected state, and a hint.
 func (g *Guide) tell(f finding) {
-	fmt.Fprintln(g.Out, g.Paint(Bad, "✗ "+g.Lang.Say("not as expected", "期待した状態になっていません")))
+	fmt.Fprintln(g.Out, g.Colorize(StyleFailure, "✗ "+g.Lang.Sprintf("not as expected", "期待した状態になっていません")))
 	for _, row := range []struct{ label, text string }{
-		{g.Lang.Say("wanted", "期待"), f.want}, {g.Lang.Say("found", "現状"), f.found}, {g.Lang.Say("try", "対処"), f.hint},
+		{g.Lang.Sprintf("wanted", "期待"), f.want}, {g.Lang.Sprintf("found", "現状"), f.found},
+		{g.Lang.Sprintf("try", "対処"), f.hint},
 	} {
 		if row.text != "" {
 			fmt.Fprintf(g.Out, "  %-8s%s\n", row.label, strings.ReplaceAll(row.text, "\n", "\n          "))

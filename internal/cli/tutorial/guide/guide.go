@@ -22,43 +22,43 @@ type Style int
 
 // The styles.
 const (
-	Title Style = iota
-	Command
-	Good
-	Bad
-	Dim
+	StyleTitle Style = iota
+	StyleCommand
+	StyleSuccess
+	StyleFailure
+	StyleDim
 )
 
 // Host runs commands. Its functions return when ctx ends.
 type Host interface {
 	// Run runs a shell command, shows its output, and returns its exit code.
 	Run(ctx context.Context, line string) (code int, err error)
-	// Ask runs a shell command without showing anything. A failed command is an answer, not an error.
-	Ask(ctx context.Context, command string) (tutorial.Answer, error)
-	// Key waits for a line of input, and returns it without the newline. ok is false if none came in time.
-	Key(ctx context.Context, patience time.Duration) (line string, ok bool, err error)
+	// Capture runs a shell command without showing anything. A failed command is an answer, not an error.
+	Capture(ctx context.Context, command string) (tutorial.CommandResult, error)
+	// ReadLine waits for a line of input, and returns it without the newline. ok is false if none came in time.
+	ReadLine(ctx context.Context, patience time.Duration) (line string, ok bool, err error)
 }
 
 // Guide leads through one lesson. Only one goroutine may use it.
 type Guide struct {
-	Lesson tutorial.Lesson
-	Lang   tutorial.Lang
-	Nodes  []tutorial.Node
-	Host   Host
-	Out    io.Writer
-	Paint  func(Style, string) string
-	Live   bool // Out is a terminal, so lines can be overwritten
-	Ask    bool // ask the learner; otherwise, run every command and stop at the first difference
+	Lesson      tutorial.Lesson
+	Lang        tutorial.Lang
+	Nodes       []tutorial.Node
+	Host        Host
+	Out         io.Writer
+	Colorize    func(Style, string) string
+	IsTerminal  bool // Out is a terminal, so lines can be overwritten
+	Interactive bool // ask the learner; otherwise, run every command and stop at the first difference
 
 	values map[string]string
 }
 
-// ErrLeft means that the learner has left the lesson before its end.
-var ErrLeft = errors.New("left the lesson")
+// ErrQuit means that the learner has left the lesson before its end.
+var ErrQuit = errors.New("left the lesson")
 
-// ErrNotAsExpected means that the cluster did not meet a condition in a Guide that does not ask, or that a command
+// ErrCheckFailed means that the cluster did not meet a condition in a Guide that does not ask, or that a command
 // has timed out. The cause has been printed.
-var ErrNotAsExpected = errors.New("not as expected")
+var ErrCheckFailed = errors.New("not as expected")
 
 // The time limits for the conditions of a step. Pods may have to pull images first.
 const (
@@ -67,8 +67,8 @@ const (
 	pause       = time.Second // between two checks
 )
 
-// Walk continues the lesson where the learner left it.
-func (g *Guide) Walk(ctx context.Context) error {
+// Run continues the lesson where the learner left it.
+func (g *Guide) Run(ctx context.Context) error {
 	g.values = tutorial.NodeValues(g.Nodes)
 	if err := g.openNamespace(ctx); err != nil {
 		return err
@@ -89,16 +89,16 @@ func (g *Guide) Walk(ctx context.Context) error {
 }
 
 func (g *Guide) say(en, ja string, args ...any) {
-	fmt.Fprintln(g.Out, g.Lang.Say(en, ja, args...))
+	fmt.Fprintln(g.Out, g.Lang.Sprintf(en, ja, args...))
 }
 
 // step shows a step, and returns when it is done or skipped.
 func (g *Guide) step(ctx context.Context, at int) error {
 	s := g.Lesson.Steps[at]
-	if err := g.learn(ctx, s.Before(), true); err != nil {
+	if err := g.learn(ctx, s.TextBeforeRun(), true); err != nil {
 		return err
 	}
-	s = s.Fill(g.values)
+	s = s.Expand(g.values)
 	g.head(at, s)
 	done, err := g.commands(ctx, s)
 	if err != nil || done == skipped {
@@ -116,8 +116,8 @@ func (g *Guide) step(ctx context.Context, at int) error {
 			return g.outcome(ctx, at)
 		}
 		g.tell(*finding)
-		if !g.Ask {
-			return ErrNotAsExpected
+		if !g.Interactive {
+			return ErrCheckFailed
 		}
 		again, err := g.askAfter(ctx)
 		switch {
@@ -136,8 +136,8 @@ func (g *Guide) step(ctx context.Context, at int) error {
 // head prints the title and the introduction of a step.
 func (g *Guide) head(at int, s tutorial.Step) {
 	mark := fmt.Sprintf("%s %d/%d ", g.Lesson.Name, at+1, len(g.Lesson.Steps))
-	fmt.Fprintf(g.Out, "\n%s\n\n%s\n\n", g.Paint(Title, "── "+mark+"── "+s.Title), s.Intro)
-	if !g.Ask {
+	fmt.Fprintf(g.Out, "\n%s\n\n%s\n\n", g.Colorize(StyleTitle, "── "+mark+"── "+s.Title), s.Intro)
+	if !g.Interactive {
 		return // each command is shown when it runs
 	}
 	for _, c := range s.Commands {
@@ -148,19 +148,19 @@ func (g *Guide) head(at int, s tutorial.Step) {
 
 // show prints a command for the learner to type. Unknown values appear as names in capitals.
 func (g *Guide) show(c tutorial.Command) {
-	for line := range strings.SplitSeq(tutorial.Unfilled(c.Line), "\n") {
-		fmt.Fprintf(g.Out, "    %s\n", g.Paint(Command, line))
+	for line := range strings.SplitSeq(tutorial.UppercasePlaceholders(c.Line), "\n") {
+		fmt.Fprintf(g.Out, "    %s\n", g.Colorize(StyleCommand, line))
 	}
 }
 
 // outcome prints the result of a step, with an explanation.
 func (g *Guide) outcome(ctx context.Context, at int) error {
 	s := g.Lesson.Steps[at]
-	if err := g.learn(ctx, s.After(), false); err != nil {
+	if err := g.learn(ctx, s.FullText(), false); err != nil {
 		return err
 	}
-	s = s.Fill(g.values)
-	fmt.Fprintln(g.Out, g.Paint(Good, "✓ "+g.Lang.Say("as expected", "確認できました")))
+	s = s.Expand(g.values)
+	fmt.Fprintln(g.Out, g.Colorize(StyleSuccess, "✓ "+g.Lang.Sprintf("as expected", "確認できました")))
 	if s.Outcome != "" {
 		fmt.Fprintln(g.Out, s.Outcome)
 	}
@@ -169,15 +169,15 @@ func (g *Guide) outcome(ctx context.Context, at int) error {
 
 // learn determines the values of the placeholders in a text. Values that do not exist yet remain unknown.
 func (g *Guide) learn(ctx context.Context, text string, anew bool) error {
-	for _, v := range g.Lesson.Needs(text) {
+	for _, v := range g.Lesson.ReferencedPlaceholders(text) {
 		if g.values[v.Name] != "" && !anew {
 			continue
 		}
-		a, err := ask(ctx, g.Host, tutorial.Fill(v.Command, g.values))
+		a, err := ask(ctx, g.Host, tutorial.Expand(v.Command, g.values))
 		if err != nil {
 			return err
 		}
-		if out := strings.TrimSpace(a.Out); a.Code == 0 && out != "" {
+		if out := strings.TrimSpace(a.Stdout); a.ExitCode == 0 && out != "" {
 			g.values[v.Name] = out
 		}
 	}

@@ -58,30 +58,30 @@ func (h *fakeHost) Run(ctx context.Context, line string) (int, error) {
 	return 0, nil
 }
 
-func (h *fakeHost) Ask(ctx context.Context, line string) (tutorial.Answer, error) {
+func (h *fakeHost) Capture(ctx context.Context, line string) (tutorial.CommandResult, error) {
 	switch {
 	case line == h.hanging:
 		<-ctx.Done()
-		return tutorial.Answer{}, ctx.Err()
+		return tutorial.CommandResult{}, ctx.Err()
 	case strings.Contains(line, "get namespace") && h.label != "":
-		return tutorial.Answer{Out: h.label + " " + h.step + " Active"}, nil
+		return tutorial.CommandResult{Stdout: h.label + " " + h.step + " Active"}, nil
 	case strings.Contains(line, "get namespace"):
-		return tutorial.Answer{}, nil
+		return tutorial.CommandResult{}, nil
 	case strings.Contains(line, "label namespace"):
 		h.label = "x"
 	case strings.Contains(line, "annotate namespace"):
 		h.step = line[strings.LastIndex(line, "=")+1:]
 	case line == "get ip" && h.thing:
-		return tutorial.Answer{Out: "10.0.0.1\n"}, nil
+		return tutorial.CommandResult{Stdout: "10.0.0.1\n"}, nil
 	case line == "get ip":
-		return tutorial.Answer{Code: 1}, nil
+		return tutorial.CommandResult{ExitCode: 1}, nil
 	case line == "is thing" && h.thing:
-		return tutorial.Answer{Out: "there"}, nil
+		return tutorial.CommandResult{Stdout: "there"}, nil
 	}
-	return tutorial.Answer{}, nil
+	return tutorial.CommandResult{}, nil
 }
 
-func (h *fakeHost) Key(ctx context.Context, patience time.Duration) (string, bool, error) {
+func (h *fakeHost) ReadLine(ctx context.Context, patience time.Duration) (string, bool, error) {
 	h.keysAsked++
 	if h.onKey != nil {
 		h.onKey(h.keysAsked)
@@ -104,9 +104,9 @@ func walk(t *testing.T, h *fakeHost, ask bool) (string, error) {
 	}
 	var out strings.Builder
 	synctest.Test(t, func(t *testing.T) {
-		g := &Guide{Lesson: l, Lang: tutorial.English, Host: h, Out: &out, Ask: ask,
-			Paint: func(_ Style, text string) string { return text }}
-		err = g.Walk(t.Context())
+		g := &Guide{Lesson: l, Lang: tutorial.English, Host: h, Out: &out, Interactive: ask,
+			Colorize: func(_ Style, text string) string { return text }}
+		err = g.Run(t.Context())
 	})
 	return out.String(), err
 }
@@ -140,7 +140,7 @@ func TestWithNobodyThereEveryCommandRuns(t *testing.T) {
 
 func TestWhatIsNotAsExpectedIsTold(t *testing.T) {
 	out, err := walk(t, &fakeHost{broken: true}, false)
-	if !errors.Is(err, ErrNotAsExpected) {
+	if !errors.Is(err, ErrCheckFailed) {
 		t.Errorf("error %v", err)
 	}
 	wantIn(t, out, "✗", "wanted", "`is thing` prints there", "found", "it prints nothing", "try", "make it by hand")
@@ -149,7 +149,7 @@ func TestWhatIsNotAsExpectedIsTold(t *testing.T) {
 func TestACommandThatHangsIsStoppedAndItsStepCanBeRepeated(t *testing.T) {
 	h := &fakeHost{hanging: "make thing"}
 	out, err := walk(t, h, false)
-	if !errors.Is(err, ErrNotAsExpected) || h.step != "" {
+	if !errors.Is(err, ErrCheckFailed) || h.step != "" {
 		t.Errorf("ended after step %q: %v", h.step, err)
 	}
 	wantIn(t, out, "$ make thing", "stopped after 5m", "it prints nothing", "make it by hand")
@@ -190,7 +190,7 @@ func TestAFailedStepCanBeTriedAgain(t *testing.T) {
 	h := &fakeHost{broken: true, keys: []string{"", "", "r", "q"}}
 	h.onKey = func(n int) { h.broken = n < 3 }
 	out, err := walk(t, h, true)
-	if !errors.Is(err, ErrLeft) || h.step != "make" {
+	if !errors.Is(err, ErrQuit) || h.step != "make" {
 		t.Errorf("left after step %q: %v", h.step, err)
 	}
 	wantIn(t, out, "✗", "Enter: check again", "✗", "$ make thing", "✓", "x 2/2")
@@ -218,7 +218,7 @@ func TestANamespaceOfSomebodyElseIsLeftAlone(t *testing.T) {
 		len(h.ran) != 0 {
 		t.Errorf("ran %q: %v", h.ran, err)
 	}
-	if err := Clean(t.Context(), h, tutorial.Lesson{Name: "x"}, nil); err == nil {
+	if err := Cleanup(t.Context(), h, tutorial.Lesson{Name: "x"}, nil); err == nil {
 		t.Error("it was deleted")
 	}
 }

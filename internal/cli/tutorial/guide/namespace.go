@@ -15,8 +15,8 @@ const (
 	progress = "minato-tutorial/done"
 )
 
-// Begun reports whether the lesson's namespace exists, and returns the last finished step (empty: none).
-func Begun(ctx context.Context, host Host, lesson string) (begun bool, step string, err error) {
+// LoadProgress reports whether the lesson's namespace exists, and returns the last finished step (empty: none).
+func LoadProgress(ctx context.Context, host Host, lesson string) (begun bool, step string, err error) {
 	a, err := kubectl(ctx, host, "get", "namespace", lesson, "--ignore-not-found",
 		"-o", `jsonpath={.metadata.labels.`+label+`} {.metadata.annotations.`+progress+`} {.status.phase}`)
 	if err != nil {
@@ -38,15 +38,15 @@ func Begun(ctx context.Context, host Host, lesson string) (begun bool, step stri
 }
 
 func kubectl(ctx context.Context, host Host, args ...string) (string, error) {
-	a, err := ask(ctx, host, tutorial.Quote(append([]string{"kubectl"}, args...)...))
-	if err == nil && a.Code != 0 {
-		err = fmt.Errorf("kubectl %s: %s", args[0], strings.TrimSpace(a.Err))
+	a, err := ask(ctx, host, tutorial.ShellJoin(append([]string{"kubectl"}, args...)...))
+	if err == nil && a.ExitCode != 0 {
+		err = fmt.Errorf("kubectl %s: %s", args[0], strings.TrimSpace(a.Stderr))
 	}
-	return a.Out, err
+	return a.Stdout, err
 }
 
 func (g *Guide) openNamespace(ctx context.Context) error {
-	begun, _, err := Begun(ctx, g.Host, g.Lesson.Name)
+	begun, _, err := LoadProgress(ctx, g.Host, g.Lesson.Name)
 	if err != nil || begun {
 		return err
 	}
@@ -65,7 +65,7 @@ func (g *Guide) save(ctx context.Context, s tutorial.Step) error {
 
 // resume finds the step at which to continue, and prints it.
 func (g *Guide) resume(ctx context.Context) (int, error) {
-	_, step, err := Begun(ctx, g.Host, g.Lesson.Name)
+	_, step, err := LoadProgress(ctx, g.Host, g.Lesson.Name)
 	if err != nil {
 		return 0, err
 	}
@@ -73,7 +73,7 @@ func (g *Guide) resume(ctx context.Context) (int, error) {
 	if done < 0 {
 		return 0, nil
 	}
-	at := tutorial.Resume(g.Lesson.Steps, done, func(s tutorial.Step) bool {
+	at := tutorial.ResumeIndex(g.Lesson.Steps, done, func(s tutorial.Step) bool {
 		f, lookErr := g.look(ctx, s)
 		err = lookErr
 		return err == nil && f == nil
@@ -91,14 +91,14 @@ func (g *Guide) resume(ctx context.Context) (int, error) {
 	return at, nil
 }
 
-// Clean deletes everything that the lesson has created.
-func Clean(ctx context.Context, host Host, lesson tutorial.Lesson, nodes []tutorial.Node) error {
-	begun, _, err := Begun(ctx, host, lesson.Name)
+// Cleanup deletes everything that the lesson has created.
+func Cleanup(ctx context.Context, host Host, lesson tutorial.Lesson, nodes []tutorial.Node) error {
+	begun, _, err := LoadProgress(ctx, host, lesson.Name)
 	if err != nil || !begun {
 		return err
 	}
-	for _, line := range lesson.Clean {
-		if _, err := ask(ctx, host, tutorial.Fill(line, tutorial.NodeValues(nodes))); err != nil {
+	for _, line := range lesson.CleanupCommands {
+		if _, err := ask(ctx, host, tutorial.Expand(line, tutorial.NodeValues(nodes))); err != nil {
 			return err
 		}
 	}

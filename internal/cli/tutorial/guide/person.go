@@ -20,7 +20,7 @@ const (
 
 // commands runs the commands of a step, or waits until the learner has run them.
 func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
-	if !g.Ask {
+	if !g.Interactive {
 		return ran, g.run(ctx, s)
 	}
 	f, err := g.look(ctx, s)
@@ -30,14 +30,14 @@ func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
 	// If all conditions are already met, the guide cannot notice that the learner runs the commands elsewhere.
 	watch := f != nil
 	if watch {
-		g.prompt(g.Lang.Say("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
+		g.prompt(g.Lang.Sprintf("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
 			"Enter: ここで実行   s: 飛ばす   q: 中断   (別の端末で打ってもかまいません)"))
 	} else {
-		g.prompt(g.Lang.Say("Enter: run it here   n: next step   s: skip   q: leave",
+		g.prompt(g.Lang.Sprintf("Enter: run it here   n: next step   s: skip   q: leave",
 			"Enter: ここで実行   n: 次へ   s: 飛ばす   q: 中断"))
 	}
 	for {
-		key, ok, err := g.Host.Key(ctx, pause)
+		key, ok, err := g.Host.ReadLine(ctx, pause)
 		switch {
 		case err != nil:
 			return ran, err
@@ -48,9 +48,10 @@ func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
 		case ok && key == "s":
 			return skipped, nil
 		case ok && (key == "q" || key == "quit" || key == "exit"):
-			return ran, ErrLeft
+			return ran, ErrQuit
 		case ok:
-			g.prompt(g.Lang.Say("Press Enter, s or q. Type commands in another terminal.", "Enter、s、q のどれかを。コマンドは別の端末で打ちます。"))
+			g.prompt(g.Lang.Sprintf("Press Enter, s or q. Type commands in another terminal.",
+				"Enter、s、q のどれかを。コマンドは別の端末で打ちます。"))
 		case watch:
 			f, err := g.look(ctx, s)
 			if err != nil {
@@ -66,10 +67,10 @@ func (g *Guide) commands(ctx context.Context, s tutorial.Step) (done, error) {
 
 // askAfter asks how to continue after a condition was not met.
 func (g *Guide) askAfter(ctx context.Context) (done, error) {
-	g.prompt(g.Lang.Say("Enter: check again   r: run the commands again   s: skip   q: leave",
+	g.prompt(g.Lang.Sprintf("Enter: check again   r: run the commands again   s: skip   q: leave",
 		"Enter: もう一度確認   r: コマンドをもう一度実行   s: 飛ばす   q: 中断"))
 	for {
-		key, ok, err := g.Host.Key(ctx, time.Minute)
+		key, ok, err := g.Host.ReadLine(ctx, time.Minute)
 		switch {
 		case err != nil:
 			return looked, err
@@ -81,9 +82,9 @@ func (g *Guide) askAfter(ctx context.Context) (done, error) {
 		case key == "s":
 			return skipped, nil
 		default:
-			return looked, ErrLeft
+			return looked, ErrQuit
 		}
 	}
 }
 
-func (g *Guide) prompt(text string) { fmt.Fprint(g.Out, g.Paint(Dim, "["+text+"] ")) }
+func (g *Guide) prompt(text string) { fmt.Fprint(g.Out, g.Colorize(StyleDim, "["+text+"] ")) }

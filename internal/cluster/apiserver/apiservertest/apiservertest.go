@@ -35,10 +35,10 @@ func Config(t testing.TB, dir string) apiserver.Config {
 		t.Fatal(err)
 	}
 	return apiserver.Config{
-		Dir: dir, Listeners: []net.Listener{listener}, Advertise: netip.MustParseAddrPort("172.30.0.1:6443"),
+		Dir: dir, Listeners: []net.Listener{listener}, AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
 		DNSAddrs:     []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
-		NodePorts: apiserver.PortRange{First: 30000, Last: 32767}, PolicyWarning: netpol.Off.Warning,
+		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767}, PolicyWarning: netpol.Off.Warning,
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if host, _, _ := net.SplitHostPort(addr); !net.ParseIP(host).IsLoopback() {
 				return nil, fmt.Errorf("a test would leave the machine to %s", addr)
@@ -52,11 +52,11 @@ func Config(t testing.TB, dir string) apiserver.Config {
 // Start runs an API in dir and waits until it is ready. The API stops when the test ends.
 func Start(t testing.TB, dir string) *apiserver.Server {
 	t.Helper()
-	return StartWith(t, Config(t, dir))
+	return StartWithConfig(t, Config(t, dir))
 }
 
-// StartWith is like Start, with the given configuration.
-func StartWith(t testing.TB, cfg apiserver.Config) *apiserver.Server {
+// StartWithConfig is like Start, with the given configuration.
+func StartWithConfig(t testing.TB, cfg apiserver.Config) *apiserver.Server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
@@ -69,7 +69,7 @@ func StartWith(t testing.TB, cfg apiserver.Config) *apiserver.Server {
 			t.Errorf("the API ended with: %v", err)
 		}
 	})
-	if err := s.Ready(ctx); err != nil {
+	if err := s.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -78,11 +78,11 @@ func StartWith(t testing.TB, cfg apiserver.Config) *apiserver.Server {
 // Client returns a client with all permissions.
 func Client(t testing.TB, s *apiserver.Server) kubernetes.Interface {
 	t.Helper()
-	return ClientFor(t, s.Privileged())
+	return ClientForConfig(t, s.PrivilegedConfig())
 }
 
-// ClientFor returns a client with the given configuration.
-func ClientFor(t testing.TB, cfg *rest.Config) kubernetes.Interface {
+// ClientForConfig returns a client with the given configuration.
+func ClientForConfig(t testing.TB, cfg *rest.Config) kubernetes.Interface {
 	t.Helper()
 	c, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
@@ -109,15 +109,15 @@ func Eventually(t testing.TB, condition func(ctx context.Context) string) {
 	}
 }
 
-// Node registers a ready Node as its kubelet would, waits until the controllers let pods go there, and renews its Lease
-// until stop is called or the test ends.
-func Node(t testing.TB, s *apiserver.Server, name string) (stop func()) {
+// RegisterNode registers a ready Node as its kubelet would, waits until the controllers let pods go there, and renews
+// its Lease until stop is called or the test ends.
+func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) {
 	t.Helper()
 	cfg, err := s.NodeConfig(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := ClientFor(t, cfg)
+	client := ClientForConfig(t, cfg)
 	ctx, cancel := context.WithCancel(context.Background())
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}}}
 	if _, err = client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {

@@ -41,16 +41,16 @@ type Source struct {
 	Summary func(ctx context.Context, node string) (*stats.Summary, error)
 }
 
-// Scheme returns a scheme with the types of the group.
-func Scheme() *runtime.Scheme {
+// NewScheme returns a scheme with the types of the group.
+func NewScheme() *runtime.Scheme {
 	s := runtime.NewScheme()
 	install.Install(s)
 	metav1.AddToGroupVersion(s, schema.GroupVersion{Version: "v1"})
 	return s
 }
 
-// Group returns the API group to install in an API server. scheme comes from Scheme.
-func Group(scheme *runtime.Scheme, source Source) *genericapiserver.APIGroupInfo {
+// NewAPIGroup returns the API group to install in an API server. scheme comes from Scheme.
+func NewAPIGroup(scheme *runtime.Scheme, source Source) *genericapiserver.APIGroupInfo {
 	info := genericapiserver.NewDefaultAPIGroupInfo(metrics.GroupName, scheme, metav1.ParameterCodec,
 		serializer.NewCodecFactory(scheme))
 	// With v1, kubectl would pass over a metrics-server that takes the place of this version.
@@ -71,7 +71,9 @@ func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fiel
 	if err != nil {
 		return nil, err
 	}
-	nodes = slices.DeleteFunc(nodes, func(n *v1.Node) bool { return !byField.Matches(fields.Set{"metadata.name": n.Name}) })
+	nodes = slices.DeleteFunc(nodes, func(n *v1.Node) bool {
+		return !byField.Matches(fields.Set{"metadata.name": n.Name})
+	})
 	names := make(map[string]bool)
 	for _, n := range nodes {
 		names[n.Name] = true
@@ -97,8 +99,9 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 		return nil, err
 	}
 	pods = slices.DeleteFunc(pods, func(p *v1.Pod) bool {
-		return p.Spec.NodeName == "" || !byField.Matches(fields.Set{"metadata.name": p.Name, "metadata.namespace": p.Namespace,
-			"spec.nodeName": p.Spec.NodeName, "status.phase": string(p.Status.Phase)})
+		return p.Spec.NodeName == "" ||
+			!byField.Matches(fields.Set{"metadata.name": p.Name, "metadata.namespace": p.Namespace,
+				"spec.nodeName": p.Spec.NodeName, "status.phase": string(p.Status.Phase)})
 	})
 	nodes := make(map[string]bool)
 	for _, p := range pods {

@@ -59,9 +59,9 @@ func TestAuthorityIsNeverReplacedSilently(t *testing.T) {
 	}
 }
 
-func verify(t *testing.T, p Pair, caPEM []byte, at time.Time) {
+func verify(t *testing.T, p KeyPair, caPEM []byte, at time.Time) {
 	t.Helper()
-	c, err := p.TLS()
+	c, err := p.TLSCertificate()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestAuthorityOf1970SurvivesTheRightTime(t *testing.T) {
 	if _, err := a.Renew(); err != nil {
 		t.Fatal(err)
 	}
-	p, _ := a.Current("api")
+	p, _ := a.CurrentCert("api")
 	verify(t, p, a.CertPEM(), later)
 }
 
@@ -119,7 +119,7 @@ func TestShorterLifetimeAppliesToOldCertificates(t *testing.T) {
 	server(t, a, "localhost")
 	a.Lifetime = time.Hour
 	short := server(t, a, "localhost")
-	if _, c := a.Current("api"); time.Until(c.Leaf.NotAfter) > time.Hour {
+	if _, c := a.CurrentCert("api"); time.Until(c.Leaf.NotAfter) > time.Hour {
 		t.Errorf("it lasts until %v", c.Leaf.NotAfter)
 	}
 	if !bytes.Equal(short.CertPEM, server(t, a, "localhost").CertPEM) {

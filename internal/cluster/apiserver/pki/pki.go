@@ -51,14 +51,14 @@ type Authority struct {
 	key     crypto.Signer
 }
 
-// Pair is a certificate with its key, in memory and together in one PEM file.
-type Pair struct {
+// KeyPair is a certificate with its key, in memory and together in one PEM file.
+type KeyPair struct {
 	CertPEM, KeyPEM []byte
 	File            string
 }
 
-// TLS returns the pair in the form that crypto/tls needs.
-func (p Pair) TLS() (tls.Certificate, error) {
+// TLSCertificate returns the pair in the form that crypto/tls needs.
+func (p KeyPair) TLSCertificate() (tls.Certificate, error) {
 	c, err := tls.X509KeyPair(p.CertPEM, p.KeyPEM)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("read %s: %w", p.File, err)
@@ -111,16 +111,16 @@ func (a *Authority) CertPEM() []byte { return a.pem }
 // File returns the path of the file with the authority's certificate and key.
 func (a *Authority) File() string { return a.file("ca") }
 
-// Pool returns a pool that contains only the authority's certificate.
-func (a *Authority) Pool() *x509.CertPool {
+// CertPool returns a pool that contains only the authority's certificate.
+func (a *Authority) CertPool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(a.cert)
 	return pool
 }
 
-// Server returns the serving certificate stored under name, for the given DNS names and addresses. It issues a new one
-// if those have changed or if half of the lifetime is over.
-func (a *Authority) Server(name string, dns []string, addrs []netip.Addr) (Pair, error) {
+// ServerCert returns the serving certificate stored under name, for the given DNS names and addresses. It issues a new
+// one if those have changed or if half of the lifetime is over.
+func (a *Authority) ServerCert(name string, dns []string, addrs []netip.Addr) (KeyPair, error) {
 	t := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, DNSNames: dns,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
@@ -131,9 +131,9 @@ func (a *Authority) Server(name string, dns []string, addrs []netip.Addr) (Pair,
 	return a.keep(name, t)
 }
 
-// Client returns the client certificate stored under name. Kubernetes reads the user from its common name and the
+// ClientCert returns the client certificate stored under name. Kubernetes reads the user from its common name and the
 // groups from its organizations. The certificate is renewed like those of Server.
-func (a *Authority) Client(name, user string, groups ...string) (Pair, error) {
+func (a *Authority) ClientCert(name, user string, groups ...string) (KeyPair, error) {
 	return a.keep(name, &x509.Certificate{
 		Subject:  pkix.Name{CommonName: user, Organization: groups},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
@@ -141,14 +141,14 @@ func (a *Authority) Client(name, user string, groups ...string) (Pair, error) {
 }
 
 // keep returns a valid pair that matches t, and remembers it for Renew and Current.
-func (a *Authority) keep(name string, t *x509.Certificate) (Pair, error) {
+func (a *Authority) keep(name string, t *x509.Certificate) (KeyPair, error) {
 	a.writing.Lock()
 	defer a.writing.Unlock()
 	p, err := a.readOrIssue(name, new(*t))
 	if err != nil {
 		return p, err
 	}
-	c, err := p.TLS()
+	c, err := p.TLSCertificate()
 	if err == nil {
 		a.issued.Store(name, issued{t, p, &c})
 	}
@@ -156,7 +156,7 @@ func (a *Authority) keep(name string, t *x509.Certificate) (Pair, error) {
 }
 
 // readOrIssue returns the stored pair if it still matches t, and otherwise issues a new one.
-func (a *Authority) readOrIssue(name string, t *x509.Certificate) (Pair, error) {
+func (a *Authority) readOrIssue(name string, t *x509.Certificate) (KeyPair, error) {
 	p, old, _, err := a.read(name)
 	if err == nil && a.good(old, t) {
 		return p, nil
@@ -167,7 +167,7 @@ func (a *Authority) readOrIssue(name string, t *x509.Certificate) (Pair, error) 
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return Pair{}, fmt.Errorf("make the key %s: %w", name, err)
+		return KeyPair{}, fmt.Errorf("make the key %s: %w", name, err)
 	}
 	return a.issue(name, t, key)
 }
@@ -185,10 +185,10 @@ func (a *Authority) good(old, want *x509.Certificate) bool {
 		slices.EqualFunc(old.IPAddresses, want.IPAddresses, net.IP.Equal)
 }
 
-func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (Pair, error) {
+func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (KeyPair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return Pair{}, fmt.Errorf("choose a serial number: %w", err)
+		return KeyPair{}, fmt.Errorf("choose a serial number: %w", err)
 	}
 	t.SerialNumber = serial
 	t.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
@@ -198,20 +198,24 @@ func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, parent, key.Public(), signer)
 	if err != nil {
-		return Pair{}, fmt.Errorf("issue the certificate %s: %w", name, err)
+		return KeyPair{}, fmt.Errorf("issue the certificate %s: %w", name, err)
 	}
 	keyPEM, err := keyutil.MarshalPrivateKeyToPEM(key)
 	if err != nil {
-		return Pair{}, fmt.Errorf("encode the key %s: %w", name, err)
+		return KeyPair{}, fmt.Errorf("encode the key %s: %w", name, err)
 	}
-	p := Pair{CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), KeyPEM: keyPEM, File: a.file(name)}
+	p := KeyPair{
+		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		KeyPEM:  keyPEM,
+		File:    a.file(name),
+	}
 	return p, atomicfile.Write(p.File, slices.Concat(p.CertPEM, p.KeyPEM))
 }
 
 func (a *Authority) file(name string) string { return filepath.Join(a.dir, name+".pem") }
 
-func (a *Authority) read(name string) (Pair, *x509.Certificate, crypto.Signer, error) {
-	p := Pair{File: a.file(name)}
+func (a *Authority) read(name string) (KeyPair, *x509.Certificate, crypto.Signer, error) {
+	p := KeyPair{File: a.file(name)}
 	data, err := os.ReadFile(p.File)
 	if err != nil {
 		return p, nil, nil, err
@@ -223,7 +227,7 @@ func (a *Authority) read(name string) (Pair, *x509.Certificate, crypto.Signer, e
 			p.KeyPEM = pem.EncodeToMemory(block)
 		}
 	}
-	c, err := p.TLS()
+	c, err := p.TLSCertificate()
 	if err != nil {
 		return p, nil, nil, err
 	}

@@ -18,9 +18,9 @@ func open(t *testing.T, dir string) *Authority {
 	return a
 }
 
-func server(t *testing.T, a *Authority, names ...string) Pair {
+func server(t *testing.T, a *Authority, names ...string) KeyPair {
 	t.Helper()
-	p, err := a.Server("api", names, []netip.Addr{netip.MustParseAddr("127.0.0.1")})
+	p, err := a.ServerCert("api", names, []netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,13 +11,13 @@ import (
 // issued is a certificate that Renew keeps valid.
 type issued struct {
 	template *x509.Certificate
-	pair     Pair
+	pair     KeyPair
 	tls      *tls.Certificate
 }
 
-// Current returns the newest certificate of a name that was passed to Server or Client. The pointer changes with every
-// renewal.
-func (a *Authority) Current(name string) (Pair, *tls.Certificate) {
+// CurrentCert returns the newest certificate of a name that was passed to Server or Client. The pointer changes with
+// every renewal.
+func (a *Authority) CurrentCert(name string) (KeyPair, *tls.Certificate) {
 	v, _ := a.issued.Load(name)
 	return v.(issued).pair, v.(issued).tls
 }

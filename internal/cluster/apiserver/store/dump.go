@@ -10,9 +10,9 @@ import (
 
 // Object is one key of the store with its value.
 type Object struct {
-	Key   []byte `json:"k"`
-	Value []byte `json:"v"`
-	Lease bool   `json:"l,omitempty"` // it expires, as events do
+	Key      []byte `json:"k"`
+	Value    []byte `json:"v"`
+	HasLease bool   `json:"l,omitempty"` // it expires, as events do
 }
 
 const (
@@ -60,9 +60,9 @@ func (s *Store) Dump(ctx context.Context) iter.Seq2[Object, error] {
 	}
 }
 
-// Fill writes objects into an empty store. The objects get new revisions, so clients that watched the old store must
+// Restore writes objects into an empty store. The objects get new revisions, so clients that watched the old store must
 // list again.
-func Fill(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Object, error]) error {
+func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Object, error]) error {
 	var lease clientv3.LeaseID
 	var batch []clientv3.Op
 	var bytes int
@@ -77,7 +77,7 @@ func Fill(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Object
 		if err != nil {
 			return err
 		}
-		if o.Lease && lease == 0 {
+		if o.HasLease && lease == 0 {
 			granted, err := client.Grant(ctx, leaseTTL)
 			if err != nil {
 				return fmt.Errorf("write the store: %w", err)
@@ -85,7 +85,7 @@ func Fill(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Object
 			lease = granted.ID
 		}
 		var options []clientv3.OpOption
-		if o.Lease {
+		if o.HasLease {
 			options = append(options, clientv3.WithLease(lease))
 		}
 		bytes += len(o.Key) + len(o.Value)

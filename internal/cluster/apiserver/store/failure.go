@@ -15,9 +15,9 @@ import (
 
 // Errors that end a store. None of them silently loses a write that was acknowledged.
 var (
-	ErrFull     = errors.New("the disk is full")
+	ErrDiskFull = errors.New("the disk is full")
 	ErrReadOnly = errors.New("the file system is read-only")
-	ErrDamaged  = errors.New("the store is damaged")
+	ErrCorrupt  = errors.New("the store is damaged")
 )
 
 // failure records an error that etcd considers fatal. By default, etcd would then end the whole process with os.Exit or
@@ -69,7 +69,7 @@ func classify(dir string, err error) error {
 	const again = "and start again, nothing saved is lost"
 	switch _, damaged := errors.AsType[unreadable](err); {
 	case is(unix.ENOSPC, unix.EDQUOT):
-		return fmt.Errorf("%w; free space in %s %s: %w", ErrFull, dir, again, err)
+		return fmt.Errorf("%w; free space in %s %s: %w", ErrDiskFull, dir, again, err)
 	case is(unix.EROFS):
 		return fmt.Errorf("%w; mount %s writable %s: %w", ErrReadOnly, dir, again, err)
 	case is(unix.EACCES, unix.EPERM):
@@ -82,7 +82,7 @@ func classify(dir string, err error) error {
 		return fmt.Errorf("the disk of %s has failed; see `dmesg`, and start again when it works: %w", dir, err)
 	case damaged && !is(unix.EAGAIN, unix.EINTR, unix.EBUSY, unix.EFBIG):
 		return fmt.Errorf("%w; restore a backup with `minato restore FILE --force`, or delete the instance "+
-			"(nothing in %s was changed): %w", ErrDamaged, dir, err)
+			"(nothing in %s was changed): %w", ErrCorrupt, dir, err)
 	}
 	return fmt.Errorf("the store in %s has stopped; start again, which also checks its files: %w", dir, err)
 }

@@ -114,7 +114,7 @@ func TestDamageIsSaidAndNothingIsChanged(t *testing.T) {
 				s.Stop()
 				t.Fatal("started")
 			}
-			if !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "restore a backup") {
+			if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "restore a backup") {
 				t.Errorf("the error is: %v", err)
 			}
 			if after, err := os.ReadFile(logFile(t, dir)); err != nil || !bytes.Equal(before, after) {
@@ -127,7 +127,7 @@ func TestDamageIsSaidAndNothingIsChanged(t *testing.T) {
 // tmpfs returns a folder on a file system of its own.
 func tmpfs(t *testing.T, size string) string {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func tmpfs(t *testing.T, size string) string {
 func TestAFullDiskAtTheStart(t *testing.T) {
 	dir := tmpfs(t, "1m") // etcd reserves more than that
 	_, err := Start(t.Context(), Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
-	if !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "free space in "+dir) {
+	if !errors.Is(err, ErrDiskFull) || !strings.Contains(err.Error(), "free space in "+dir) {
 		t.Error(err)
 	}
 }
@@ -176,7 +176,7 @@ func TestADiskThatFillsUpEndsTheStoreAndKeepsWhatItAnswered(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the store does not end")
 	}
-	if err := s.Err(); !errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "free space") {
+	if err := s.Err(); !errors.Is(err, ErrDiskFull) || !strings.Contains(err.Error(), "free space") {
 		t.Error(err)
 	}
 	s.Stop()
@@ -231,7 +231,7 @@ func TestADumpFillsAnotherStore(t *testing.T) {
 		want = append(want, o)
 	}
 	want = append(want, Object{Key: []byte("large"), Value: make([]byte, 1<<20)},
-		Object{Key: []byte("zlease"), Value: []byte("x"), Lease: true})
+		Object{Key: []byte("zlease"), Value: []byte("x"), HasLease: true})
 	given := func(yield func(Object, error) bool) {
 		for _, o := range want[:len(want)-1] {
 			if !yield(o, nil) {
@@ -239,7 +239,7 @@ func TestADumpFillsAnotherStore(t *testing.T) {
 			}
 		}
 	}
-	if err := Fill(t.Context(), client, given); err != nil {
+	if err := Restore(t.Context(), client, given); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := client.Put(t.Context(), "zlease", "x", clientv3.WithLease(lease.ID)); err != nil {
@@ -249,7 +249,7 @@ func TestADumpFillsAnotherStore(t *testing.T) {
 	defer to.Stop()
 	copied := to.NewClient()
 	defer copied.Close()
-	if err := Fill(t.Context(), copied, writeMeanwhile(t, from, Dump(t.Context(), client))); err != nil {
+	if err := Restore(t.Context(), copied, writeMeanwhile(t, from, Dump(t.Context(), client))); err != nil {
 		t.Fatal(err)
 	}
 	var got []Object
@@ -264,8 +264,8 @@ func TestADumpFillsAnotherStore(t *testing.T) {
 	}
 	for i := range want {
 		if !bytes.Equal(got[i].Key, want[i].Key) || !bytes.Equal(got[i].Value, want[i].Value) ||
-			got[i].Lease != want[i].Lease {
-			t.Fatalf("object %s, lease %t, want %s, lease %t", got[i].Key, got[i].Lease, want[i].Key, want[i].Lease)
+			got[i].HasLease != want[i].HasLease {
+			t.Fatalf("object %s, lease %t, want %s, lease %t", got[i].Key, got[i].HasLease, want[i].Key, want[i].HasLease)
 		}
 	}
 }
@@ -308,7 +308,7 @@ func TestOnlyDamageAsksForABackup(t *testing.T) {
 	} {
 		f := newFailure("dir")
 		f.read.Store(c.running)
-		if f.fail(c.message, nil); !strings.Contains(f.err.Error(), c.want) || errors.Is(f.err, ErrDamaged) {
+		if f.fail(c.message, nil); !strings.Contains(f.err.Error(), c.want) || errors.Is(f.err, ErrCorrupt) {
 			t.Errorf("%s: %v", c.message, f.err)
 		}
 	}

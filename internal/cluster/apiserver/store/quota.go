@@ -27,9 +27,9 @@ const (
 	smallGrowth = 4 << 10
 )
 
-// QuotaFor returns the quota for a process with so much memory. An object is in memory several times: in the database's
-// mapping, in the watch cache and in informers, and the heap grows to twice its content.
-func QuotaFor(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
+// QuotaForMemory returns the quota for a process with so much memory. An object is in memory several times: in the
+// database's mapping, in the watch cache and in informers, and the heap grows to twice its content.
+func QuotaForMemory(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
 
 // meter counts the writes, and refuses those that a full store does not take. It replaces etcd's own quota, which also
 // counts history and free pages, and whose alarm refuses even the updates that deleting a pod or a namespace needs.
@@ -92,8 +92,8 @@ func (m *meter) count(ops []*etcdserverpb.RequestOp) {
 	}
 }
 
-// Full returns an error with the cause and the cure while the objects themselves exceed the quota.
-func (s *Store) Full() error {
+// CheckQuota returns an error with the cause and the cure while the objects themselves exceed the quota.
+func (s *Store) CheckQuota() error {
 	if size := s.meter.excess.Load(); size > 0 {
 		return s.meter.refusal(size)
 	}

@@ -52,7 +52,7 @@ func TestHistoryIsCompactedBySize(t *testing.T) {
 	for range 3 * testQuota / len(large) {
 		must(t, do(clientv3.OpPut("key", large)))
 	}
-	await(t, "a compaction", func() bool { return s.CompactRevision() > 0 && s.Full() == nil })
+	await(t, "a compaction", func() bool { return s.CompactRevision() > 0 && s.CheckQuota() == nil })
 }
 
 func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
@@ -63,7 +63,7 @@ func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
 			must(t, err)
 		}
 	}
-	await(t, "a full store", func() bool { return s.Full() != nil })
+	await(t, "a full store", func() bool { return s.CheckQuota() != nil })
 	for _, key := range []string{"new", "pod"} {
 		if err := do(clientv3.OpPut(key, large)); !errors.Is(err, rpctypes.ErrNoSpace) {
 			t.Errorf("a large value for %s: %v", key, err)
@@ -71,7 +71,7 @@ func TestAFullStoreLetsTheUserDeleteAndRecovers(t *testing.T) {
 	}
 	must(t, do(clientv3.OpPut("pod", "running, and being deleted")))
 	must(t, do(clientv3.OpDelete("large", clientv3.WithPrefix())))
-	await(t, "room", func() bool { return s.Full() == nil })
+	await(t, "room", func() bool { return s.CheckQuota() == nil })
 	must(t, do(clientv3.OpPut("new", large)))
 }
 

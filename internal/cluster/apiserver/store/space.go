@@ -47,7 +47,7 @@ func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 	switch was := m.excess.Load() > 0; {
 	case size > m.quota:
 		if m.excess.Store(size); !was {
-			h.log.Warn("the store is full", "error", h.Full())
+			h.log.Warn("the store is full", "error", h.CheckQuota())
 		}
 	case was:
 		m.excess.Store(0)

@@ -34,9 +34,9 @@ func (w *writes) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	}
 }
 
-// LastWrite returns the revision of the last write below a folder such as /registry/pods; 0 if there was none since
-// Start. A watch that has reached it has missed nothing that a client was told.
-func (s *Store) LastWrite(folder string) int64 {
+// LastWriteRevision returns the revision of the last write below a folder such as /registry/pods; 0 if there was none
+// since Start. A watch that has reached it has missed nothing that a client was told.
+func (s *Store) LastWriteRevision(folder string) int64 {
 	w := &s.services.writes
 	w.mu.Lock()
 	defer w.mu.Unlock()

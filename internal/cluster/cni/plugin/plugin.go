@@ -19,8 +19,8 @@ import (
 
 // The names under which containerd starts the plugin.
 const (
-	Name     = "minato-cni"
-	Loopback = "loopback"
+	Name         = "minato-cni"
+	LoopbackName = "loopback"
 )
 
 // The annotations of a pod sandbox that choose its node, copied by containerd into the plugin's runtimeConfig.
@@ -31,21 +31,21 @@ const (
 
 // Request is the JSON body of POST /cni, with which the plugin asks the daemon.
 type Request struct {
-	Command      string `json:"command"` // ADD, DEL or CHECK
-	ContainerID  string `json:"containerID"`
-	Netns        string `json:"netns"` // path; may be empty for DEL
-	IfName       string `json:"ifName"`
-	Node         string `json:"node"`
-	HostNetwork  bool   `json:"hostNetwork"`
-	PodNamespace string `json:"podNamespace"`
-	PodName      string `json:"podName"`
-	PodUID       string `json:"podUID,omitempty"`
-	Ports        []Port `json:"ports,omitempty"`
+	Command      string        `json:"command"` // ADD, DEL or CHECK
+	ContainerID  string        `json:"containerID"`
+	Netns        string        `json:"netns"` // path; may be empty for DEL
+	IfName       string        `json:"ifName"`
+	Node         string        `json:"node"`
+	HostNetwork  bool          `json:"hostNetwork"`
+	PodNamespace string        `json:"podNamespace"`
+	PodName      string        `json:"podName"`
+	PodUID       string        `json:"podUID,omitempty"`
+	Ports        []PortMapping `json:"ports,omitempty"`
 }
 
-// Port is a port of the node that leads to a port of the pod, in the form that containerd uses (CNI convention
+// PortMapping is a port of the node that leads to a port of the pod, in the form that containerd uses (CNI convention
 // "portMappings").
-type Port struct {
+type PortMapping struct {
 	HostIP        string `json:"hostIP"`
 	HostPort      uint16 `json:"hostPort"`
 	ContainerPort uint16 `json:"containerPort"`
@@ -57,7 +57,7 @@ type conf struct {
 	Socket        string `json:"socket"`
 	RuntimeConfig struct {
 		Annotations map[string]string `json:"io.kubernetes.cri.pod-annotations"`
-		Ports       []Port            `json:"portMappings"`
+		Ports       []PortMapping     `json:"portMappings"`
 	} `json:"runtimeConfig"`
 }
 
@@ -66,10 +66,10 @@ const (
 	loopback = `{"cniVersion":"1.0.0","interfaces":[{"name":"lo","sandbox":%q}],"ips":[{"address":"127.0.0.1/8","interface":0}]}`
 )
 
-// Is reports whether a program called arg0 is started as a CNI plugin.
-func Is(arg0 string) bool {
+// IsInvocation reports whether a program called arg0 is started as a CNI plugin.
+func IsInvocation(arg0 string) bool {
 	base := filepath.Base(arg0)
-	return base == Name || base == Loopback
+	return base == Name || base == LoopbackName
 }
 
 // Main runs one CNI command and returns the exit code. The error contract is the CNI specification's: a JSON
@@ -90,9 +90,9 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 	if command == "VERSION" {
 		return version, nil
 	}
-	if base == Loopback {
+	if base == LoopbackName {
 		// The daemon brings lo up. DEL must not bring it down, because the namespace may be the node's own (see
-		// cni.BindNode).
+		// cni.BindNodeNetns).
 		if command == "ADD" {
 			return fmt.Sprintf(loopback, getenv("CNI_NETNS")), nil
 		}

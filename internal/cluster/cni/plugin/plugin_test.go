@@ -61,7 +61,8 @@ func TestThePluginAsksTheDaemonAndPrintsItsAnswer(t *testing.T) {
 	}
 	want := Request{
 		Command: "ADD", ContainerID: "id", Netns: "/run/netns/x", IfName: "eth0", Node: "node2", HostNetwork: true,
-		PodNamespace: "ns", PodName: "p", PodUID: "u", Ports: []Port{{HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}},
+		PodNamespace: "ns", PodName: "p", PodUID: "u",
+		Ports: []PortMapping{{HostPort: 8080, ContainerPort: 80, Protocol: "tcp"}},
 	}
 	if got := <-asked; !reflect.DeepEqual(got, want) {
 		t.Errorf("asked %+v, want %+v", got, want)
@@ -108,7 +109,7 @@ func TestLoopbackTouchesNothing(t *testing.T) {
 }
 
 func TestVersionNeedsNoDaemon(t *testing.T) {
-	for _, name := range []string{Name, Loopback} {
+	for _, name := range []string{Name, LoopbackName} {
 		var out strings.Builder
 		if code := Main(name, env(map[string]string{"CNI_COMMAND": "VERSION"}), strings.NewReader(""), &out); code != 0 ||
 			!json.Valid([]byte(out.String())) {
@@ -119,7 +120,7 @@ func TestVersionNeedsNoDaemon(t *testing.T) {
 
 func TestIs(t *testing.T) {
 	for name, want := range map[string]bool{"/a/minato-cni": true, "loopback": true, "/usr/bin/minato": false} {
-		if Is(name) != want {
+		if IsInvocation(name) != want {
 			t.Errorf("Is(%q) = %v", name, !want)
 		}
 	}

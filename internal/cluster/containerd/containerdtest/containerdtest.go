@@ -31,7 +31,7 @@ const inside = "MINATO_CONTAINERDTEST"
 
 // Main is for TestMain. It runs the tests in namespaces of their own if it can create them.
 func Main(m *testing.M) {
-	if !need.Privileged() {
+	if !need.IsPrivileged() {
 		os.Exit(m.Run())
 	}
 	if os.Getenv(inside) != "" {
@@ -78,8 +78,8 @@ func furnish() error {
 	return netlink.LinkSetUp(lo)
 }
 
-// World is a containerd with an image store as its registry mirror.
-type World struct {
+// Env is a containerd with an image store as its registry mirror.
+type Env struct {
 	Config containerd.Config
 	Daemon *containerd.Daemon
 	Store  *images.Store
@@ -87,7 +87,7 @@ type World struct {
 }
 
 // Start creates a World with a running containerd, and deletes it when the test ends.
-func Start(t *testing.T) *World {
+func Start(t *testing.T) *Env {
 	t.Helper()
 	w := Prepare(t)
 	daemon, err := containerd.Start(t.Context(), w.Config)
@@ -102,19 +102,19 @@ func Start(t *testing.T) *World {
 const mirrorAuth = "Bearer test"
 
 // Prepare is like Start, but does not start containerd.
-func Prepare(t *testing.T) *World {
+func Prepare(t *testing.T) *Env {
 	t.Helper()
-	need.Containers(t)
+	need.RequireContainers(t)
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	dir := t.TempDir()
 	store, err := images.Open(filepath.Join(dir, "images"), log)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := store.EnsurePause(); err != nil {
+	if err := store.EnsurePauseImage(); err != nil {
 		t.Fatal(err)
 	}
-	mirror := httptest.NewServer(store.Mirror(mirrorAuth))
+	mirror := httptest.NewServer(store.MirrorHandler(mirrorAuth))
 	t.Cleanup(mirror.Close)
 	run, err := os.MkdirTemp("/run", "containerdtest-") // t.TempDir is too long for the path of a socket
 	if err != nil {
@@ -122,7 +122,7 @@ func Prepare(t *testing.T) *World {
 	}
 	config := containerd.Config{
 		Dir: filepath.Join(dir, "containerd"), RunDir: run,
-		CgroupRoot: "/minato-" + filepath.Base(run), PauseImage: images.PauseImage, Mirror: mirror.URL,
+		CgroupRoot: "/minato-" + filepath.Base(run), PauseImage: images.PauseImage, MirrorURL: mirror.URL,
 		MirrorAuth: mirrorAuth, Log: log,
 	}
 	t.Cleanup(func() {
@@ -130,5 +130,5 @@ func Prepare(t *testing.T) *World {
 			t.Error(err)
 		}
 	})
-	return &World{Config: config, Store: store, Log: log}
+	return &Env{Config: config, Store: store, Log: log}
 }

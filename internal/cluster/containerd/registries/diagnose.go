@@ -32,7 +32,7 @@ var (
 // Diagnose returns the cause of a pull that containerd has ended with the message "not found". containerd reports the
 // answer of its first host, which is the mirror of loaded images. So Diagnose repeats the one request that has failed,
 // at the other hosts that containerd has tried.
-func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+func (f *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	// Replicas fail at the same moment, and must not use up a pull each.
 	shared := f.diagnoses.DoChan(fmt.Sprintf("%q", []string{image, login.Username, login.Password, message}),
 		func() (any, error) { return f.diagnose(context.WithoutCancel(ctx), image, login, message), nil })
@@ -44,7 +44,7 @@ func (f *Folder) Diagnose(ctx context.Context, image string, login authn.Basic, 
 	}
 }
 
-func (f *Folder) diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
+func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	repository, tag, digest, err := parsers.ParseImageName(image)
 	if err != nil {
 		return message
@@ -96,12 +96,12 @@ func (f *Folder) diagnose(ctx context.Context, image string, login authn.Basic, 
 }
 
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.
-func (f *Folder) settingsOf(name string) registry {
+func (f *HostsDir) settingsOf(name string) registry {
 	folders := []string{name} // in containerd's order
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
 		folders = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
-	all := readAll(f.Source)
+	all := readAll(f.SourceDir)
 	for _, folder := range folders {
 		if r, ok := all[folder]; ok {
 			return r
@@ -115,14 +115,14 @@ func (h host) can(capability string) bool {
 		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
 }
 
-func (f *Folder) wasReceived(digest string) bool {
+func (f *HostsDir) wasReceived(digest string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.received, func(_ string, at time.Time) bool { return time.Since(at) > manifestPause })
 	return !f.received[digest].IsZero()
 }
 
-func (f *Folder) recordReceived(digest string) {
+func (f *HostsDir) recordReceived(digest string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.received == nil {

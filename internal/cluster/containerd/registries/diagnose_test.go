@@ -39,7 +39,7 @@ func TestDiagnoseAsksWithTheCAOfTheSettings(t *testing.T) {
 	if got := f.Diagnose(t.Context(), "no-ca.test/app:1", authn.Basic{}, noTag); !strings.Contains(got, "x509") {
 		t.Errorf("without the CA: %s", got)
 	}
-	f.Source = ""
+	f.SourceDir = ""
 	if got := f.Diagnose(t.Context(), server.Listener.Addr().String()+"/app:1", authn.Basic{}, noTag); got != noTag {
 		t.Errorf("on loopback, without settings: %s", got)
 	}

@@ -29,14 +29,14 @@ const (
 	hostsFile     = "hosts.toml"
 )
 
-// Problem is something wrong in the user's folder.
-type Problem struct {
+// ConfigError is something wrong in the user's folder.
+type ConfigError struct {
 	Err      error // names the file
 	Broken   bool  // false for a setting that is only ignored
 	registry string
 }
 
-func (p Problem) String() string {
+func (p ConfigError) String() string {
 	switch {
 	case !p.Broken:
 		return p.Err.Error()
@@ -47,15 +47,15 @@ func (p Problem) String() string {
 }
 
 // Check returns the problems of a user's folder. The empty path has none.
-func Check(source string) []Problem { return problems(readAll(source)) }
+func Check(source string) []ConfigError { return problems(readAll(source)) }
 
-func problems(all map[string]registry) (found []Problem) {
+func problems(all map[string]registry) (found []ConfigError) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := all[name].err; err != nil {
-			found = append(found, Problem{err, true, name})
+			found = append(found, ConfigError{err, true, name})
 		}
 		for _, err := range all[name].ignored {
-			found = append(found, Problem{err, false, name})
+			found = append(found, ConfigError{err, false, name})
 		}
 	}
 	return found
@@ -91,13 +91,13 @@ func readAll(source string) map[string]registry {
 	return all
 }
 
-// Folder is the folder that containerd reads at every pull. Its methods are safe for concurrent use.
-type Folder struct {
-	Source      string // the user's folder; empty for none
-	Dir         string // containerd's folder; all other files in it are removed
-	Mirror      string // URL of the mirror of loaded images; empty for none
-	MirrorAuth  string // header Authorization of requests to that mirror
-	Containerd1 bool   // the reader is containerd 1.x
+// HostsDir is the folder that containerd reads at every pull. Its methods are safe for concurrent use.
+type HostsDir struct {
+	SourceDir      string // the user's folder; empty for none
+	Dir            string // containerd's folder; all other files in it are removed
+	MirrorURL      string // URL of the mirror of loaded images; empty for none
+	MirrorAuth     string // header Authorization of requests to that mirror
+	IsContainerdV1 bool   // the reader is containerd 1.x
 
 	mu       sync.Mutex
 	received map[string]time.Time // when Diagnose has received a manifest, by its digest
@@ -106,17 +106,17 @@ type Folder struct {
 }
 
 // Refresh is Sync for callers that leave the report to others.
-func (f *Folder) Refresh() {
-	if f.Source != "" {
+func (f *HostsDir) Refresh() {
+	if f.SourceDir != "" {
 		_, _ = f.Sync()
 	}
 }
 
 // Sync copies the user's current settings, and returns their problems. It writes only files that have changed.
-func (f *Folder) Sync() ([]Problem, error) {
+func (f *HostsDir) Sync() ([]ConfigError, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	all := readAll(f.Source)
+	all := readAll(f.SourceDir)
 	if _, ok := all[defaultFolder]; !ok { // also without settings, it has the mirror
 		all[defaultFolder] = registry{}
 	}

@@ -12,11 +12,11 @@ capabilities = ["pull","resolve"]
 header."authorization" = ["secret"]
 `
 
-func folderOf(t *testing.T, files map[string]string) *Folder {
+func folderOf(t *testing.T, files map[string]string) *HostsDir {
 	t.Helper()
-	f := &Folder{Source: t.TempDir(), Dir: t.TempDir(), Mirror: "http://127.0.0.1:1", MirrorAuth: "secret"}
+	f := &HostsDir{SourceDir: t.TempDir(), Dir: t.TempDir(), MirrorURL: "http://127.0.0.1:1", MirrorAuth: "secret"}
 	for name, text := range files {
-		file := filepath.Join(f.Source, name)
+		file := filepath.Join(f.SourceDir, name)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func folderOf(t *testing.T, files map[string]string) *Folder {
 }
 
 // synced returns a hosts.toml of containerd, and the problems of all folders.
-func synced(t *testing.T, f *Folder, registry string) (string, []Problem) {
+func synced(t *testing.T, f *HostsDir, registry string) (string, []ConfigError) {
 	t.Helper()
 	problems, err := f.Sync()
 	if err != nil {
@@ -73,7 +73,7 @@ header."x-b" = ["2","3"]
 		if len(problems) != 1 || problems[0].Broken || !strings.Contains(problems[0].String(), `"z.lan".insecure`) {
 			t.Errorf("problems %v, want a warning of the unknown key", problems)
 		}
-		f.Source = ""
+		f.SourceDir = ""
 		got, _ = synced(t, f, defaultFolder)
 		if left, err := os.ReadDir(f.Dir); err != nil || len(left) != 1 || got != ownMirror {
 			t.Errorf("without the setting: folders %v, %v, and\n%s", left, err, got)
@@ -102,7 +102,7 @@ func TestABrokenFolderIsNamedAndLeavesOnlyLoadedImages(t *testing.T) {
 		}
 	}
 	for _, source := range []string{filepath.Join(t.TempDir(), "gone"),
-		folderOf(t, map[string]string{hostsFile: ""}).Source} {
+		folderOf(t, map[string]string{hostsFile: ""}).SourceDir} {
 		if problems := Check(source); len(problems) != 1 || !problems[0].Broken {
 			t.Errorf("%s: problems %v", source, problems)
 		}

@@ -9,13 +9,13 @@ import (
 )
 
 // render returns the files of containerd's folder for a registry.
-func (f *Folder) render(r registry) map[string][]byte {
-	mirror := host{url: f.Mirror, Capabilities: []string{"pull", "resolve"},
+func (f *HostsDir) render(r registry) map[string][]byte {
+	mirror := host{url: f.MirrorURL, Capabilities: []string{"pull", "resolve"},
 		Header: map[string]values{"authorization": {f.MirrorAuth}}}
 	if r.err != nil {
 		r = registry{server: mirror}
 	}
-	if f.Mirror != "" {
+	if f.MirrorURL != "" {
 		r.hosts = slices.Insert(slices.Clone(r.hosts), 0, mirror)
 	}
 	files := map[string][]byte{}
@@ -33,7 +33,7 @@ func (f *Folder) render(r registry) map[string][]byte {
 	write("", r.server)
 	// The parser of containerd 1.x refuses the brackets of an IPv6 address in the name of a table, and containerd 2 takes
 	// the order of hosts only from tables.
-	dotted := f.Containerd1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
+	dotted := f.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
 	for _, h := range r.hosts {
 		if len(h.Capabilities) == 0 { // the default; a host with dotted keys needs at least one
 			h.Capabilities = capabilities

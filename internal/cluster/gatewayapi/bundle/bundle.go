@@ -28,8 +28,9 @@ func Embedded() []byte {
 	return packed
 }
 
-// Dir returns the folder of a channel's manifests in Go's module cache. The channels are standard and experimental.
-func Dir(channel string) (string, error) {
+// ChannelDir returns the folder of a channel's manifests in Go's module cache. The channels are standard and
+// experimental.
+func ChannelDir(channel string) (string, error) {
 	var out []byte
 	for _, args := range [][]string{{"mod", "download", module}, {"list", "-m", "-f", "{{.Dir}}", module}} {
 		cmd := exec.Command("go", args...)

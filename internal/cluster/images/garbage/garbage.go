@@ -25,42 +25,42 @@ import (
 
 // The kubelet's imageGCHighThresholdPercent, imageGCLowThresholdPercent and imageMinimumGCAge, and its interval.
 const (
-	High   = 85 // percentage of disk usage at which images are removed
-	Low    = 80 // percentage of disk usage at which the removal stops
-	MinAge = 2 * time.Minute
-	Period = 5 * time.Minute
+	HighThresholdPercent = 85 // percentage of disk usage at which images are removed
+	LowThresholdPercent  = 80 // percentage of disk usage at which the removal stops
+	MinAge               = 2 * time.Minute
+	Interval             = 5 * time.Minute
 )
 
-// Disk is the size of the file system with the images.
-type Disk struct{ Capacity, Available uint64 } // bytes
+// DiskStats is the size of the file system with the images.
+type DiskStats struct{ Capacity, Available uint64 } // bytes
 
-// DiskOf returns the size of the file system that contains dir.
-func DiskOf(dir string) (Disk, error) {
+// StatDisk returns the size of the file system that contains dir.
+func StatDisk(dir string) (DiskStats, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return Disk{}, fmt.Errorf("disk of images: %w", err)
+		return DiskStats{}, fmt.Errorf("disk of images: %w", err)
 	}
-	return Disk{fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)}, nil
+	return DiskStats{fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)}, nil
 }
 
 // excess returns how many bytes must be freed.
-func (d Disk) excess() uint64 {
-	if d.Capacity == 0 || 100-d.Available*100/d.Capacity < High {
+func (d DiskStats) excess() uint64 {
+	if d.Capacity == 0 || 100-d.Available*100/d.Capacity < HighThresholdPercent {
 		return 0
 	}
-	return d.Capacity*(100-Low)/100 - d.Available
+	return d.Capacity*(100-LowThresholdPercent)/100 - d.Available
 }
 
 // Collector removes unused images. All exported fields are required.
 type Collector struct {
 	Runtime internalapi.RuntimeService
 	Images  internalapi.ImageManagerService
-	// Keep returns the references of images that must stay, such as docker.io/library/nginx:latest.
-	Keep func() (map[string]bool, error)
-	// Removed is called with the references of each image that was removed.
-	Removed func(refs []string) error
-	Disk    func() (Disk, error)
-	Log     *slog.Logger
+	// PinnedRefs returns the references of images that must stay, such as docker.io/library/nginx:latest.
+	PinnedRefs func() (map[string]bool, error)
+	// OnRemove is called with the references of each image that was removed.
+	OnRemove func(refs []string) error
+	StatDisk func() (DiskStats, error)
+	Log      *slog.Logger
 
 	mu   sync.Mutex
 	seen map[string]record // by the ID of the image
@@ -71,7 +71,7 @@ type record struct{ first, used time.Time }
 
 // Run calls Collect every Period until ctx ends.
 func (c *Collector) Run(ctx context.Context) error {
-	tick := time.NewTicker(Period)
+	tick := time.NewTicker(Interval)
 	defer tick.Stop()
 	for {
 		if err := c.Collect(ctx, time.Now()); err != nil && ctx.Err() == nil {
@@ -94,7 +94,7 @@ func (c *Collector) Collect(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	disk, err := c.Disk()
+	disk, err := c.StatDisk()
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (c *Collector) unused(ctx context.Context, now time.Time) (unused []*cri.Im
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
-	keep, err := c.Keep()
+	keep, err := c.PinnedRefs()
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (c *Collector) remove(ctx context.Context, images []*cri.Image, excess uint
 			errs = append(errs, fmt.Errorf("remove image %s: %w", image.Id, err))
 			continue
 		}
-		if err := c.Removed(slices.Concat(image.RepoTags, image.RepoDigests)); err != nil {
+		if err := c.OnRemove(slices.Concat(image.RepoTags, image.RepoDigests)); err != nil {
 			errs = append(errs, err)
 		}
 		c.Log.Info("removed an unused image because the disk is nearly full", "image", image.RepoTags, "id", image.Id,

@@ -52,11 +52,11 @@ func (s *store) add(id string) {
 func newCollector(s *store) *Collector {
 	return &Collector{
 		Runtime: runtime{store: s}, Images: s, Log: slog.New(slog.DiscardHandler),
-		Keep: func() (map[string]bool, error) {
+		PinnedRefs: func() (map[string]bool, error) {
 			return map[string]bool{"docker.io/library/loaded:latest": true}, nil
 		},
-		Removed: func(refs []string) error { s.told = append(s.told, refs...); return nil },
-		Disk:    func() (Disk, error) { return Disk{Capacity: 100, Available: s.free}, nil },
+		OnRemove: func(refs []string) error { s.told = append(s.told, refs...); return nil },
+		StatDisk: func() (DiskStats, error) { return DiskStats{Capacity: 100, Available: s.free}, nil },
 	}
 }
 

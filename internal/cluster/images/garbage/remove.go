@@ -47,7 +47,7 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	}
 	var refs []string // of the store; an image that could not be unpacked is only there
 	for _, l := range loaded {
-		if l.Ref == ref || l.ByDigest() == ref {
+		if l.Ref == ref || l.DigestRef() == ref {
 			refs = append(refs, l.Ref)
 		}
 	}
@@ -94,7 +94,7 @@ func (r Remover) find(ctx context.Context, name string) (ref string, _ *cri.Imag
 			}
 		}
 	}
-	if ref, err = images.FullName(name); err != nil {
+	if ref, err = images.NormalizeRef(name); err != nil {
 		return "", nil, err
 	}
 	for _, image := range all {
@@ -137,6 +137,6 @@ func (r Remover) checkUnused(ctx context.Context, image *cri.Image) error {
 		return nil
 	}
 	slices.Sort(pods)
-	pods = plural.Few(slices.Compact(pods), named)
+	pods = plural.Truncate(slices.Compact(pods), named)
 	return fmt.Errorf("the image is used by pod %s; delete the pods first, or add --force", strings.Join(pods, ", "))
 }

@@ -21,11 +21,12 @@ const retryAfter = 10 * time.Second
 type Loader struct {
 	Store   *images.Store
 	Runtime internalapi.ImageManagerService
-	Loaded  func(refs []string) // called with the names of unpacked images, so that pods that wait for them start
+	OnLoad  func(refs []string) // called with the names of unpacked images, so that pods that wait for them start
 	Log     *slog.Logger
 
-	// RemoveDamaged checks unpacked images, and reports whether it has removed any, also others with the same layers.
-	RemoveDamaged func(ctx context.Context, refs []string) (bool, error)
+	// RemoveCorruptImages checks unpacked images, and reports whether it has removed any, also others with the same
+	// layers.
+	RemoveCorruptImages func(ctx context.Context, refs []string) (bool, error)
 }
 
 // Run unpacks images that were loaded before this process began, because that may have been interrupted, and
@@ -55,19 +56,19 @@ func (l *Loader) Run(ctx context.Context) error {
 
 // unpack unpacks loaded images, and repairs those that check names.
 func (l *Loader) unpack(ctx context.Context, loaded []images.Image, check []string) error {
-	err := Images(ctx, l.Runtime, loaded)
-	removed, checkErr := l.RemoveDamaged(ctx, check)
+	err := PullImages(ctx, l.Runtime, loaded)
+	removed, checkErr := l.RemoveCorruptImages(ctx, check)
 	if removed {
 		if loaded, err = l.Store.List(); err == nil {
-			err = Images(ctx, l.Runtime, loaded)
+			err = PullImages(ctx, l.Runtime, loaded)
 		}
 	}
 	err = errors.Join(err, checkErr)
 	var refs []string
 	for _, i := range loaded {
-		refs = append(refs, i.Ref, i.ByDigest())
+		refs = append(refs, i.Ref, i.DigestRef())
 	}
-	l.Loaded(refs)
+	l.OnLoad(refs)
 	return err
 }
 
@@ -87,16 +88,16 @@ func (l *Loader) Load(ctx context.Context, r io.Reader) ([]string, error) {
 	return names(loaded), errors.Join(err, l.unpack(ctx, loaded, names(loaded)))
 }
 
-// Pushed unpacks an image that has arrived at the registry of the store. If that fails, the runtime pulls the image
-// when a pod needs it.
-func (l *Loader) Pushed(ctx context.Context, image images.Image) {
+// UnpackPushed unpacks an image that has arrived at the registry of the store. If that fails, the runtime pulls the
+// image when a pod needs it.
+func (l *Loader) UnpackPushed(ctx context.Context, image images.Image) {
 	if err := l.unpack(ctx, []images.Image{image}, []string{image.Ref}); err != nil {
 		l.Log.Warn("unpacking a pushed image failed", "image", image.Ref, "error", err)
 	}
 }
 
-// Names lists the names of all loaded images.
-func (l *Loader) Names(context.Context) ([]string, error) {
+// ListImages lists the names of all loaded images.
+func (l *Loader) ListImages(context.Context) ([]string, error) {
 	loaded, err := l.Store.List()
 	return names(loaded), err
 }

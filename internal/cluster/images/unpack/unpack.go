@@ -18,9 +18,9 @@ import (
 	"minato/internal/cluster/images"
 )
 
-// Images makes the runtime pull each loaded image, unless the runtime already has the same image under that name. It
-// continues after errors and returns all of them.
-func Images(ctx context.Context, runtime internalapi.ImageManagerService, loaded []images.Image) error {
+// PullImages makes the runtime pull each loaded image, unless the runtime already has the same image under that name.
+// It continues after errors and returns all of them.
+func PullImages(ctx context.Context, runtime internalapi.ImageManagerService, loaded []images.Image) error {
 	present, err := runtime.ListImages(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("list the images of the container runtime: %w", err)
@@ -40,5 +40,5 @@ func Images(ctx context.Context, runtime internalapi.ImageManagerService, loaded
 // is reports whether an image of the runtime has the same name and content as a loaded one.
 func is(present *cri.Image, loaded images.Image) bool {
 	named := strings.Contains(loaded.Ref, "@") || slices.Contains(present.RepoTags, loaded.Ref)
-	return named && slices.Contains(present.RepoDigests, loaded.ByDigest())
+	return named && slices.Contains(present.RepoDigests, loaded.DigestRef())
 }

@@ -16,7 +16,7 @@ import (
 
 func aRoot(t *testing.T) string {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	roots, err := hierarchies()
 	if err != nil || len(roots) == 0 {
 		t.Fatalf("hierarchies: %v, %v", roots, err)

@@ -22,9 +22,9 @@ type Limits struct {
 	Memory    int64  // bytes; 0 or less means no limit
 }
 
-// Set creates the cgroup at path and sets its limits, in those hierarchies that have the controllers. It can be called
-// again to change the limits.
-func Set(path string, l Limits) error {
+// SetLimits creates the cgroup at path and sets its limits, in those hierarchies that have the controllers. It can be
+// called again to change the limits.
+func SetLimits(path string, l Limits) error {
 	roots, err := hierarchies()
 	if err != nil {
 		return fmt.Errorf("find cgroup hierarchies: %w", err)
@@ -57,10 +57,10 @@ func (l Limits) version1() []setting {
 	}
 }
 
-// Get returns the limits of the cgroup at path, from those hierarchies that have the controllers. Version 2 rounds
-// CPUShares, so Get returns the smallest number that is rounded in the same way. The error wraps fs.ErrNotExist if
-// there is no such cgroup.
-func Get(path string) (Limits, error) {
+// GetLimits returns the limits of the cgroup at path, from those hierarchies that have the controllers. Version 2
+// rounds CPUShares, so Get returns the smallest number that is rounded in the same way. The error wraps fs.ErrNotExist
+// if there is no such cgroup.
+func GetLimits(path string) (Limits, error) {
 	roots, err := hierarchies()
 	if err != nil {
 		return Limits{}, fmt.Errorf("find cgroup hierarchies: %w", err)
@@ -113,9 +113,9 @@ func (l *Limits) parse(s setting) (err error) {
 	return err
 }
 
-// Raised returns the higher one of each limit of l and other, where no limit is the highest. Both must have the same
+// Max returns the higher one of each limit of l and other, where no limit is the highest. Both must have the same
 // CPUPeriod.
-func (l Limits) Raised(other Limits) Limits {
+func (l Limits) Max(other Limits) Limits {
 	higher := func(a, b int64) int64 {
 		if a <= 0 || b <= 0 {
 			return 0
@@ -201,8 +201,8 @@ func (h hierarchy) make(path string) error {
 	return nil
 }
 
-// Unified reports whether the machine has only cgroups of version 2.
-func Unified() bool {
+// IsUnified reports whether the machine has only cgroups of version 2.
+func IsUnified() bool {
 	var s unix.Statfs_t
 	return unix.Statfs("/sys/fs/cgroup", &s) == nil && s.Type == unix.CGROUP2_SUPER_MAGIC
 }

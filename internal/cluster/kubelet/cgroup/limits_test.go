@@ -31,10 +31,10 @@ func TestLimitsReachTheKernel(t *testing.T) {
 			"cpu.shares": "2", "cpu.cfs_quota_us": "-1", "cpu.weight": "1", "cpu.max": "max 100000", "memory.max": "max",
 		}},
 	} {
-		if err := Set(path, c.limits); err != nil {
+		if err := SetLimits(path, c.limits); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := Get(path); err != nil || got.version1()[0] != c.limits.version1()[0] &&
+		if got, err := GetLimits(path); err != nil || got.version1()[0] != c.limits.version1()[0] &&
 			got.version2()[0] != c.limits.version2()[0] ||
 			got.CPUQuota != c.limits.CPUQuota || got.CPUPeriod != c.limits.CPUPeriod || got.Memory != c.limits.Memory {
 			t.Errorf("read back: %+v (%v), want %+v", got, err, c.limits)
@@ -125,10 +125,10 @@ func TestNoLimitIsTheHighest(t *testing.T) {
 	none := Limits{CPUShares: 4, CPUPeriod: 100_000}
 	for _, c := range []struct{ a, b, want Limits }{{small, large, large}, {small, small, small}, {small, none, none},
 		{large, none, none}} {
-		if got := c.a.Raised(c.b); got != c.want {
+		if got := c.a.Max(c.b); got != c.want {
 			t.Errorf("%+v raised to %+v is %+v", c.a, c.b, got)
 		}
-		if got := c.b.Raised(c.a); got != c.want {
+		if got := c.b.Max(c.a); got != c.want {
 			t.Errorf("%+v raised to %+v is %+v", c.b, c.a, got)
 		}
 	}

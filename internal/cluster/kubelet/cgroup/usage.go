@@ -14,12 +14,12 @@ import (
 
 // Usage is the resource usage of all processes of a cgroup.
 type Usage struct {
-	CPU        time.Duration // since the cgroup was created
-	Memory     uint64        // bytes, including the page cache
-	WorkingSet uint64        // bytes, without the inactive page cache
-	RSS        uint64        // bytes of anonymous memory
-	Faults     uint64        // page faults since the cgroup was created
-	Major      uint64        // the page faults that had to read from disk
+	CPU             time.Duration // since the cgroup was created
+	Memory          uint64        // bytes, including the page cache
+	WorkingSet      uint64        // bytes, without the inactive page cache
+	RSS             uint64        // bytes of anonymous memory
+	PageFaults      uint64        // page faults since the cgroup was created
+	MajorPageFaults uint64        // the page faults that had to read from disk
 }
 
 // Meter reads the resource usage of cgroups. It is safe for concurrent use.
@@ -73,7 +73,7 @@ func (m Meter) Read(path string) (u Usage, err error) {
 	}
 	u.Memory, u.RSS = memory[""], stat[anonymous]
 	u.WorkingSet = u.Memory - min(u.Memory, stat[prefix+"inactive_file"]) // as in cAdvisor
-	u.Faults, u.Major = stat[prefix+"pgfault"], stat[prefix+"pgmajfault"]
+	u.PageFaults, u.MajorPageFaults = stat[prefix+"pgfault"], stat[prefix+"pgmajfault"]
 	return u, nil
 }
 

@@ -28,16 +28,17 @@ type Sources struct {
 	Services  []*v1.Service // of the pod's namespace and of default; others are ignored
 	ConfigMap func(namespace, name string) (*v1.ConfigMap, error)
 	Secret    func(namespace, name string) (*v1.Secret, error)
-	// File returns the value of a key in a file of variables (FileKeySelector) in a volume, or "" if the file does not
-	// have the key.
-	File        func(volume, path, key string) (string, error)
+	// FileValue returns the value of a key in a file of variables (FileKeySelector) in a volume, or "" if the file does
+	// not have the key.
+	FileValue   func(volume, path, key string) (string, error)
 	Allocatable v1.ResourceList // of the node; it limits containers without limits of their own
 	HostIPs     []netip.Addr
 	PodIPs      []string
 }
 
-// Vars returns the variables of a container, sorted by name. A missing reference that is not optional is an error.
-func (s Sources) Vars(pod *v1.Pod, container *v1.Container) ([]kubecontainer.EnvVar, error) {
+// ContainerVars returns the variables of a container, sorted by name. A missing reference that is not optional is an
+// error.
+func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecontainer.EnvVar, error) {
 	if pod.Spec.EnableServiceLinks == nil {
 		return nil, fmt.Errorf("nil pod.spec.enableServiceLinks encountered, cannot construct envvars")
 	}
@@ -143,10 +144,10 @@ func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVar
 	err error) {
 	switch {
 	case from.FieldRef != nil:
-		value, err = s.Field(pod, from.FieldRef)
+		value, err = s.FieldValue(pod, from.FieldRef)
 		return value, true, err
 	case from.ResourceFieldRef != nil:
-		value, err = s.Resource(pod, container, from.ResourceFieldRef)
+		value, err = s.ResourceValue(pod, container, from.ResourceFieldRef)
 		return value, true, err
 	case from.ConfigMapKeyRef != nil:
 		ref := from.ConfigMapKeyRef
@@ -170,7 +171,7 @@ func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVar
 		return "", false, fmt.Errorf("couldn't find key %v in Secret %v/%v", ref.Key, pod.Namespace, ref.Name)
 	case from.FileKeyRef != nil:
 		ref := from.FileKeyRef
-		value, err := s.File(ref.VolumeName, ref.Path, ref.Key)
+		value, err := s.FileValue(ref.VolumeName, ref.Path, ref.Key)
 		if err == nil && value == "" && !isTrue(ref.Optional) {
 			err = fmt.Errorf("environment variable key %q not found in file %q of volume %q", ref.Key, ref.Path, ref.VolumeName)
 		}
@@ -179,8 +180,8 @@ func (s Sources) valueFrom(pod *v1.Pod, container *v1.Container, from *v1.EnvVar
 	return "", false, fmt.Errorf("this source of an environment variable is not supported by minato: %v", from)
 }
 
-// Field returns the value of a field reference (downward API).
-func (s Sources) Field(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, error) {
+// FieldValue returns the value of a field reference (downward API).
+func (s Sources) FieldValue(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, error) {
 	path, _, err := podshelper.ConvertDownwardAPIFieldLabel(ref.APIVersion, ref.FieldPath, "")
 	if err != nil {
 		return "", err
@@ -191,9 +192,9 @@ func (s Sources) Field(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, error)
 	case "spec.serviceAccountName":
 		return pod.Spec.ServiceAccountName, nil
 	case "status.hostIP":
-		return first(Strings(s.HostIPs)), nil
+		return first(FormatAddrs(s.HostIPs)), nil
 	case "status.hostIPs":
-		return strings.Join(Strings(s.HostIPs), ","), nil
+		return strings.Join(FormatAddrs(s.HostIPs), ","), nil
 	case "status.podIP":
 		return first(s.PodIPs), nil
 	case "status.podIPs":
@@ -202,9 +203,9 @@ func (s Sources) Field(pod *v1.Pod, ref *v1.ObjectFieldSelector) (string, error)
 	return fieldpath.ExtractFieldPathAsString(pod, path)
 }
 
-// Resource returns the value of a resource reference. container may be nil if the reference names a container. A
+// ResourceValue returns the value of a resource reference. container may be nil if the reference names a container. A
 // container without a limit of its own has the pod's limit or, without that, the node's.
-func (s Sources) Resource(pod *v1.Pod, container *v1.Container, ref *v1.ResourceFieldSelector) (string, error) {
+func (s Sources) ResourceValue(pod *v1.Pod, container *v1.Container, ref *v1.ResourceFieldSelector) (string, error) {
 	limits := s.Allocatable.DeepCopy()
 	if pod.Spec.Resources != nil {
 		for name, quantity := range pod.Spec.Resources.Limits {
@@ -237,8 +238,8 @@ func first(list []string) string {
 	return list[0]
 }
 
-// Strings returns addresses as text.
-func Strings(list []netip.Addr) []string {
+// FormatAddrs returns addresses as text.
+func FormatAddrs(list []netip.Addr) []string {
 	var s []string
 	for _, a := range list {
 		s = append(s, a.String())

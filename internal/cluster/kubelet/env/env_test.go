@@ -66,7 +66,7 @@ func pod(links bool, env ...v1.EnvVar) *v1.Pod {
 
 func vars(t *testing.T, p *v1.Pod) []string {
 	t.Helper()
-	list, err := sources().Vars(p, &p.Spec.Containers[0])
+	list, err := sources().ContainerVars(p, &p.Spec.Containers[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestAServiceOfTheNamespaceCalledKubernetesWins(t *testing.T) {
 	src.Services = append(src.Services, service("app", "kubernetes", "10.96.0.99", port("", 1, v1.ProtocolTCP)))
 	for range 2 { // in either order
 		p := pod(true)
-		list, err := src.Vars(p, &p.Spec.Containers[0])
+		list, err := src.ContainerVars(p, &p.Spec.Containers[0])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -203,7 +203,7 @@ func TestValueFrom(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := pod(false, v1.EnvVar{Name: "V", ValueFrom: c.from})
-			list, err := sources().Vars(p, &p.Spec.Containers[0])
+			list, err := sources().ContainerVars(p, &p.Spec.Containers[0])
 			got := none
 			if err != nil {
 				got = failed

@@ -14,22 +14,22 @@ func (r *Runtime) CrashAt(n int, crash func()) {
 	r.crashAt, r.crash = n, crash
 }
 
-// Revive ends the simulated crash.
-func (r *Runtime) Revive() {
+// EndCrash ends the simulated crash.
+func (r *Runtime) EndCrash() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.dead = false
 }
 
-// Boundaries returns how many boundaries were passed.
-func (r *Runtime) Boundaries() int {
+// BoundaryCount returns how many boundaries were passed.
+func (r *Runtime) BoundaryCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.boundaries
 }
 
-// Boundary is a boundary of a call to something else than this runtime. It fails if the caller has crashed.
-func (r *Runtime) Boundary() error {
+// PassBoundary is a boundary of a call to something else than this runtime. It fails if the caller has crashed.
+func (r *Runtime) PassBoundary() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.boundary()

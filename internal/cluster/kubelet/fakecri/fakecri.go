@@ -24,15 +24,15 @@ import (
 type Runtime struct {
 	internalapi.RuntimeService
 
-	// Faults is the share of calls that fail, from 0 to 1. Half of the failing calls still do their work.
-	Faults float64
-	// Stops is how long a container takes to stop after its signal. If that is longer than the grace period, the
+	// FailureRate is the share of calls that fail, from 0 to 1. Half of the failing calls still do their work.
+	FailureRate float64
+	// StopDelay is how long a container takes to stop after its signal. If that is longer than the grace period, the
 	// container is killed.
-	Stops time.Duration
-	// Written is what each container has written to its own layer, in bytes.
-	Written uint64
-	// Release is the version of the runtime.
-	Release string
+	StopDelay time.Duration
+	// WritableLayerBytes is what each container has written to its own layer, in bytes.
+	WritableLayerBytes uint64
+	// RuntimeVersion is the version of the runtime.
+	RuntimeVersion string
 
 	mu         sync.Mutex
 	random     *rand.Rand
@@ -88,9 +88,9 @@ func (r *Runtime) call(name string, work func() error) error {
 func (r *Runtime) faulty(name string, work func() error) error {
 	fault := status.Error(codes.Unavailable, "injected fault in "+name)
 	switch f := r.random.Float64(); {
-	case f < r.Faults/2:
+	case f < r.FailureRate/2:
 		return fault
-	case f < r.Faults:
+	case f < r.FailureRate:
 		if err := work(); err != nil {
 			return err
 		}
@@ -99,8 +99,8 @@ func (r *Runtime) faulty(name string, work func() error) error {
 	return work()
 }
 
-// Calls returns how often a method was called.
-func (r *Runtime) Calls(name string) (n int) {
+// CallCount returns how often a method was called.
+func (r *Runtime) CallCount(name string) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, call := range r.calls {
@@ -111,8 +111,8 @@ func (r *Runtime) Calls(name string) (n int) {
 	return n
 }
 
-// Exit ends the newest running container with a name.
-func (r *Runtime) Exit(name string, code int32) {
+// ExitContainer ends the newest running container with a name.
+func (r *Runtime) ExitContainer(name string, code int32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.containers {
@@ -124,8 +124,8 @@ func (r *Runtime) Exit(name string, code int32) {
 	panic("no running container " + name)
 }
 
-// Runs reports whether a container with a name is running.
-func (r *Runtime) Runs(name string) bool {
+// IsRunning reports whether a container with a name is running.
+func (r *Runtime) IsRunning(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.containers {
@@ -136,15 +136,15 @@ func (r *Runtime) Runs(name string) bool {
 	return false
 }
 
-// Codes returns the exit codes of all ended containers, in the order in which they ended.
-func (r *Runtime) Codes() []int32 {
+// ExitCodes returns the exit codes of all ended containers, in the order in which they ended.
+func (r *Runtime) ExitCodes() []int32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.codes)
 }
 
-// Started returns the names of all started containers, in the order in which they were started.
-func (r *Runtime) Started() []string {
+// StartedContainers returns the names of all started containers, in the order in which they were started.
+func (r *Runtime) StartedContainers() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.started)
@@ -155,9 +155,9 @@ func (r *Runtime) end(c *container, code int32) {
 	c.state, c.code, c.finished = cri.ContainerState_CONTAINER_EXITED, code, time.Now()
 }
 
-// Container returns the configuration of the newest container with a name, and that of its sandbox. Both are nil if
-// there is no such container.
-func (r *Runtime) Container(name string) (*cri.ContainerConfig, *cri.PodSandboxConfig) {
+// ContainerConfig returns the configuration of the newest container with a name, and that of its sandbox. Both are nil
+// if there is no such container.
+func (r *Runtime) ContainerConfig(name string) (*cri.ContainerConfig, *cri.PodSandboxConfig) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var newest *container
@@ -172,8 +172,8 @@ func (r *Runtime) Container(name string) (*cri.ContainerConfig, *cri.PodSandboxC
 	return newest.config, r.sandboxes[newest.sandbox].config
 }
 
-// Empty reports whether there are no sandboxes and no containers.
-func (r *Runtime) Empty() bool {
+// IsEmpty reports whether there are no sandboxes and no containers.
+func (r *Runtime) IsEmpty() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.sandboxes)+len(r.containers) == 0
@@ -326,7 +326,7 @@ func (r *Runtime) StartContainer(_ context.Context, id string) error {
 
 // StopContainer waits for the container to stop, and kills it after its grace period.
 func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) error {
-	patience := min(r.Stops, time.Duration(grace)*time.Second)
+	patience := min(r.StopDelay, time.Duration(grace)*time.Second)
 	select {
 	case <-time.After(patience):
 	case <-ctx.Done():
@@ -339,7 +339,7 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) err
 		}
 		if c.state == cri.ContainerState_CONTAINER_RUNNING {
 			code := int32(0)
-			if patience < r.Stops {
+			if patience < r.StopDelay {
 				code = 137
 			}
 			r.end(c, code)
@@ -422,7 +422,7 @@ func (r *Runtime) ListContainerStats(_ context.Context, filter *cri.ContainerSta
 			if selects(filter.GetLabelSelector(), c.config.Labels) {
 				list = append(list, &cri.ContainerStats{
 					Attributes:    &cri.ContainerAttributes{Id: id, Metadata: c.config.Metadata},
-					WritableLayer: &cri.FilesystemUsage{UsedBytes: &cri.UInt64Value{Value: r.Written}},
+					WritableLayer: &cri.FilesystemUsage{UsedBytes: &cri.UInt64Value{Value: r.WritableLayerBytes}},
 				})
 			}
 		}
@@ -433,7 +433,7 @@ func (r *Runtime) ListContainerStats(_ context.Context, filter *cri.ContainerSta
 
 // Version returns Release.
 func (r *Runtime) Version(context.Context, string) (*cri.VersionResponse, error) {
-	return &cri.VersionResponse{RuntimeName: "fake", RuntimeVersion: r.Release}, nil
+	return &cri.VersionResponse{RuntimeName: "fake", RuntimeVersion: r.RuntimeVersion}, nil
 }
 
 // Status reports no problems.

@@ -36,8 +36,8 @@ func (i *Images) Publish(names ...string) {
 	}
 }
 
-// Pulls returns how many pulls there were, including failed ones.
-func (i *Images) Pulls() int {
+// PullCount returns how many pulls there were, including failed ones.
+func (i *Images) PullCount() int {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.pulls

@@ -38,15 +38,15 @@ import (
 // longest is the maximum size of a file, in bytes.
 const longest = 10 << 20
 
-// Problem is a file that cannot be used, and the reason.
-type Problem struct {
+// FileError is a file that cannot be used, and the reason.
+type FileError struct {
 	File string
 	Err  error
 }
 
 // Read returns the pods in a folder, for the node with this name, in the order of their file names. It ignores files
 // whose names start with a dot. A missing folder has no pods.
-func Read(dir, node string) (pods []*v1.Pod, problems []Problem, err error) {
+func Read(dir, node string) (pods []*v1.Pod, problems []FileError, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, fmt.Errorf("static pods: %w", err)
@@ -61,11 +61,11 @@ func Read(dir, node string) (pods []*v1.Pod, problems []Problem, err error) {
 		switch {
 		case errors.Is(err, fs.ErrNotExist): // removed just now
 		case err != nil:
-			problems = append(problems, Problem{file, err})
+			problems = append(problems, FileError{file, err})
 		default:
 			name := types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 			if first, twice := from[name]; twice {
-				problems = append(problems, Problem{file, fmt.Errorf("pod %s is in %s already", name, first)})
+				problems = append(problems, FileError{file, fmt.Errorf("pod %s is in %s already", name, first)})
 				continue
 			}
 			from[name] = file

@@ -28,18 +28,18 @@ type Container struct {
 // State is what the probes of a container have found so far. The field of a probe that the container does not have is
 // true.
 type State struct {
-	Started bool   // the startup probe has succeeded
-	Ready   bool   // started, and the readiness probe succeeds
-	Alive   bool   // neither liveness nor startup probe has failed
-	Failed  string // the kind of probe that failed, "Liveness" or "Startup"; empty while Alive
+	Started     bool   // the startup probe has succeeded
+	Ready       bool   // started, and the readiness probe succeeds
+	Alive       bool   // neither liveness nor startup probe has failed
+	FailedProbe string // the kind of probe that failed, "Liveness" or "Startup"; empty while Alive
 }
 
 // Monitor sends the probes of containers. It calls Changed when the State of a container has changed, and Event when a
 // probe fails. Both are called from several goroutines and must not block.
 type Monitor struct {
-	Prober  Prober
-	Changed func(*v1.Pod)
-	Event   func(c Container, eventType, reason, message string)
+	Prober      Prober
+	OnChange    func(*v1.Pod)
+	RecordEvent func(c Container, eventType, reason, message string)
 
 	mu      sync.Mutex
 	watched map[string]*watch
@@ -103,9 +103,9 @@ func (m *Monitor) Forget(id string) {
 	}
 }
 
-// Terminating ends the startup and liveness probes of a container that is being stopped. The readiness probe continues,
-// so that the pod's readiness stays correct.
-func (m *Monitor) Terminating(id string) {
+// MarkTerminating ends the startup and liveness probes of a container that is being stopped. The readiness probe
+// continues, so that the pod's readiness stays correct.
+func (m *Monitor) MarkTerminating(id string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if w := m.watched[id]; w != nil {
@@ -134,7 +134,7 @@ func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
 		both.Go(func() {
 			m.repeat(demanding, w, spec, "Liveness", func(r Result) bool {
 				if r == probe.Failure {
-					m.set(w, func(s *State) { s.Alive, s.Failed = false, "Liveness" })
+					m.set(w, func(s *State) { s.Alive, s.FailedProbe = false, "Liveness" })
 				}
 				return r != probe.Failure // after a failure, the container is restarted
 			})
@@ -156,7 +156,7 @@ func (m *Monitor) startup(ctx context.Context, w *watch, spec *v1.Probe) (starte
 	m.repeat(ctx, w, spec, "Startup", func(r Result) bool {
 		m.set(w, func(s *State) {
 			if r == probe.Failure {
-				s.Alive, s.Failed = false, "Startup"
+				s.Alive, s.FailedProbe = false, "Startup"
 				return
 			}
 			s.Started, started = true, true
@@ -219,16 +219,16 @@ func (m *Monitor) once(ctx context.Context, w *watch, spec *v1.Probe, kind strin
 	}
 	switch {
 	case err != nil:
-		m.Event(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy,
+		m.RecordEvent(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy,
 			kind+" probe errored and resulted in "+string(result)+" state: "+err.Error())
 		return "", false
 	case result == probe.Warning:
-		m.Event(w.Container, v1.EventTypeWarning, events.ContainerProbeWarning, kind+" probe warning: "+output)
+		m.RecordEvent(w.Container, v1.EventTypeWarning, events.ContainerProbeWarning, kind+" probe warning: "+output)
 		return probe.Success, true
 	case result == probe.Success:
 		return probe.Success, true
 	}
-	m.Event(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy, kind+" probe failed: "+output)
+	m.RecordEvent(w.Container, v1.EventTypeWarning, events.ContainerUnhealthy, kind+" probe failed: "+output)
 	return probe.Failure, true
 }
 
@@ -239,6 +239,6 @@ func (m *Monitor) set(w *watch, change func(*State)) {
 	changed := w.state != old
 	w.mu.Unlock()
 	if changed {
-		m.Changed(w.Pod)
+		m.OnChange(w.Pod)
 	}
 }

@@ -46,9 +46,9 @@ func (s *script) exec(_ context.Context, _ string, command []string, _ time.Dura
 
 func (s *script) monitor() *Monitor {
 	return &Monitor{
-		Prober:  Prober{Exec: s.exec},
-		Changed: func(*v1.Pod) {},
-		Event: func(_ Container, kind, reason, message string) {
+		Prober:   Prober{Exec: s.exec},
+		OnChange: func(*v1.Pod) {},
+		RecordEvent: func(_ Container, kind, reason, message string) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.events = append(s.events, kind+" "+reason+": "+message)
@@ -147,7 +147,7 @@ func TestAFailedLivenessIsToldOnceItsThresholdIsReachedAndNotAskedAgain(t *testi
 			t.Error("dead before three failures in a row")
 		}
 		time.Sleep(time.Minute)
-		if s := mustState(t, m); s.Alive || s.Failed != "Liveness" || !s.Ready {
+		if s := mustState(t, m); s.Alive || s.FailedProbe != "Liveness" || !s.Ready {
 			t.Errorf("state %+v", s)
 		}
 		m.Stop()
@@ -184,7 +184,7 @@ func TestAFailedStartupKills(t *testing.T) {
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{StartupProbe: command("start", 0, 1, 2), ReadinessProbe: command("ready", 0, 1, 1)}))
 		time.Sleep(10 * time.Second)
-		if s := mustState(t, m); s.Alive || s.Failed != "Startup" || s.Started {
+		if s := mustState(t, m); s.Alive || s.FailedProbe != "Startup" || s.Started {
 			t.Errorf("state %+v", s)
 		}
 		m.Stop()
@@ -200,7 +200,7 @@ func TestWhileTerminatingReadinessGoesOnAndLivenessDoesNot(t *testing.T) {
 		m := s.monitor()
 		m.Watch(watched(&v1.Container{LivenessProbe: command("live", 0, 10, 1), ReadinessProbe: command("ready", 0, 10, 1)}))
 		time.Sleep(12 * time.Second)
-		m.Terminating("id")
+		m.MarkTerminating("id")
 		time.Sleep(20 * time.Second)
 		if s := mustState(t, m); !s.Alive || s.Ready {
 			t.Errorf("state %+v", s)

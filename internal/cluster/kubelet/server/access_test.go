@@ -64,7 +64,8 @@ func TestTheAPIDecidesWhatATokenMayDo(t *testing.T) {
 		{"", "get nodes/metrics", "GET", "/metrics", false, http.StatusUnauthorized},
 		{"", "", "GET", "/healthz", false, http.StatusOK},
 	} {
-		s := Server{Pods: measuredPods{}, Node: "node1", API: reviewer(t, c.permission), Log: slog.New(slog.DiscardHandler)}
+		s := Server{Pods: measuredPods{}, NodeName: "node1", Client: reviewer(t, c.permission),
+			Log: slog.New(slog.DiscardHandler)}
 		r := httptest.NewRequest(c.method, c.path, nil)
 		if c.token != "" {
 			r.Header.Set("Authorization", "Bearer "+c.token)

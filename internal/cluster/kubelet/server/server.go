@@ -46,12 +46,12 @@ type Pods interface {
 
 // Server serves one node.
 type Server struct {
-	Pods    Pods
-	Runtime internalapi.RuntimeService
-	LogDir  string // holds NAMESPACE_NAME_UID/CONTAINER/N.log
-	Node    string
-	API     kubernetes.Interface // decides about clients, see access
-	Log     *slog.Logger
+	Pods     Pods
+	Runtime  internalapi.RuntimeService
+	LogDir   string // holds NAMESPACE_NAME_UID/CONTAINER/N.log
+	NodeName string
+	Client   kubernetes.Interface // decides about clients, see access
+	Log      *slog.Logger
 
 	shown *shown
 }
@@ -78,7 +78,7 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 	}
 	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
 	const grace = time.Second
-	return drain.Until(ctx, server, listener, grace)
+	return drain.ServeUntilDone(ctx, server, listener, grace)
 }
 
 func (s Server) handler(clients *x509.CertPool) http.Handler {
@@ -101,7 +101,7 @@ func (s Server) handler(clients *x509.CertPool) http.Handler {
 	}
 	public := http.NewServeMux()
 	public.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) { w.Write([]byte("ok")) })
-	public.Handle("/", newAccess(s.Node, clients, s.API).guard(private))
+	public.Handle("/", newAccess(s.NodeName, clients, s.Client).guard(private))
 	return public
 }
 

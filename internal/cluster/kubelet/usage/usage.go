@@ -13,10 +13,10 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// Group is a cgroup to be sampled.
-type Group struct {
-	Path  string
-	Since time.Time // about when it was created; the first sample gives the average since then
+// Cgroup is a cgroup to be sampled.
+type Cgroup struct {
+	Path      string
+	CreatedAt time.Time // about when it was created; the first sample gives the average since then
 }
 
 // Sample is the resource usage of a cgroup at one point in time.
@@ -36,8 +36,8 @@ type Sampler struct {
 	total time.Duration
 }
 
-// Take samples exactly these cgroups at now, and forgets all others.
-func (s *Sampler) Take(now time.Time, groups []Group) {
+// SampleAll samples exactly these cgroups at now, and forgets all others.
+func (s *Sampler) SampleAll(now time.Time, groups []Cgroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.last
@@ -47,8 +47,8 @@ func (s *Sampler) Take(now time.Time, groups []Group) {
 	}
 }
 
-// Fill samples only those cgroups that have no sample yet. It keeps all existing samples.
-func (s *Sampler) Fill(now time.Time, groups []Group) {
+// SampleMissing samples only those cgroups that have no sample yet. It keeps all existing samples.
+func (s *Sampler) SampleMissing(now time.Time, groups []Cgroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last == nil {
@@ -62,13 +62,13 @@ func (s *Sampler) Fill(now time.Time, groups []Group) {
 }
 
 // take samples one cgroup. before is its last sample, or zero if there is none. The caller holds the mutex.
-func (s *Sampler) take(now time.Time, g Group, before Sample) {
+func (s *Sampler) take(now time.Time, g Cgroup, before Sample) {
 	u, err := s.Read(g.Path)
 	if err != nil {
 		return
 	}
 	if before.At.IsZero() || u.CPU < before.CPU { // a new cgroup, or one that was created again with the same name
-		before = Sample{At: g.Since}
+		before = Sample{At: g.CreatedAt}
 	}
 	sample, used, passed := Sample{Usage: u, At: now}, u.CPU-before.CPU, now.Sub(before.At)
 	if passed > 0 {
@@ -78,15 +78,15 @@ func (s *Sampler) take(now time.Time, g Group, before Sample) {
 	s.total += used
 }
 
-// Total returns the CPU time of all cgroups that were ever sampled. It never decreases.
-func (s *Sampler) Total() time.Duration {
+// TotalCPUTime returns the CPU time of all cgroups that were ever sampled. It never decreases.
+func (s *Sampler) TotalCPUTime() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.total
 }
 
-// Last returns the newest sample of a cgroup.
-func (s *Sampler) Last(path string) (Sample, bool) {
+// LastSample returns the newest sample of a cgroup.
+func (s *Sampler) LastSample(path string) (Sample, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sample, ok := s.last[path]

@@ -30,7 +30,7 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 		if err != nil {
 			return Volume{}, err
 		}
-		return Volume{Path: path, ReadOnly: readOnly, Group: int64(fi.Sys().(*syscall.Stat_t).Gid)}, nil
+		return Volume{Path: path, ReadOnly: readOnly, GID: int64(fi.Sys().(*syscall.Stat_t).Gid)}, nil
 	}
 	pv, err := v.bound(ctx, pod, spec)
 	if err != nil {
@@ -59,12 +59,12 @@ func (v Volumes) claimed(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Vol
 	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(group))); err != nil {
 		return Volume{}, err
 	}
-	return Volume{Path: path, ReadOnly: readOnly, Group: int64(group)}, os.Rename(tmp, link)
+	return Volume{Path: path, ReadOnly: readOnly, GID: int64(group)}, os.Rename(tmp, link)
 }
 
 // local returns the folder of a volume of type local. Pods with an fsGroup get access to it.
 func (v Volumes) local(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (string, error) {
-	path, ok := v.Folders.Path(pv)
+	path, ok := v.ProvisionedDir.VolumePath(pv)
 	if !ok {
 		path = pv.Spec.Local.Path
 	}

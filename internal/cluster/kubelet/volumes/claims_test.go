@@ -54,7 +54,7 @@ func TestAPersistentVolumeOutlivesItsPod(t *testing.T) {
 				pv.Annotations = map[string]string{"pv.beta.kubernetes.io/gid": strconv.Itoa(group)}
 			})
 			got := sync(t, v, withClaim(), new(api))
-			if got != (Volume{Path: dir, Group: int64(group)}) {
+			if got != (Volume{Path: dir, GID: int64(group)}) {
 				t.Fatalf("got %+v", got)
 			}
 			if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
@@ -64,7 +64,7 @@ func TestAPersistentVolumeOutlivesItsPod(t *testing.T) {
 			if again := sync(t, v, withClaim(), new(api)); again != got {
 				t.Errorf("then got %+v", again)
 			}
-			if err := v.Remove("u"); err != nil {
+			if err := v.RemovePodDir("u"); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(filepath.Join(dir, name)); err != nil {

@@ -100,7 +100,7 @@ func hasNoSwap() bool {
 // memoryLimit returns the smallest of three limits: the volume's own, the memory limit of the pod, and the memory of
 // the node (calculateEmptyDirMemorySize of pkg/volume/emptydir).
 func (v Volumes) memoryLimit(pod *v1.Pod, spec *v1.EmptyDirVolumeSource) int64 {
-	limit := v.Memory.Value()
+	limit := v.NodeMemory.Value()
 	if pods := cm.ResourceConfigForPod(pod, false, cm.QuotaPeriod, false,
 		kubeletconfig.NoneMemoryReservationPolicy).Memory; pods != nil && *pods > 0 {
 		limit = min(limit, *pods)

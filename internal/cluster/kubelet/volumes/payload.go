@@ -68,9 +68,9 @@ func downwardFiles(pod *v1.Pod, src env.Sources, items []v1.DownwardAPIVolumeFil
 		var err error
 		switch {
 		case item.FieldRef != nil:
-			value, err = src.Field(pod, item.FieldRef)
+			value, err = src.FieldValue(pod, item.FieldRef)
 		case item.ResourceFieldRef != nil:
-			value, err = src.Resource(pod, nil, item.ResourceFieldRef)
+			value, err = src.ResourceValue(pod, nil, item.ResourceFieldRef)
 		default:
 			err = fmt.Errorf("downwardAPI item %q has no source", item.Path)
 		}
@@ -116,7 +116,8 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fil
 		case source.PodCertificate != nil:
 			part, err = v.credentialFiles(pod, volume, i)
 		default:
-			err = unsupported(source, "configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
+			err = unsupported(source,
+				"configMap, secret, downwardAPI, serviceAccountToken, clusterTrustBundle or podCertificate")
 		}
 		if err != nil {
 			return nil, err
@@ -146,7 +147,7 @@ func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, 
 	if spec.Audience != "" {
 		request.Spec.Audiences = []string{spec.Audience}
 	}
-	token, err := v.Token(pod.Namespace, pod.Spec.ServiceAccountName, request)
+	token, err := v.RequestToken(pod.Namespace, pod.Spec.ServiceAccountName, request)
 	if err != nil {
 		return nil, err
 	}

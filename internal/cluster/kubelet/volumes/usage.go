@@ -16,9 +16,9 @@ func (v Volumes) Path(pod *v1.Pod, spec *v1.Volume) string {
 	return filepath.Join(v.PodDir(pod.UID), "volumes", spec.Name)
 }
 
-// Usage returns the disk space and the number of files that a folder uses. A missing folder uses nothing. Files may be
-// created and deleted meanwhile.
-func Usage(dir string) (bytes, inodes uint64, err error) {
+// DiskUsage returns the disk space and the number of files that a folder uses. A missing folder uses nothing. Files may
+// be created and deleted meanwhile.
+func DiskUsage(dir string) (bytes, inodes uint64, err error) {
 	usage, err := volumefs.DiskUsage(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, 0, nil

@@ -11,7 +11,7 @@ import (
 
 func TestUsageCountsWhatTakesSpaceOnce(t *testing.T) {
 	dir := t.TempDir()
-	empty, files, err := Usage(dir)
+	empty, files, err := DiskUsage(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,11 +22,11 @@ func TestUsageCountsWhatTakesSpaceOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, all, err := Usage(dir)
+	got, all, err := DiskUsage(dir)
 	if err != nil || got-empty < 1<<20 || got-empty > 1<<20+64<<10 || all-files != 2 {
 		t.Errorf("%d bytes in %d files (%v), want about 1 MiB in 2", got-empty, all-files, err)
 	}
-	if got, all, err := Usage(filepath.Join(dir, "absent")); got != 0 || all != 0 || err != nil {
+	if got, all, err := DiskUsage(filepath.Join(dir, "absent")); got != 0 || all != 0 || err != nil {
 		t.Errorf("of what is not there: %d in %d files, %v", got, all, err)
 	}
 }

@@ -20,8 +20,8 @@ const (
 	Secret    Kind = "Secret"
 )
 
-// Uses reports whether a pod uses the object of that name in its namespace, in a volume or elsewhere.
-func Uses(pod *v1.Pod, kind Kind, name string) bool {
+// PodReferences reports whether a pod uses the object of that name in its namespace, in a volume or elsewhere.
+func PodReferences(pod *v1.Pod, kind Kind, name string) bool {
 	visit := podutil.VisitPodConfigmapNames
 	if kind == Secret {
 		visit = podutil.VisitPodSecretNames

@@ -37,26 +37,26 @@ import (
 // ErrUnsupported says that a pod needs a kind of volume that this package does not support.
 var ErrUnsupported = errors.New("minato has no volumes of this kind")
 
-// Token requests a ServiceAccount token from the API.
-type Token func(namespace, serviceAccount string,
+// TokenFunc requests a ServiceAccount token from the API.
+type TokenFunc func(namespace, serviceAccount string,
 	request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 
 // Volumes creates volumes below Dir/POD-UID/volumes. Its methods are safe for concurrent use for different pods.
 type Volumes struct {
 	Dir          string
-	Token        Token
+	RequestToken TokenFunc
 	Certificates Certificates
-	Memory       resource.Quantity // memory of the node, which limits volumes in memory
+	NodeMemory   resource.Quantity // memory of the node, which limits volumes in memory
 
-	Client  kubernetes.Interface // for claims and their volumes
-	Folders folders.Dir          // of the volumes that minato has provisioned
+	Client         kubernetes.Interface // for claims and their volumes
+	ProvisionedDir folders.Dir          // of the volumes that minato has provisioned
 }
 
 // Volume is a volume that is ready for its containers.
 type Volume struct {
 	Path     string // on the host; empty for an image
 	ReadOnly bool   // even if the container asks for write access
-	Group    int64  // that the pod's processes must belong to; 0 for none
+	GID      int64  // that the pod's processes must belong to; 0 for none
 }
 
 // PodDir returns the folder for all files of a pod.
@@ -194,9 +194,9 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 	return nil
 }
 
-// Variable returns the value of a key in a file of variables within a volume, or "" if the file does not have the key
-// (kubelet's EnvFiles). It does not follow symbolic links out of the volume.
-func Variable(vol Volume, path, key string) (string, error) {
+// ReadEnvFileValue returns the value of a key in a file of variables within a volume, or "" if the file does not have
+// the key (kubelet's EnvFiles). It does not follow symbolic links out of the volume.
+func ReadEnvFileValue(vol Volume, path, key string) (string, error) {
 	if vol.Path == "" {
 		return "", errors.New("cannot find the volume of the file of variables")
 	}
@@ -208,9 +208,9 @@ func Variable(vol Volume, path, key string) (string, error) {
 	return envutil.ParseEnv(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), key)
 }
 
-// Subpath returns a path through which a subPath of a volume can be mounted safely: a container cannot use a symbolic
-// link to get out of the volume. Remove cleans it up.
-func (v Volumes) Subpath(pod *v1.Pod, container string, index int, name string, vol Volume,
+// PrepareSubpath returns a path through which a subPath of a volume can be mounted safely: a container cannot use a
+// symbolic link to get out of the volume. Remove cleans it up.
+func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name string, vol Volume,
 	path string) (string, error) {
 	paths := subpath.New(mount.NewWithoutSystemd(""))
 	full := filepath.Join(vol.Path, path)
@@ -234,17 +234,17 @@ func (v Volumes) Subpath(pod *v1.Pod, container string, index int, name string, 
 	return host, nil
 }
 
-// Remove removes the folder of a pod with all its volumes. A second call does nothing.
-func (v Volumes) Remove(uid types.UID) error {
-	if err := v.Release(uid); err != nil {
+// RemovePodDir removes the folder of a pod with all its volumes. A second call does nothing.
+func (v Volumes) RemovePodDir(uid types.UID) error {
+	if err := v.RemoveVolumes(uid); err != nil {
 		return err
 	}
 	return os.RemoveAll(v.PodDir(uid))
 }
 
-// Release removes the volumes of a pod whose containers have ended, and keeps its other files. The data of persistent
-// volumes and of hostPaths stays.
-func (v Volumes) Release(uid types.UID) error {
+// RemoveVolumes removes the volumes of a pod whose containers have ended, and keeps its other files. The data of
+// persistent volumes and of hostPaths stays.
+func (v Volumes) RemoveVolumes(uid types.UID) error {
 	for _, folder := range []string{"volume-subpaths", "volumes"} {
 		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), folder))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

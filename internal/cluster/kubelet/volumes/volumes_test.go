@@ -46,9 +46,9 @@ func (a *api) sources() env.Sources {
 
 func (a *api) volumes(t *testing.T) Volumes {
 	t.Helper()
-	need.Privileges(t) // Remove unmounts
-	v := Volumes{Dir: t.TempDir(), Memory: resource.MustParse("1Gi"),
-		Token: func(_, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+	need.RequirePrivileges(t) // Remove unmounts
+	v := Volumes{Dir: t.TempDir(), NodeMemory: resource.MustParse("1Gi"),
+		RequestToken: func(_, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 			a.tokens++
 			if r.Spec.BoundObjectRef.UID != "u" || account != "robot" {
 				return nil, errors.New("a token for another")
@@ -56,7 +56,7 @@ func (a *api) volumes(t *testing.T) Volumes {
 			return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "token"}}, nil
 		}}
 	t.Cleanup(func() {
-		if err := v.Remove("u"); err != nil {
+		if err := v.RemovePodDir("u"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -225,7 +225,7 @@ func TestAnEmptyDirIsMadeOnceAndWorldWritable(t *testing.T) {
 			if got := content(t, dir); got != "x=kept -rw-------" || fi.Mode().Perm() != 0o777 {
 				t.Errorf("files %q, mode %v", got, fi.Mode())
 			}
-			if err := v.Remove("u"); err != nil {
+			if err := v.RemovePodDir("u"); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(v.PodDir("u")); !errors.Is(err, os.ErrNotExist) {
@@ -258,10 +258,10 @@ func TestASubpathCannotLeaveItsVolume(t *testing.T) {
 	if err := os.Symlink("/etc", filepath.Join(volume.Path, "out")); err != nil {
 		t.Fatal(err)
 	}
-	if host, err := v.Subpath(pod, "c", 0, "v", volume, "out"); err == nil {
+	if host, err := v.PrepareSubpath(pod, "c", 0, "v", volume, "out"); err == nil {
 		t.Errorf("mounted %s", host)
 	}
-	host, err := v.Subpath(pod, "c", 1, "v", volume, "a/b")
+	host, err := v.PrepareSubpath(pod, "c", 1, "v", volume, "a/b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -280,13 +280,13 @@ func TestAVariableOfAFileStaysInItsVolume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if value, err := Variable(Volume{Path: dir}, "vars", "COLOR"); value != "blue" || err != nil {
+	if value, err := ReadEnvFileValue(Volume{Path: dir}, "vars", "COLOR"); value != "blue" || err != nil {
 		t.Errorf("got %q, %v", value, err)
 	}
-	if value, err := Variable(Volume{Path: dir}, "vars", "SHAPE"); value != "" || err != nil {
+	if value, err := ReadEnvFileValue(Volume{Path: dir}, "vars", "SHAPE"); value != "" || err != nil {
 		t.Errorf("a key that is not there: %q, %v", value, err)
 	}
-	if value, err := Variable(Volume{Path: dir}, "link", "COLOR"); err == nil {
+	if value, err := ReadEnvFileValue(Volume{Path: dir}, "link", "COLOR"); err == nil {
 		t.Errorf("a link led out of the volume, to %q", value)
 	}
 }
@@ -329,8 +329,8 @@ func TestAPodUsesTheObjectsThatItsVolumesShow(t *testing.T) {
 		Secret:    {Projected: &v1.ProjectedVolumeSource{Sources: []v1.VolumeProjection{{Secret: &secret}}}},
 	} {
 		pod := withVolume(source)
-		if !Uses(pod, kind, "key") || Uses(pod, kind, "other") ||
-			Uses(pod, map[Kind]Kind{ConfigMap: Secret, Secret: ConfigMap}[kind], "key") {
+		if !PodReferences(pod, kind, "key") || PodReferences(pod, kind, "other") ||
+			PodReferences(pod, map[Kind]Kind{ConfigMap: Secret, Secret: ConfigMap}[kind], "key") {
 			t.Errorf("%s key: wrong answer", kind)
 		}
 	}

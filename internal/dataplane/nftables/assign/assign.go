@@ -29,19 +29,19 @@ type Plan struct {
 	*nftables.ServicePlan // nil: the Service needs nothing
 	// Reap deletes the frontends that are no longer in the plan. Without it they stay and keep their endpoints.
 	Reap bool
-	// Wants reports whether the plan of another Service contains a frontend. Assign calls it only if two Services have
-	// the same frontend.
-	Wants func(model.ServiceName, nftables.Key) bool
+	// WantsFrontend reports whether the plan of another Service contains a frontend. Assign calls it only if two Services
+	// have the same frontend.
+	WantsFrontend func(model.ServiceName, nftables.Key) bool
 }
 
 // Change contains the operations that bring one Service from a State to its plan.
 type Change struct {
-	Left    bool // some frontends wait for Reap
-	steps   [Steps]operations
-	targets []target
-	classes []rules.Class // classes whose chain is missing; the base of a guarded class comes first
-	of      *service      // the new state of the Service; nil: unchanged
-	dropped []nftables.PoolKey
+	NeedsReap bool // some frontends wait for Reap
+	steps     [NumSteps]operations
+	targets   []target
+	classes   []rules.Class // classes whose chain is missing; the base of a guarded class comes first
+	of        *service      // the new state of the Service; nil: unchanged
+	dropped   []nftables.PoolKey
 	ids
 }
 
@@ -68,12 +68,12 @@ func (c *Change) replace(s Step, e rules.Element) {
 
 // TooLargeError says that a port of a Service exceeds a limit of the tables.
 type TooLargeError struct {
-	What       string // advice to the user
-	Have, Most int
+	Advice       string // advice to the user
+	Count, Limit int
 }
 
 func (e *TooLargeError) Error() string {
-	return fmt.Sprintf("%s: %d of at most %d", e.What, e.Have, e.Most)
+	return fmt.Sprintf("%s: %d of at most %d", e.Advice, e.Count, e.Limit)
 }
 
 // ConflictError says that a frontend already belongs to another Service.
@@ -149,21 +149,21 @@ func (a *assignment) choosePools() error {
 			continue
 		}
 		label := fmt.Sprintf("%s %s/%s %s", a.plan.Name, p.Key.Port, p.Key.Protocol, p.Key.Policy)
-		if n := max(len(p.Endpoints), p.Class.N); n > rules.MaxSlots {
+		if n := max(len(p.Endpoints), p.Class.Slots); n > rules.MaxSlots {
 			return &TooLargeError{fmt.Sprintf("spread the endpoints of port %q over more Services", p.Key.Port), n,
 				rules.MaxSlots}
 		}
-		if n := len(label); n > nfnl.MaxComment {
-			return &TooLargeError{"shorten the names of Service and port", n, nfnl.MaxComment}
+		if n := len(label); n > nfnl.MaxCommentLen {
+			return &TooLargeError{"shorten the names of Service and port", n, nfnl.MaxCommentLen}
 		}
-		a.pools[i] = assigned{id: a.before.pools[p.Key], class: rules.ClassOf(p.Class), label: label}
+		a.pools[i] = assigned{id: a.before.pools[p.Key], class: rules.ClassFromPlan(p.Class), label: label}
 	}
 	for f, p := range a.frontends() {
-		p.clients = append(p.clients, f.Sources...)
+		p.clients = append(p.clients, f.SourceRanges...)
 		now, exists := a.previous.frontends[f.Key]
 		switch of := a.previous.pool(now.Pool).of; {
 		case !exists:
-		case of != nil && of.name != a.plan.Name && a.plan.Wants(of.name, f.Key):
+		case of != nil && of.name != a.plan.Name && a.plan.WantsFrontend(of.name, f.Key):
 			return &ConflictError{f.Key, of.name}
 		case of == nil && p.id == 0 && now.label == p.label:
 			p.id = now.Pool
@@ -207,8 +207,8 @@ func nextID[V any](last *uint32, taken map[uint32]V) uint32 {
 func (a *assignment) count(p *assigned, want *nftables.Pool) {
 	for v, has := range a.previous.pool(p.id).counts {
 		if v := model.Verdict(v); !has && (v == want.Class.Verdict || v == model.Drop && len(p.clients) > 0 ||
-			v == model.Unserved(want.Key.Protocol) && want.Class.Unserved > 0) {
-			a.add(Prepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
+			v == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0) {
+			a.add(StepPrepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
 		}
 	}
 }
@@ -223,13 +223,13 @@ func (a *assignment) admit(p *assigned) {
 	want := map[netip.Prefix]bool{}
 	for _, c := range p.clients {
 		if !want[c] && !a.previous.pool(p.id).allow[c] {
-			a.add(Prepare, rules.Element{Set: rules.SetAllow, Pool: p.id, Prefix: c})
+			a.add(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: c})
 		}
 		want[c] = true
 	}
 	for c := range a.previous.pool(p.id).allow {
 		if !want[c] {
-			a.del(Prepare, rules.Element{Set: rules.SetAllow, Pool: p.id, Prefix: c})
+			a.del(StepPrepare, rules.Element{Set: rules.SetSourceRanges, Pool: p.id, Prefix: c})
 		}
 	}
 }
@@ -238,7 +238,7 @@ func (a *assignment) admit(p *assigned) {
 func (a *assignment) pointAll() {
 	for f, p := range a.frontends() {
 		class := p.class
-		class.Guarded = len(f.Sources) > 0
+		class.HasSourceRanges = len(f.SourceRanges) > 0
 		a.point(f.Key, Frontend{p.id, class, p.label})
 		a.masquerade(f.Key, f.Masquerade)
 	}
@@ -249,19 +249,19 @@ func (a *assignment) point(k nftables.Key, to Frontend) {
 		a.targets = append(a.targets, target{key: k, to: to})
 	}
 	for _, c := range []rules.Class{to.Class.Base(), to.Class} {
-		if !a.previous.classes[c] && c != rules.Rejected && c != rules.Dropped {
+		if !a.previous.classes[c] && c != rules.RejectClass && c != rules.DropClass {
 			a.classes = append(a.classes, c)
 		}
 	}
 }
 
 func (a *assignment) masquerade(k nftables.Key, want bool) {
-	e := rules.Element{Set: rules.SetMasq, Key: k}
+	e := rules.Element{Set: rules.SetMasquerade, Key: k}
 	switch now := a.previous.masq[k]; {
 	case want && !now:
-		a.add(Prepare, e)
+		a.add(StepPrepare, e)
 	case !want && now:
-		a.del(Clean, e)
+		a.del(StepClean, e)
 	}
 }
 
@@ -280,18 +280,18 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 			a.masquerade(k, false)
 			continue
 		}
-		waits, a.Left = true, true
+		waits, a.NeedsReap = true, true
 		if planned {
 			f := a.previous.frontends[k]
-			guarded := f.Class.Guarded
+			guarded := f.Class.HasSourceRanges
 			f.Class = a.pools[i].class
-			f.Class.Guarded = guarded
+			f.Class.HasSourceRanges = guarded
 			a.point(k, f)
 		}
 	}
-	clean := func(e rules.Element) { a.del(Clean, e) }
+	clean := func(e rules.Element) { a.del(StepClean, e) }
 	if !waits && (!planned || len(a.pools[i].clients) == 0) {
-		pool.each(id, rules.SetAllow, clean)
+		pool.each(id, rules.SetSourceRanges, clean)
 	}
 	if !waits && !planned {
 		a.fill(id, nil)
@@ -303,9 +303,9 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 // holdAddrs collects the addresses of the plan. Without Reap, it keeps removed addresses too, so that their other ports
 // stay closed.
 func (a *assignment) holdAddrs() {
-	for set, addrs := range map[rules.SetName][]netip.Addr{rules.SetHairpin: a.plan.Hairpin,
+	for set, addrs := range map[rules.SetName][]netip.Addr{rules.SetHairpin: a.plan.HairpinIPs,
 		rules.SetVIP: a.plan.ClusterIPs,
-		rules.SetLB:  a.plan.LoadBalancers, rules.SetPass: a.plan.Pass} {
+		rules.SetLB:  a.plan.LoadBalancerIPs, rules.SetPassthrough: a.plan.PassthroughIPs} {
 		for _, addr := range addrs {
 			if addr.Is6() == a.previous.is6 {
 				a.of.addrs = append(a.of.addrs, address{set, addr})

@@ -36,7 +36,7 @@ func (k *kernelInWords) assign(t *testing.T, reap bool, endpoints ...int) string
 	b := k.state.NewBatch()
 	b.Add(c)
 	var lines []string
-	for step := range Steps {
+	for step := range NumSteps {
 		all := b.Operations(step)
 		var ops []string
 		for e := range all.Del {
@@ -47,7 +47,7 @@ func (k *kernelInWords) assign(t *testing.T, reap bool, endpoints ...int) string
 				ops = append(ops, "+"+inShort(*e))
 			}
 		}
-		b.Done(step, all)
+		b.MarkCommitted(step, all)
 		if len(ops) > 0 {
 			lines = append(lines, fmt.Sprintf("%d: %s", step+1, strings.Join(ops, " ")))
 		}
@@ -62,12 +62,12 @@ func inShort(e rules.Element) string {
 			return fmt.Sprintf("slot(%d)", e.Slot)
 		}
 		return fmt.Sprintf("slot(%d->%d)", e.Slot, e.Endpoint)
-	case rules.SetEp:
+	case rules.SetEndpoint:
 		if !e.Target.IsValid() {
 			return fmt.Sprintf("ep(%d)", e.Endpoint)
 		}
 		return fmt.Sprintf("ep(%d->%s)", e.Endpoint, e.Target.Addr())
-	case rules.SetSvc:
+	case rules.SetService:
 		if e.Pool == 0 {
 			return "svc"
 		}
@@ -88,7 +88,7 @@ func planOf(endpoints []int) *nftables.ServicePlan {
 	for _, n := range endpoints {
 		p.Pools[0].Endpoints = append(p.Pools[0].Endpoints,
 			netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 80))
-		p.Pools[0].Class = nftables.Class{N: len(endpoints)}
+		p.Pools[0].Class = nftables.Class{Slots: len(endpoints)}
 	}
 	return p
 }
@@ -218,7 +218,7 @@ func TestAServiceOfMoreEndpointsThanAPoolCanHaveFails(t *testing.T) {
 func TestPoolIsRepairedFromAnyState(t *testing.T) {
 	for name, spoil := range map[string]func(s *State, pool uint32){
 		"slot missing":     func(s *State, p uint32) { s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 1}, true) },
-		"endpoint missing": func(s *State, p uint32) { s.Apply(rules.Element{Set: rules.SetEp, Endpoint: 2}, true) },
+		"endpoint missing": func(s *State, p uint32) { s.Apply(rules.Element{Set: rules.SetEndpoint, Endpoint: 2}, true) },
 		"slot twice to one endpoint": func(s *State, p uint32) {
 			s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 1, Endpoint: 1}, false)
 		},
@@ -229,7 +229,7 @@ func TestPoolIsRepairedFromAnyState(t *testing.T) {
 			s.Apply(rules.Element{Set: rules.SetSlot, Pool: p, Slot: 3, Endpoint: 3}, false)
 		},
 		"two endpoints of one address": func(s *State, p uint32) {
-			s.Apply(rules.Element{Set: rules.SetEp, Endpoint: 2, Target: netip.MustParseAddrPort("10.0.0.1:80")}, false)
+			s.Apply(rules.Element{Set: rules.SetEndpoint, Endpoint: 2, Target: netip.MustParseAddrPort("10.0.0.1:80")}, false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

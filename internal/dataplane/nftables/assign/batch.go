@@ -17,10 +17,10 @@ type Step int
 
 // The steps, in their order.
 const (
-	Prepare Step = iota // adds endpoints, slots and chains; gives slots to other endpoints
-	Swap                // directs frontends to other pools and classes, or deletes them
-	Clean               // deletes everything that is no longer referenced
-	Steps
+	StepPrepare Step = iota // adds endpoints, slots and chains; gives slots to other endpoints
+	StepSwap                // directs frontends to other pools and classes, or deletes them
+	StepClean               // deletes everything that is no longer referenced
+	NumSteps
 )
 
 // Operations are the elements to delete and to add in one step. The deletions come first, so that an element can be
@@ -112,7 +112,7 @@ func (b *Batch) Operations(step Step) Operations {
 func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
 		if len(fill) > 0 {
-			ep, slot := rules.Element{Set: rules.SetEp}, rules.Element{Set: rules.SetSlot}
+			ep, slot := rules.Element{Set: rules.SetEndpoint}, rules.Element{Set: rules.SetSlot}
 			for _, f := range fill {
 				if !f.each(&ep, &slot, yield) {
 					return
@@ -132,16 +132,16 @@ func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
 // shared returns the operations for elements that several Services may share.
 func (b *Batch) shared(step Step) (o operations) {
 	switch step {
-	case Prepare:
+	case StepPrepare:
 		o.add = slices.Clone(b.classes)
-	case Swap:
+	case StepSwap:
 		for k, before := range b.before {
 			now, exists := b.state.frontends[k]
 			if exists == !before.gone && now == before.to {
 				continue
 			}
 			if !before.gone {
-				o.del = append(o.del, rules.Element{Set: rules.SetSvc, Key: k})
+				o.del = append(o.del, rules.Element{Set: rules.SetService, Key: k})
 			}
 			if exists {
 				o.add = append(o.add, now.element(k))
@@ -150,17 +150,17 @@ func (b *Batch) shared(step Step) (o operations) {
 	}
 	for a := range b.touched {
 		switch h := b.state.addrs[a]; {
-		case step == Prepare && h.services > 0 && !h.inKernel:
+		case step == StepPrepare && h.services > 0 && !h.inKernel:
 			o.add = append(o.add, a.element())
-		case step == Clean && h.services == 0 && h.inKernel:
+		case step == StepClean && h.services == 0 && h.inKernel:
 			o.del = append(o.del, a.element())
 		}
 	}
 	return o
 }
 
-// Done updates the State after the kernel has accepted a step.
-func (b *Batch) Done(step Step, o Operations) {
+// MarkCommitted updates the State after the kernel has accepted a step.
+func (b *Batch) MarkCommitted(step Step, o Operations) {
 	for e := range o.Del {
 		b.state.Apply(*e, true)
 	}
@@ -168,9 +168,9 @@ func (b *Batch) Done(step Step, o Operations) {
 		b.state.Apply(*e, false)
 	}
 	switch step {
-	case Swap:
+	case StepSwap:
 		clear(b.before)
-	case Clean:
+	case StepClean:
 		for _, c := range b.changes {
 			if c.of != nil {
 				b.state.giveUp(c.of.name, c.dropped)
@@ -192,8 +192,8 @@ func (s *State) giveUp(name model.ServiceName, pools []nftables.PoolKey) {
 	}
 }
 
-// Undo restores the frontends whose changes the kernel has not accepted.
-func (b *Batch) Undo() {
+// Rollback restores the frontends whose changes the kernel has not accepted.
+func (b *Batch) Rollback() {
 	for k, before := range b.before {
 		b.state.setFrontend(k, before.to, before.gone)
 	}

@@ -43,8 +43,8 @@ func (s *State) Endpoints(pool uint32) iter.Seq2[uint32, netip.AddrPort] {
 	}
 }
 
-// Clients returns the client ranges of a pool's guarded frontends, sorted.
-func (s *State) Clients(pool uint32) []netip.Prefix {
+// SourceRanges returns the client ranges of a pool's guarded frontends, sorted.
+func (s *State) SourceRanges(pool uint32) []netip.Prefix {
 	return slices.SortedFunc(maps.Keys(s.pool(pool).allow), netip.Prefix.Compare)
 }
 
@@ -64,13 +64,17 @@ func (s *State) IsClusterIP(a netip.Addr) bool { return s.addrs[address{rules.Se
 
 // Len returns the number of elements of a set. It does not support the sets of pools and addresses.
 func (s *State) Len(set rules.SetName) int {
-	return map[rules.SetName]int{rules.SetSvc: len(s.frontends), rules.SetMasq: len(s.masq), rules.SetEp: len(s.endpoints),
-		rules.SetClass: len(s.classes)}[set]
+	return map[rules.SetName]int{
+		rules.SetService:    len(s.frontends),
+		rules.SetMasquerade: len(s.masq),
+		rules.SetEndpoint:   len(s.endpoints),
+		rules.SetClass:      len(s.classes),
+	}[set]
 }
 
-// Owners returns a function that finds the Service to which an element belongs. It finds none for elements that several
-// Services share.
-func (s *State) Owners() func(rules.Element) model.ServiceName {
+// OwnerLookup returns a function that finds the Service to which an element belongs. It finds none for elements that
+// several Services share.
+func (s *State) OwnerLookup() func(rules.Element) model.ServiceName {
 	endpoints := map[uint32]*pool{}
 	for _, p := range s.pools {
 		for _, ep := range p.slots {
@@ -79,11 +83,11 @@ func (s *State) Owners() func(rules.Element) model.ServiceName {
 	}
 	return func(e rules.Element) (of model.ServiceName) {
 		switch e.Set {
-		case rules.SetSvc, rules.SetMasq:
+		case rules.SetService, rules.SetMasquerade:
 			_, of, _ = s.Frontend(e.Key)
 		case rules.SetSlot:
 			of = s.pool(e.Pool).name()
-		case rules.SetEp:
+		case rules.SetEndpoint:
 			if p := endpoints[e.Endpoint]; p != nil {
 				of = p.name()
 			}

@@ -52,13 +52,13 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 		}
 		switch _, exists := a.previous.endpoints[old]; {
 		case len(fresh) > 0 && exists && !used[old]:
-			a.replace(Prepare, rules.Element{Set: rules.SetEp, Endpoint: old, Target: fresh[0]})
+			a.replace(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: old, Target: fresh[0]})
 			slots[i], fresh, used[old] = old, fresh[1:], true
 		case len(moved) > 0:
 			slots[i], moved = moved[0], moved[1:]
 		default:
 			slots[i] = nextID(&a.ids.endpoint, a.previous.endpoints)
-			a.add(Prepare, rules.Element{Set: rules.SetEp, Endpoint: slots[i], Target: fresh[0]})
+			a.add(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: slots[i], Target: fresh[0]})
 			fresh = fresh[1:]
 		}
 		a.setSlot(id, i, old, slots[i])
@@ -69,9 +69,9 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 // setSlot moves a slot from one endpoint to another. from is 0 for a new slot.
 func (a *assignment) setSlot(id uint32, slot int, from, to uint32) {
 	if e := (rules.Element{Set: rules.SetSlot, Pool: id, Slot: uint32(slot), Endpoint: to}); from == 0 {
-		a.add(Prepare, e)
+		a.add(StepPrepare, e)
 	} else if from != to {
-		a.replace(Prepare, e)
+		a.replace(StepPrepare, e)
 	}
 }
 
@@ -82,11 +82,11 @@ func (a *assignment) trim(id uint32, size int, used map[uint32]bool) {
 			continue
 		}
 		if i >= size {
-			a.del(Clean, rules.Element{Set: rules.SetSlot, Pool: id, Slot: uint32(i)})
+			a.del(StepClean, rules.Element{Set: rules.SetSlot, Pool: id, Slot: uint32(i)})
 		}
 		if _, exists := a.previous.endpoints[ep]; exists && !used[ep] {
 			used[ep] = true // an endpoint is deleted only once, even if several slots have it
-			a.del(Clean, rules.Element{Set: rules.SetEp, Endpoint: ep})
+			a.del(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (a *assignment) fillEmpty(pool uint32, want []netip.AddrPort) {
 	for i := range ids {
 		ids[i] = nextID(&a.ids.endpoint, a.previous.endpoints)
 	}
-	a.steps[Prepare].fill = append(a.steps[Prepare].fill, filling{pool, ids, want})
+	a.steps[StepPrepare].fill = append(a.steps[StepPrepare].fill, filling{pool, ids, want})
 }
 
 // each yields the endpoints and the slots. It reuses the two elements that it is given, and reports whether yield wants

@@ -23,7 +23,7 @@ type State struct {
 	addrs     map[address]holders
 	classes   map[rules.Class]bool
 	services  map[model.ServiceName]*service
-	peak      model.Peak // of services
+	peak      model.PeakSize // of services
 	ids
 }
 
@@ -68,7 +68,7 @@ type pool struct {
 	frontends []nftables.Key // frontends that lead to this pool
 	slots     []uint32       // the endpoint of each slot; 0: the slot is empty
 	allow     map[netip.Prefix]bool
-	counts    [rules.Verdicts]bool
+	counts    [rules.NumVerdicts]bool
 }
 
 // service has the pools and addresses of one Service. A pool is in it before the kernel has the pool, and until the
@@ -112,16 +112,16 @@ func NewState(f *rules.Family, before *State) *State {
 // Apply adds or deletes an element.
 func (s *State) Apply(e rules.Element, del bool) {
 	switch e.Set {
-	case rules.SetSvc:
+	case rules.SetService:
 		s.setFrontend(e.Key, Frontend{e.Pool, e.Class, e.Label}, del)
-	case rules.SetMasq:
+	case rules.SetMasquerade:
 		put(s.masq, e.Key, true, del)
-	case rules.SetEp:
+	case rules.SetEndpoint:
 		put(s.endpoints, e.Endpoint, packedAddr{e.Target.Addr().As16(), e.Target.Port()}, del)
 		s.ids.endpoint = max(s.ids.endpoint, e.Endpoint)
 	case rules.SetClass:
 		put(s.classes, e.Class, true, del)
-	case rules.SetSlot, rules.SetAllow, rules.SetCount:
+	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		s.editPool(e.Pool, func(p *pool) { p.apply(e, del) })
 	default:
 		a := address{e.Set, e.Key.Addr}
@@ -130,13 +130,13 @@ func (s *State) Apply(e rules.Element, del bool) {
 }
 
 func (s *State) shrink() {
-	if s.peak.Passed(len(s.services)) {
-		model.Shrink(&s.frontends)
-		model.Shrink(&s.masq)
-		model.Shrink(&s.pools)
-		model.Shrink(&s.endpoints)
-		model.Shrink(&s.addrs)
-		model.Shrink(&s.services)
+	if s.peak.ShouldShrink(len(s.services)) {
+		model.ShrinkMap(&s.frontends)
+		model.ShrinkMap(&s.masq)
+		model.ShrinkMap(&s.pools)
+		model.ShrinkMap(&s.endpoints)
+		model.ShrinkMap(&s.addrs)
+		model.ShrinkMap(&s.services)
 	}
 }
 
@@ -171,7 +171,7 @@ func (s *State) editPool(id uint32, edit func(*pool)) {
 		s.ids.pool = max(s.ids.pool, id)
 	}
 	edit(p)
-	if p.of == nil && len(p.frontends)+len(p.slots)+len(p.allow) == 0 && p.counts == [rules.Verdicts]bool{} {
+	if p.of == nil && len(p.frontends)+len(p.slots)+len(p.allow) == 0 && p.counts == [rules.NumVerdicts]bool{} {
 		delete(s.pools, id)
 	}
 }
@@ -186,7 +186,7 @@ func (s *State) pool(id uint32) *pool {
 
 func (p *pool) apply(e rules.Element, del bool) {
 	switch e.Set {
-	case rules.SetAllow:
+	case rules.SetSourceRanges:
 		if p.allow == nil {
 			p.allow = map[netip.Prefix]bool{}
 		}
@@ -207,33 +207,33 @@ func (p *pool) apply(e rules.Element, del bool) {
 	}
 }
 
-// Install adds the elements that are installed together with the rules.
-func (s *State) Install() {
-	s.classes[rules.Rejected], s.classes[rules.Dropped] = true, true
-	s.Apply(rules.Uncounted, false)
+// AddStaticElements adds the elements that are installed together with the rules.
+func (s *State) AddStaticElements() {
+	s.classes[rules.RejectClass], s.classes[rules.DropClass] = true, true
+	s.Apply(rules.FallbackCounter, false)
 }
 
-// Installed reports whether all elements exist that are installed together with the rules.
-func (s *State) Installed() bool {
-	return s.classes[rules.Rejected] && s.classes[rules.Dropped] &&
-		s.pool(rules.Uncounted.Pool).counts[rules.Uncounted.Verdict]
+// HasStaticElements reports whether all elements exist that are installed together with the rules.
+func (s *State) HasStaticElements() bool {
+	return s.classes[rules.RejectClass] && s.classes[rules.DropClass] &&
+		s.pool(rules.FallbackCounter.Pool).counts[rules.FallbackCounter.Verdict]
 }
 
-// Remembered records that clients may be remembered for an endpoint, so that no other endpoint gets its id.
-func (s *State) Remembered(endpoint uint32) { s.ids.endpoint = max(s.ids.endpoint, endpoint) }
+// ReserveEndpointID records that clients may be remembered for an endpoint, so that no other endpoint gets its id.
+func (s *State) ReserveEndpointID(endpoint uint32) { s.ids.endpoint = max(s.ids.endpoint, endpoint) }
 
-// Each calls yield for each element of one set, in any order.
-func (s *State) Each(set rules.SetName, yield func(rules.Element)) {
+// ForEachElement calls yield for each element of one set, in any order.
+func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 	switch set {
-	case rules.SetSvc:
+	case rules.SetService:
 		for k, f := range s.frontends {
 			yield(f.element(k))
 		}
-	case rules.SetMasq:
+	case rules.SetMasquerade:
 		for k := range s.masq {
 			yield(rules.Element{Set: set, Key: k})
 		}
-	case rules.SetEp:
+	case rules.SetEndpoint:
 		for id, t := range s.endpoints {
 			yield(rules.Element{Set: set, Endpoint: id, Target: s.unpack(t)})
 		}
@@ -241,7 +241,7 @@ func (s *State) Each(set rules.SetName, yield func(rules.Element)) {
 		for c := range s.classes {
 			yield(rules.Element{Set: set, Class: c})
 		}
-	case rules.SetSlot, rules.SetAllow, rules.SetCount:
+	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		for id, p := range s.pools {
 			p.each(id, set, yield)
 		}
@@ -263,7 +263,7 @@ func (p *pool) each(id uint32, set rules.SetName, yield func(rules.Element)) {
 				yield(rules.Element{Set: set, Pool: id, Slot: uint32(i), Endpoint: ep})
 			}
 		}
-	case rules.SetAllow:
+	case rules.SetSourceRanges:
 		for prefix := range p.allow {
 			yield(rules.Element{Set: set, Pool: id, Prefix: prefix})
 		}
@@ -277,7 +277,7 @@ func (p *pool) each(id uint32, set rules.SetName, yield func(rules.Element)) {
 }
 
 func (f Frontend) element(k nftables.Key) rules.Element {
-	return rules.Element{Set: rules.SetSvc, Key: k, Pool: f.Pool, Class: f.Class, Label: f.label}
+	return rules.Element{Set: rules.SetService, Key: k, Pool: f.Pool, Class: f.Class, Label: f.label}
 }
 
 func (a address) element() rules.Element {

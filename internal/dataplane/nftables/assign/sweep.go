@@ -15,7 +15,7 @@ import (
 // Sweep returns the change that deletes all elements without a Service: leftovers of a previous process, and of changes
 // that failed half-way. It examines everything, so it is used only after a start and after errors.
 func Sweep(s *State) (c Change) {
-	used := map[rules.Class]bool{rules.Rejected: true, rules.Dropped: true}
+	used := map[rules.Class]bool{rules.RejectClass: true, rules.DropClass: true}
 	for k, f := range s.frontends {
 		if s.pool(f.Pool).of == nil {
 			c.targets = append(c.targets, target{key: k, gone: true})
@@ -25,7 +25,7 @@ func Sweep(s *State) (c Change) {
 	}
 	for k := range s.masq {
 		if s.pool(s.frontends[k].Pool).of == nil {
-			c.del(Clean, rules.Element{Set: rules.SetMasq, Key: k})
+			c.del(StepClean, rules.Element{Set: rules.SetMasquerade, Key: k})
 		}
 	}
 	needed := make(map[uint32]bool, len(s.endpoints))
@@ -36,53 +36,54 @@ func Sweep(s *State) (c Change) {
 			}
 			continue
 		}
-		for _, set := range []rules.SetName{rules.SetSlot, rules.SetAllow, rules.SetCount} {
+		for _, set := range []rules.SetName{rules.SetSlot, rules.SetSourceRanges, rules.SetCount} {
 			p.each(id, set, func(e rules.Element) {
-				if e != rules.Uncounted {
-					c.del(Clean, e.KeyOnly())
+				if e != rules.FallbackCounter {
+					c.del(StepClean, e.KeyOnly())
 				}
 			})
 		}
 	}
 	for ep := range s.endpoints {
 		if !needed[ep] {
-			c.del(Clean, rules.Element{Set: rules.SetEp, Endpoint: ep})
+			c.del(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
 	for class := range s.classes {
 		if !used[class] {
-			c.del(Clean, rules.Element{Set: rules.SetClass, Class: class})
+			c.del(StepClean, rules.Element{Set: rules.SetClass, Class: class})
 		}
 	}
 	for a, h := range s.addrs {
 		if h.services == 0 && h.inKernel {
-			c.del(Clean, a.element())
+			c.del(StepClean, a.element())
 		}
 	}
 	return c
 }
 
-// Close is for a Service that cannot be programmed. It finds the frontends that still admit clients whom the plan
+// FailClosed is for a Service that cannot be programmed. It finds the frontends that still admit clients whom the plan
 // excludes, and returns the change that drops new connections to them. exposed lists these frontends, including those
 // that were closed before.
-func Close(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
+func FailClosed(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
 	if plan.ServicePlan == nil {
 		return c, nil
 	}
 	var admitted []netip.Prefix // ranges of all frontends together, because frontends may share a pool
 	for i := range plan.Frontends {
-		admitted = append(admitted, plan.Frontends[i].Sources...)
+		admitted = append(admitted, plan.Frontends[i].SourceRanges...)
 	}
 	for i := range plan.Frontends {
 		f := &plan.Frontends[i]
 		now, exists := previous.frontends[f.Key]
 		p := previous.pool(now.Pool)
-		if !exists || len(f.Sources) == 0 || p.of != nil && p.of.name != plan.Name && plan.Wants(p.of.name, f.Key) {
+		if !exists || len(f.SourceRanges) == 0 ||
+			p.of != nil && p.of.name != plan.Name && plan.WantsFrontend(p.of.name, f.Key) {
 			continue
 		}
-		if !now.Class.Guarded || !model.Covers(admitted, slices.Collect(maps.Keys(p.allow))) {
+		if !now.Class.HasSourceRanges || !model.PrefixesCover(admitted, slices.Collect(maps.Keys(p.allow))) {
 			exposed = append(exposed, f.Key)
-			now.Class = rules.Dropped
+			now.Class = rules.DropClass
 			c.targets = append(c.targets, target{key: f.Key, to: now})
 		}
 	}

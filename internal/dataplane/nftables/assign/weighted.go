@@ -14,7 +14,7 @@ import (
 // fillWeighted is fill for a pool whose endpoints have several slots. Each endpoint still has one id. A slot changes
 // only if its endpoint has too many.
 func (a *assignment) fillWeighted(id uint32, want *nftables.Pool) {
-	have := make([]uint32, want.Class.N)
+	have := make([]uint32, want.Class.Slots)
 	copy(have, a.previous.pool(id).slots)
 	ids := a.identify(id, want)
 	used, missing := map[uint32]bool{}, map[uint32]int{}
@@ -66,11 +66,11 @@ func (a *assignment) identify(id uint32, want *nftables.Pool) []uint32 {
 	for n, i := range fresh {
 		if n < len(removed) {
 			ids[i] = removed[n]
-			a.del(Prepare, rules.Element{Set: rules.SetEp, Endpoint: ids[i]})
+			a.del(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i]})
 		} else {
 			ids[i] = nextID(&a.ids.endpoint, a.previous.endpoints)
 		}
-		a.add(Prepare, rules.Element{Set: rules.SetEp, Endpoint: ids[i], Target: want.Endpoints[i]})
+		a.add(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i], Target: want.Endpoints[i]})
 	}
 	return ids
 }

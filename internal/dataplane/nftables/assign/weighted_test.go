@@ -28,9 +28,9 @@ func (k *kernelInWords) weigh(t *testing.T, want weights) (added map[rules.SetNa
 	pool := &plan.Pools[0]
 	pool.Class, pool.Endpoints = nftables.Class{}, slices.SortedFunc(maps.Keys(want), netip.AddrPort.Compare)
 	for _, e := range pool.Endpoints {
-		pool.Slots, pool.Class.N = append(pool.Slots, want[e]), pool.Class.N+want[e]
+		pool.Slots, pool.Class.Slots = append(pool.Slots, want[e]), pool.Class.Slots+want[e]
 	}
-	if pool.Class.N == len(want) {
+	if pool.Class.Slots == len(want) {
 		pool.Slots = nil
 	}
 	key := plan.Frontends[0].Key
@@ -42,15 +42,15 @@ func (k *kernelInWords) weigh(t *testing.T, want weights) (added map[rules.SetNa
 	b := k.state.NewBatch()
 	b.Add(c)
 	added = map[rules.SetName]int{}
-	for step := range Steps {
+	for step := range NumSteps {
 		ops := b.Operations(step)
 		for e := range ops.Add {
 			added[e.Set]++
 		}
-		b.Done(step, ops)
-		inUse := pool.Class.N
-		if step != Clean {
-			inUse = max(inUse, int(before.Class.N))
+		b.MarkCommitted(step, ops)
+		inUse := pool.Class.Slots
+		if step != StepClean {
+			inUse = max(inUse, int(before.Class.Slots))
 		}
 		for i, ep := range k.state.pool(k.state.frontends[key].Pool).slots[:inUse] {
 			if _, ok := k.state.endpoint(ep); !ok {
@@ -101,7 +101,7 @@ func TestReplacedEndpointsPassOnTheirSlots(t *testing.T) {
 	k := newKernelInWords()
 	k.weigh(t, weights{endpointAt(1): 192, endpointAt(2): 32, endpointAt(3): 32})
 	got := k.weigh(t, weights{endpointAt(9): 192, endpointAt(8): 32, endpointAt(3): 32})
-	if want := (map[rules.SetName]int{rules.SetEp: 2}); !maps.Equal(got, want) {
+	if want := (map[rules.SetName]int{rules.SetEndpoint: 2}); !maps.Equal(got, want) {
 		t.Errorf("written are %v, want %v", got, want)
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// DefaultAffinityClients is how many clients session affinity remembers in each IP family, unless Config says
+// DefaultMaxAffinityClients is how many clients session affinity remembers in each IP family, unless Config says
 // otherwise.
-const DefaultAffinityClients = 1 << 18
+const DefaultMaxAffinityClients = 1 << 18
 
 // clientsEvery is how often Run checks how many clients are remembered.
 const clientsEvery = 5 * time.Second
@@ -48,17 +48,17 @@ func (a *Applier) checkClients(k Kernel) {
 // check returns a warning, or nothing if the same warning was given before. Some kernels do not count elements; there,
 // only the counter of a rule shows that a client found no room.
 func (c *clients) check(l live) (warning string, err error) {
-	n, counted, err := l.kernel.Count(l.ID, l.Name, rules.SetAff)
+	n, counted, err := l.kernel.Count(l.ID, l.Name, rules.SetAffinity)
 	if err != nil {
 		return "", err
 	}
-	full := n >= l.Clients
+	full := n >= l.MaxAffinityClients
 	if !counted {
 		listed, err := l.listRules()
 		if err != nil {
 			return "", err
 		}
-		forgone := rules.Forgone(listed)
+		forgone := rules.CountAffinityOverflows(listed)
 		full = c.checked && forgone > c.forgone
 		c.forgone, c.checked = forgone, true
 	}
@@ -70,10 +70,10 @@ func (c *clients) check(l live) (warning string, err error) {
 	case full:
 		level, c.problem = 2, fmt.Sprintf(
 			"%s: session affinity has no room for more than %d clients of %s, and further ones get any endpoint",
-			advice, l.Clients, l.ID.Label())
-	case 10*n >= 9*l.Clients:
+			advice, l.MaxAffinityClients, l.ID.MetricLabel())
+	case 10*n >= 9*l.MaxAffinityClients:
 		level, c.problem = 1, fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
-			l.Clients, l.ID.Label())
+			l.MaxAffinityClients, l.ID.MetricLabel())
 	default:
 		c.problem, c.warned = "", 0
 	}
@@ -84,9 +84,9 @@ func (c *clients) check(l live) (warning string, err error) {
 	return c.problem, nil
 }
 
-// Problem returns a warning if session affinity has little or no room left for clients, and otherwise an empty string.
-// It reports the last check of Run, which is at most a few seconds old.
-func (a *Applier) Problem() string {
+// AffinityWarning returns a warning if session affinity has little or no room left for clients, and otherwise an empty
+// string. It reports the last check of Run, which is at most a few seconds old.
+func (a *Applier) AffinityWarning() string {
 	var all []string
 	for _, t := range a.tables {
 		t.clients.mu.Lock()
@@ -110,10 +110,11 @@ var (
 
 // collectClients reports how many clients are remembered. This takes only microseconds, because the kernel counts them.
 func (l live) collectClients(out chan<- prometheus.Metric, listed []nfnl.Rule) {
-	label := l.ID.Label()
-	out <- prometheus.MustNewConstMetric(roomDesc, prometheus.GaugeValue, float64(l.Clients), label)
-	out <- prometheus.MustNewConstMetric(forgoneDesc, prometheus.CounterValue, float64(rules.Forgone(listed)), label)
-	switch n, ok, err := l.kernel.Count(l.ID, l.Name, rules.SetAff); {
+	label := l.ID.MetricLabel()
+	out <- prometheus.MustNewConstMetric(roomDesc, prometheus.GaugeValue, float64(l.MaxAffinityClients), label)
+	out <- prometheus.MustNewConstMetric(forgoneDesc, prometheus.CounterValue,
+		float64(rules.CountAffinityOverflows(listed)), label)
+	switch n, ok, err := l.kernel.Count(l.ID, l.Name, rules.SetAffinity); {
 	case err != nil:
 		out <- prometheus.NewInvalidMetric(clientsDesc, err)
 	case ok:

@@ -61,7 +61,7 @@ func TestLoadBalancerAddressIsTheNodesUntilItIsReaped(t *testing.T) {
 		{nfnl.IPv4, "forward", "172.30.0.201:80", unix.IPPROTO_TCP, 0}:          "accept",
 	}
 	expect("with the address", ours)
-	without := edited(snap, web("web", 1, "10.244.1.2")).On(theNode)
+	without := edited(snap, web("web", 1, "10.244.1.2")).ForNode(theNode)
 	if _, err := a.Program(context.Background(), without); err != nil {
 		t.Fatal(err)
 	}

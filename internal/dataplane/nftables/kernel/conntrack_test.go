@@ -103,8 +103,8 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 	elsewhere.Dst = netip.MustParseAddrPort("10.96.0.2:80")
 	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	for name, one := range map[string]*model.Snapshot{
-		"endpoint":   edited(both, web("a", 1, "10.244.1.4")).On(theNode),
-		"heartbeats": both.WithSilent([]string{"node2"}, model.Empty()),
+		"endpoint":   edited(both, web("a", 1, "10.244.1.4")).ForNode(theNode),
+		"heartbeats": both.WithDeadNodes([]string{"node2"}, model.EmptySnapshot()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			ct := &flows{flows: []nfnl.Flow{open, waits, others, elsewhere}}
@@ -124,7 +124,7 @@ func TestWhatADeadNodeDidNotAnswerIsForgotten(t *testing.T) {
 func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
 	flow := func(to, state string, left time.Duration, unacknowledged bool) nfnl.Flow {
 		return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.TCP), Dst: netip.MustParseAddrPort("10.96.0.1:80"),
-			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, Left: left, Unacknowledged: unacknowledged}
+			ReplySrc: netip.MustParseAddrPort(to + ":8080"), State: state, TTL: left, Unacknowledged: unacknowledged}
 	}
 	kept := []nfnl.Flow{ // the pod may still run, if only its labels have changed
 		flow("10.244.2.3", nfnl.Established, 23*time.Hour, false),   // idle
@@ -135,16 +135,17 @@ func TestOnlyFlowsThatAreOverEndWithATerminatingEndpoint(t *testing.T) {
 	all := append(slices.Clone(kept), flow("10.244.2.3", nfnl.Established, 4*time.Minute, true))
 	ready := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
 	draining := snapshot(terminating(web("a", 1, "10.244.2.3", "10.244.1.4")))
-	removed := edited(draining, web("a", 1, "10.244.1.4")).On(theNode)
+	removed := edited(draining, web("a", 1, "10.244.1.4")).ForNode(theNode)
 	for name, c := range map[string]struct {
 		steps []*model.Snapshot
 		want  []nfnl.Flow
 	}{
 		"it has terminated":      {[]*model.Snapshot{draining, removed}, kept},
-		"it was not terminating": {[]*model.Snapshot{ready, edited(ready, web("a", 1, "10.244.1.4")).On(theNode)}, all},
-		"its node is silent":     {[]*model.Snapshot{draining, draining.WithSilent([]string{"node2"}, model.Empty())}, all},
+		"it was not terminating": {[]*model.Snapshot{ready, edited(ready, web("a", 1, "10.244.1.4")).ForNode(theNode)}, all},
+		"its node is silent": {[]*model.Snapshot{draining,
+			draining.WithDeadNodes([]string{"node2"}, model.EmptySnapshot())}, all},
 		"another pod has its address": {
-			[]*model.Snapshot{draining, removed, edited(removed, web("b", 2, "10.244.2.3")).On(theNode)}, all},
+			[]*model.Snapshot{draining, removed, edited(removed, web("b", 2, "10.244.2.3")).ForNode(theNode)}, all},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ct := &flows{flows: slices.Clone(all)}
@@ -170,8 +171,8 @@ func TestFlowsToAnEndpointThatIsBackStay(t *testing.T) {
 		State: nfnl.SYNSent}
 	ct := &flows{flows: []nfnl.Flow{waits}}
 	both := snapshot(web("a", 1, "10.244.2.3", "10.244.1.4"))
-	one := edited(both, web("a", 1, "10.244.1.4")).On(theNode)
-	again := edited(one, web("a", 1, "10.244.2.3", "10.244.1.4")).On(theNode)
+	one := edited(both, web("a", 1, "10.244.1.4")).ForNode(theNode)
+	again := edited(one, web("a", 1, "10.244.2.3", "10.244.1.4")).ForNode(theNode)
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, ct)
 		apply(t, a, both)
@@ -205,7 +206,7 @@ func TestFlowsOfTCPAreListedOnceASecondAtMost(t *testing.T) {
 			a := startWith(t, ct, now)
 			for i := range 500 { // 10 s
 				for _, service := range changes(i) {
-					now = edited(now, service).On(theNode)
+					now = edited(now, service).ForNode(theNode)
 					apply(t, a, now)
 				}
 				time.Sleep(20 * time.Millisecond)
@@ -229,7 +230,7 @@ func TestConnectionsFromBeforeTheRulesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := snapshot(web("a", 1, "10.244.2.3"))
 		a := startWith(t, ct, s)
-		apply(t, a, edited(s, web("b", 2, "10.244.2.3")).On(theNode))
+		apply(t, a, edited(s, web("b", 2, "10.244.2.3")).ForNode(theNode))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if !slices.Equal(ct.flows, kept) || ct.lists != 0 {
@@ -258,17 +259,18 @@ func TestFlowsThatAReplacementLedAstrayAreForgotten(t *testing.T) {
 		{"translated by another program", client, "192.0.2.1:30001", "172.17.0.2:80", client, nfnl.SYNSent, true},
 		{"to another machine", client, "192.0.2.1:30001", "192.0.2.1:30001", client, nfnl.SYNSent, true},
 	} {
-		for _, agent := range []*model.ProxySettings{nil, {}} {
+		for _, agent := range []*model.KubeProxySettings{nil, {}} {
 			k, self, s, at := nfnltest.New(), node1(), snapshot(web("a", 1, "10.244.2.3")), netip.MustParseAddrPort
 			apply(t, open(t, k), s)
 			ct := &flows{flows: []nfnl.Flow{{Family: nfnl.IPv4, Protocol: uint8(model.TCP), State: c.state,
 				Src: at(c.from), Dst: at(c.to), ReplySrc: at(c.translated), ReplyDst: at(c.seenFrom)}}}
-			a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, AffinityClients: 7, AllAddrs: agent != nil})
+			a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, MaxAffinityClients: 7,
+				NodePortsOnAllAddrs: agent != nil})
 			if err != nil {
 				t.Fatal(err)
 			}
 			self.Proxy = agent
-			apply(t, a, s.On(self))
+			apply(t, a, s.ForNode(self))
 			if err := a.Close(); err != nil || (len(ct.flows) == 1) != c.kept {
 				t.Errorf("%s, agent %t: left are %v; %v", c.name, agent != nil, ct.flows, err)
 			}
@@ -336,7 +338,7 @@ func TestFlowsAreListedOnceForEachBatchInWhichAnEndpointWent(t *testing.T) {
 	} {
 		before := ct.lists
 		ct.fails = c.fails
-		snap = edited(snap, c.services...).On(theNode)
+		snap = edited(snap, c.services...).ForNode(theNode)
 		apply(t, a, snap)
 		if got := ct.lists - before; got != c.lists || len(ct.flows) != c.flows {
 			t.Errorf("%s: listed %d times, %d flows are left; want %d and %d", c.name, got, len(ct.flows), c.lists, c.flows)
@@ -436,7 +438,7 @@ func TestFlowsEndWithTheirFrontend(t *testing.T) {
 					t.Fatalf("%v are left at the start", ct.flows)
 				}
 				ct.lists = 0
-				apply(t, a, snap.With(func(e *model.Edit) {
+				apply(t, a, snap.Edit(func(e *model.Editor) {
 					if c.after == nil {
 						e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"})
 					} else {
@@ -458,7 +460,7 @@ func TestFlowsEndWithTheirFrontend(t *testing.T) {
 // TestFlowsEndWithAFrontendThatWentWhileNoProcessLooked deletes a Service while no process runs. The next process has
 // the same rules in one case, and another version of the rules in the other.
 func TestFlowsEndWithAFrontendThatWentWhileNoProcessLooked(t *testing.T) {
-	for _, clients := range []int{kernel.DefaultAffinityClients, 1000} { // the limit is part of the rules
+	for _, clients := range []int{kernel.DefaultMaxAffinityClients, 1000} { // the limit is part of the rules
 		flow := func(to string) nfnl.Flow {
 			return nfnl.Flow{Family: nfnl.IPv4, Protocol: uint8(model.UDP), Src: netip.MustParseAddrPort("192.0.2.7:4711"),
 				Dst: netip.MustParseAddrPort(to), ReplySrc: netip.MustParseAddrPort("10.244.1.5:8080")}
@@ -466,14 +468,14 @@ func TestFlowsEndWithAFrontendThatWentWhileNoProcessLooked(t *testing.T) {
 		gone, stays, others := flow("10.96.0.1:80"), flow("10.96.0.2:80"), flow("198.51.100.1:80")
 		k, ct := nfnltest.New(), &flows{flows: []nfnl.Flow{gone, stays, others}}
 		start := func(clients int, services ...*model.Service) {
-			a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, AffinityClients: clients})
+			a, err := kernel.Open(kernel.Config{Kernel: k, Conntrack: ct, MaxAffinityClients: clients})
 			if err != nil {
 				t.Fatal(err)
 			}
 			apply(t, a, snapshot(services...))
 		}
 		first, second := of(model.UDP, web("first", 1, "10.244.1.5")), of(model.UDP, web("second", 2, "10.244.1.5"))
-		start(kernel.DefaultAffinityClients, first, second)
+		start(kernel.DefaultMaxAffinityClients, first, second)
 		start(clients, second)
 		if want := []nfnl.Flow{stays, others}; !slices.Equal(ct.flows, want) {
 			t.Errorf("with room for %d clients, left are %v, want %v", clients, ct.flows, want)
@@ -519,7 +521,7 @@ func TestAnEndpointThatIsGoneCanStillAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := start(t, ct)
 		apply(t, a, both)
-		apply(t, a, edited(both, of(model.UDP, web("a", 1, "10.244.1.4"))).On(theNode))
+		apply(t, a, edited(both, of(model.UDP, web("a", 1, "10.244.1.4"))).ForNode(theNode))
 		time.Sleep(500 * time.Millisecond)
 		synctest.Wait()
 		if left := ct.left(); !slices.Equal(left, []nfnl.Flow{asked}) {

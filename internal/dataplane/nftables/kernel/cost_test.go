@@ -35,7 +35,7 @@ func large(services int, endpointsOn string) *model.Snapshot {
 	}
 	node := node1()
 	node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.128.0.0/9")}
-	return edited(model.Empty(), all...).On(node)
+	return edited(model.EmptySnapshot(), all...).ForNode(node)
 }
 
 func elements(t *testing.T, k *nfnltest.Kernel, set rules.SetName) (n int) {
@@ -52,7 +52,7 @@ func TestAnEndpointOfAnotherNodeTakesTwoElements(t *testing.T) {
 	k := nfnltest.New()
 	apply(t, open(t, k), large(services, "node2"))
 	total := 0
-	for _, set := range rules.StateSets {
+	for _, set := range rules.ServiceSets {
 		total += elements(t, k, set)
 	}
 	const shared = 4 // three classes, and the counter of pools that have none
@@ -69,8 +69,8 @@ func TestATakeoverDeletesOnlySurplusHairpinElements(t *testing.T) {
 	if n := elements(t, k, rules.SetHairpin); n != services*endpointsOfEach {
 		t.Fatalf("%d hairpin elements before the takeover", n)
 	}
-	k.Committed = func() {
-		if n := elements(t, k, rules.SetEp); n != services*endpointsOfEach {
+	k.OnCommit = func() {
+		if n := elements(t, k, rules.SetEndpoint); n != services*endpointsOfEach {
 			t.Errorf("%d endpoints during the takeover", n)
 		}
 	}
@@ -138,18 +138,18 @@ func TestTheFirstSyncAllocatesLittleForEachEndpoint(t *testing.T) {
 // Every new connection of a node passes the rules, also if it has nothing to do with Services.
 func TestANewConnectionNeedsFewLookUps(t *testing.T) {
 	k := nfnltest.New()
-	a, err := kernel.Open(kernel.Config{Kernel: k, AllAddrs: true, ServiceCIDRs: serviceCIDRs})
+	a, err := kernel.Open(kernel.Config{Kernel: k, NodePortsOnAllAddrs: true, ServiceCIDRs: serviceCIDRs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := node1()
-	n.Proxy = &model.ProxySettings{}
-	apply(t, a, snapshot(web("web", 1, "10.244.2.5")).On(n))
+	n.Proxy = &model.KubeProxySettings{}
+	apply(t, a, snapshot(web("web", 1, "10.244.2.5")).ForNode(n))
 	for to, most := range map[string]int{"192.0.2.1:443": 3, "10.96.0.1:80": 17, "172.30.0.11:30001": 37} {
 		p := nfnltest.Packet{Src: netip.MustParseAddrPort("10.244.1.7:40000"), Dst: netip.MustParseAddrPort(to),
-			Protocol: uint8(model.TCP), Local: to == "172.30.0.11:30001"}
-		if r := k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting", p); r.LookedUp > most {
-			t.Errorf("%s: %d look-ups, want at most %d", to, r.LookedUp, most)
+			Protocol: uint8(model.TCP), DstIsLocal: to == "172.30.0.11:30001"}
+		if r := k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting", p); r.Lookups > most {
+			t.Errorf("%s: %d look-ups, want at most %d", to, r.Lookups, most)
 		}
 	}
 }

@@ -23,13 +23,13 @@ import (
 // memory, so a large batch fails.
 const countedEndpoints = 1 << 14
 
-// Connections are the numbers of new connections that the kernel has counted. If a connection is refused or dropped,
-// each packet that the client sends again counts again.
-type Connections struct {
+// ConnectionCounts are the numbers of new connections that the kernel has counted. If a connection is refused or
+// dropped, each packet that the client sends again counts again.
+type ConnectionCounts struct {
 	Forwarded, Refused, Dropped uint64
 }
 
-func (c *Connections) add(v model.Verdict, n uint64) {
+func (c *ConnectionCounts) add(v model.Verdict, n uint64) {
 	switch v {
 	case model.Forward:
 		c.Forwarded += n
@@ -40,29 +40,30 @@ func (c *Connections) add(v model.Verdict, n uint64) {
 	}
 }
 
-// PoolConnections are the connections to one port of a Service, by IP family and traffic policy. Counting starts when
+// PoolCounts are the connections to one port of a Service, by IP family and traffic policy. Counting starts when
 // the port's first frontend is programmed. The counts survive a restart of this process, but not a change of the rules.
-type PoolConnections struct {
+type PoolCounts struct {
 	Service model.ServiceName
 	nftables.PoolKey
-	Connections
-	Endpoints []EndpointConnections // only if a single Service was asked for
+	ConnectionCounts
+	Endpoints []EndpointCounts // only if a single Service was asked for
 }
 
-// EndpointConnections are the connections forwarded to one endpoint.
-type EndpointConnections struct {
+// EndpointCounts are the connections forwarded to one endpoint.
+type EndpointCounts struct {
 	Addr      netip.AddrPort
 	Forwarded uint64
 	Counted   bool // false: there were too many endpoints to count each
 }
 
-// Connections reads the counters of all Services, sorted. If only is not the zero name, it reads that Service alone,
-// with its endpoints. Reading all takes some milliseconds at 10,000 Services; no change is programmed during that time.
-func (a *Applier) Connections(only model.ServiceName) (all []PoolConnections, err error) {
+// ReadConnectionCounts reads the counters of all Services, sorted. If only is not the zero name, it reads that Service
+// alone, with its endpoints. Reading all takes some milliseconds at 10,000 Services; no change is programmed during
+// that time.
+func (a *Applier) ReadConnectionCounts(only model.ServiceName) (all []PoolCounts, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, t := range a.tables {
-		var of []PoolConnections
+		var of []PoolCounts
 		switch {
 		case t.outdated:
 		case only == model.ServiceName{}:
@@ -75,17 +76,17 @@ func (a *Applier) Connections(only model.ServiceName) (all []PoolConnections, er
 		}
 		all = append(all, of...)
 	}
-	slices.SortFunc(all, func(a, b PoolConnections) int {
+	slices.SortFunc(all, func(a, b PoolCounts) int {
 		return cmp.Or(a.Service.Compare(b.Service), a.PoolKey.Compare(b.PoolKey))
 	})
 	return all, nil
 }
 
 // connections reads the counters of all pools.
-func (t *table) connections() (all []PoolConnections, err error) {
-	var counted map[uint32]Connections // by pool
+func (t *table) connections() (all []PoolCounts, err error) {
+	var counted map[uint32]ConnectionCounts // by pool
 	enc := rules.Encoder{Family: t.Family}
-	err = t.kernel.Elements(t.ID, t.Name, rules.SetCount, func() { counted = map[uint32]Connections{} },
+	err = t.kernel.Elements(t.ID, t.Name, rules.SetCount, func() { counted = map[uint32]ConnectionCounts{} },
 		func(n nfnl.Element) {
 			if e, ok := enc.Decode(rules.SetCount, n); ok && n.Packets > 0 {
 				c := counted[e.Pool]
@@ -95,31 +96,31 @@ func (t *table) connections() (all []PoolConnections, err error) {
 		})
 	for name := range t.state.Services() {
 		for k, id := range t.state.Pools(name) {
-			all = append(all, PoolConnections{Service: name, PoolKey: k, Connections: counted[id]})
+			all = append(all, PoolCounts{Service: name, PoolKey: k, ConnectionCounts: counted[id]})
 		}
 	}
 	return all, ignoreMissing(err)
 }
 
 // connectionsOf reads the counters of one Service, pool by pool.
-func (t *table) connectionsOf(name model.ServiceName) (all []PoolConnections, err error) {
+func (t *table) connectionsOf(name model.ServiceName) (all []PoolCounts, err error) {
 	for k, id := range t.state.Pools(name) {
 		c, err := t.poolConnections(id)
 		if err != nil {
 			return nil, err
 		}
-		p := PoolConnections{Service: name, PoolKey: k, Connections: c}
+		p := PoolCounts{Service: name, PoolKey: k, ConnectionCounts: c}
 		listed := map[uint32]bool{} // an endpoint may have several slots
 		for ep, addr := range t.state.Endpoints(id) {
 			if listed[ep] {
 				continue
 			}
 			listed[ep] = true
-			n, _, err := t.raw(rules.Element{Set: rules.SetEp, Endpoint: ep})
+			n, _, err := t.raw(rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 			if err != nil {
 				return nil, err
 			}
-			p.Endpoints = append(p.Endpoints, EndpointConnections{addr, n.Packets, n.Counted})
+			p.Endpoints = append(p.Endpoints, EndpointCounts{addr, n.Packets, n.HasCounter})
 		}
 		all = append(all, p)
 	}
@@ -127,8 +128,8 @@ func (t *table) connectionsOf(name model.ServiceName) (all []PoolConnections, er
 }
 
 // poolConnections reads the counters of one pool.
-func (l live) poolConnections(id uint32) (c Connections, err error) {
-	for v := range rules.Verdicts {
+func (l live) poolConnections(id uint32) (c ConnectionCounts, err error) {
+	for v := range rules.NumVerdicts {
 		n, _, err := l.raw(rules.Element{Set: rules.SetCount, Pool: id, Verdict: v})
 		if err != nil {
 			return c, err

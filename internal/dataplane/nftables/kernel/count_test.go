@@ -21,20 +21,20 @@ func TestEachConnectionIsCountedOnceWhateverItsClass(t *testing.T) {
 		name  string
 		edit  func(*model.Service)
 		scope model.Scope
-		want  kernel.Connections // after three packets
+		want  kernel.ConnectionCounts // after three packets
 	}{
-		{"random", func(*model.Service) {}, model.Inside, kernel.Connections{Forwarded: 3}},
+		{"random", func(*model.Service) {}, model.Inside, kernel.ConnectionCounts{Forwarded: 3}},
 		{"affinity", func(s *model.Service) { s.SessionAffinity = time.Hour }, model.Inside,
-			kernel.Connections{Forwarded: 3}},
+			kernel.ConnectionCounts{Forwarded: 3}},
 		{"client in range", func(s *model.Service) { s.SourceRanges = ranges }, model.Inside,
-			kernel.Connections{Forwarded: 3}},
+			kernel.ConnectionCounts{Forwarded: 3}},
 		{"client in range, affinity", func(s *model.Service) { s.SourceRanges, s.SessionAffinity = ranges, time.Hour },
-			model.Inside, kernel.Connections{Forwarded: 3}},
+			model.Inside, kernel.ConnectionCounts{Forwarded: 3}},
 		{"client not in range", func(s *model.Service) { s.SourceRanges = ranges }, model.Outside,
-			kernel.Connections{Dropped: 3}},
-		{"no endpoint", func(s *model.Service) { s.Slices = nil }, model.Inside, kernel.Connections{Refused: 3}},
+			kernel.ConnectionCounts{Dropped: 3}},
+		{"no endpoint", func(s *model.Service) { s.Slices = nil }, model.Inside, kernel.ConnectionCounts{Refused: 3}},
 		{"none on the node", func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }, model.Outside,
-			kernel.Connections{Dropped: 3}},
+			kernel.ConnectionCounts{Dropped: 3}},
 	} {
 		for _, addr := range []string{"172.30.0.200", "fd00:30::200"} {
 			t.Run(c.name+" "+addr, func(t *testing.T) {
@@ -51,16 +51,16 @@ func TestEachConnectionIsCountedOnceWhateverItsClass(t *testing.T) {
 				to := nftables.Key{Scope: c.scope, Addr: at, Protocol: model.TCP, Port: 80}
 				for range 3 {
 					k.Run(nfnl.FamilyOf(to.Addr), kernel.DefaultTable, "prerouting", nfnltest.Packet{Src: client(to),
-						Dst: netip.AddrPortFrom(at, 80), Protocol: uint8(model.TCP), Learn: true})
+						Dst: netip.AddrPortFrom(at, 80), Protocol: uint8(model.TCP), UpdateSets: true})
 				}
-				var got kernel.Connections
+				var got kernel.ConnectionCounts
 				var endpoints uint64
-				pools, err := a.Connections(s.Name)
+				pools, err := a.ReadConnectionCounts(s.Name)
 				if err != nil {
 					t.Fatal(err)
 				}
 				for _, p := range pools {
-					got = kernel.Connections{Forwarded: got.Forwarded + p.Forwarded, Refused: got.Refused + p.Refused,
+					got = kernel.ConnectionCounts{Forwarded: got.Forwarded + p.Forwarded, Refused: got.Refused + p.Refused,
 						Dropped: got.Dropped + p.Dropped}
 					for _, e := range p.Endpoints {
 						endpoints += e.Forwarded
@@ -89,7 +89,7 @@ func TestEndpointsBeyondALimitAreNotCounted(t *testing.T) {
 	apply(t, a, snapshot(all...))
 	counted, not := 0, 0
 	for _, s := range all {
-		pools, err := a.Connections(s.Name)
+		pools, err := a.ReadConnectionCounts(s.Name)
 		if err != nil {
 			t.Fatal(err)
 		}

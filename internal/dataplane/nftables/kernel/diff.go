@@ -21,10 +21,10 @@ func (a *Applier) Diff(ctx context.Context) ([]string, error) {
 	return a.diff(ctx)
 }
 
-// Observe checks whether another process has changed the tables. If so, it logs the differences, and the next Program
-// repairs them. Usually this costs one small request: the generation of the namespace's ruleset shows whether another
-// process has committed anything. Every half hour, Observe compares the tables in any case.
-func (a *Applier) Observe(ctx context.Context) (differs bool, err error) {
+// DetectDrift checks whether another process has changed the tables. If so, it logs the differences, and the next
+// Program repairs them. Usually this costs one small request: the generation of the namespace's ruleset shows whether
+// another process has committed anything. Every half hour, Observe compares the tables in any case.
+func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.lost || a.outdated() {
@@ -80,7 +80,7 @@ func (t *table) diff() (out []string, err error) {
 		out = append(out, t.difference("changed", "rules of chain "+c))
 	}
 	for _, c := range classes {
-		out = append(out, t.difference("changed", "rules of chain "+c.Chain()))
+		out = append(out, t.difference("changed", "rules of chain "+c.ChainName()))
 	}
 	for _, set := range rules.NodeSets {
 		same, _, err := t.compareNodeSet(set)
@@ -91,7 +91,7 @@ func (t *table) diff() (out []string, err error) {
 			out = append(out, t.difference("changed", "set "+set))
 		}
 	}
-	for _, set := range rules.StateSets {
+	for _, set := range rules.ServiceSets {
 		found, err := t.diffSet(set)
 		if err != nil {
 			return nil, err
@@ -106,7 +106,9 @@ func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err erro
 	if t.node == nil {
 		return true, false, nil // not written yet
 	}
-	raw := func(e nfnl.Element) string { return fmt.Sprintf("%x %x %t %t", e.Key, e.Data, e.CatchAll, e.End) }
+	raw := func(e nfnl.Element) string {
+		return fmt.Sprintf("%x %x %t %t", e.Key, e.Data, e.CatchAll, e.IntervalEnd)
+	}
 	var have, want []string
 	err = t.kernel.Elements(t.ID, t.Name, set, func() { have, catchAll = have[:0], false },
 		func(e nfnl.Element) { have, catchAll = append(have, raw(e)), catchAll || e.CatchAll })
@@ -128,7 +130,7 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.state.Each(set, func(e rules.Element) { want += maphash.Comparable(seed, e) })
+	t.state.ForEachElement(set, func(e rules.Element) { want += maphash.Comparable(seed, e) })
 	if have == want && foreign == 0 {
 		return nil, nil
 	}
@@ -146,8 +148,8 @@ func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	owner := t.state.Owners()
-	t.state.Each(set, func(want rules.Element) {
+	owner := t.state.OwnerLookup()
+	t.state.ForEachElement(set, func(want rules.Element) {
 		have, ok := kernel[want.KeyOnly()]
 		delete(kernel, want.KeyOnly())
 		d := t.difference("missing", want.String())

@@ -11,25 +11,25 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// ExposedError says that a Service could not be programmed while the kernel still admits clients that its source ranges
-// now exclude. It also says whether new connections are dropped instead.
-type ExposedError struct {
-	Frontend nftables.Key // one of the frontends concerned
-	Closing  error        // nil: new connections are dropped
-	Cause    error
+// SourceRangeError says that a Service could not be programmed while the kernel still admits clients that its source
+// ranges now exclude. It also says whether new connections are dropped instead.
+type SourceRangeError struct {
+	Frontend      nftables.Key // one of the frontends concerned
+	FailClosedErr error        // nil: new connections are dropped
+	Cause         error
 }
 
-func (e *ExposedError) Error() string {
-	if e.Closing != nil {
+func (e *SourceRangeError) Error() string {
+	if e.FailClosedErr != nil {
 		return fmt.Sprintf(
 			"clients outside loadBalancerSourceRanges can still connect to %s, and it cannot be closed: %s: %s",
-			e.Frontend, e.Closing, e.Cause)
+			e.Frontend, e.FailClosedErr, e.Cause)
 	}
 	return fmt.Sprintf("new connections to %s are dropped, because loadBalancerSourceRanges cannot be applied: %s",
 		e.Frontend, e.Cause)
 }
 
-func (e *ExposedError) Unwrap() error { return e.Cause }
+func (e *SourceRangeError) Unwrap() error { return e.Cause }
 
 // closeExposed protects frontends of failed Services that still admit clients whom the new plan excludes: they drop all
 // new connections. Apart from that, a failed Service keeps what it had.
@@ -37,7 +37,7 @@ func (a *Applier) closeExposed(next *model.Snapshot, failed failures) {
 	a.closed = services{}
 	for n, cause := range failed {
 		for _, t := range a.tables {
-			c, exposed := assign.Close(t.state, a.plan(next, n, false))
+			c, exposed := assign.FailClosed(t.state, a.plan(next, n, false))
 			if len(exposed) == 0 {
 				continue
 			}
@@ -45,7 +45,7 @@ func (a *Applier) closeExposed(next *model.Snapshot, failed failures) {
 			err := t.commit(nfnl.NewBatch())
 			a.lost = a.lost || err != nil
 			a.closed[n] = err == nil
-			failed[n] = &ExposedError{Frontend: exposed[0], Closing: err, Cause: cause}
+			failed[n] = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
 		}
 	}
 }

@@ -30,7 +30,7 @@ var (
 // genSnapshot generates the next snapshot: some Services change, appear or disappear, and sometimes the node changes.
 func genSnapshot(t *rapid.T, prev *model.Snapshot) *model.Snapshot {
 	owner := rapid.Permutation(genNames).Draw(t, "owners of addresses")
-	next := prev.With(func(e *model.Edit) {
+	next := prev.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for i, n := range owner {
 			name := model.ServiceName{Namespace: "default", Name: n}
@@ -52,9 +52,9 @@ func genSnapshot(t *rapid.T, prev *model.Snapshot) *model.Snapshot {
 		n.Addrs = []netip.Addr{netip.MustParseAddr(rapid.SampledFrom([]string{"172.30.0.11", "172.30.0.12"}).Draw(t,
 			"address")),
 			netip.MustParseAddr("fd00:30::11")}
-		return next.On(&n)
+		return next.ForNode(&n)
 	}
-	return next.On(prev.Node)
+	return next.ForNode(prev.Node)
 }
 
 func genService(t *rapid.T, name model.ServiceName, id int) *model.Service {

@@ -72,16 +72,16 @@ type Config struct {
 	Table        string          // name of the tables; default: DefaultTable
 	IPv4Only     bool            // no table for IPv6
 	ServiceCIDRs []netip.Prefix  // packets to unused addresses in them are dropped, to unused ports refused
-	// Limits are those of conntrack, which the first Program sets. If they are nil, it sets only the timeouts, because
-	// the size belongs to the whole machine.
-	Limits *conntrack.Limits
-	// AffinityClients is how many clients are remembered for each IP family; the default is DefaultAffinityClients. The
-	// limit is part of the rules, so changing it replaces the tables.
-	AffinityClients int
-	// AllAddrs is needed for a node with ProxySettings, whose NodePorts answer at all addresses of the machine. It is
-	// part of the rules too.
-	AllAddrs bool
-	Log      *slog.Logger
+	// ConntrackLimits are those of conntrack, which the first Program sets. If they are nil, it sets only the timeouts,
+	// because the size belongs to the whole machine.
+	ConntrackLimits *conntrack.Limits
+	// MaxAffinityClients is how many clients are remembered for each IP family; the default is DefaultMaxAffinityClients.
+	// The limit is part of the rules, so changing it replaces the tables.
+	MaxAffinityClients int
+	// NodePortsOnAllAddrs is needed for a node with ProxySettings, whose NodePorts answer at all addresses of the machine.
+	// It is part of the rules too.
+	NodePortsOnAllAddrs bool
+	Log                 *slog.Logger
 }
 
 // Applier keeps the tables of one node in line with the newest snapshot. Its methods may be called from any goroutine;
@@ -113,8 +113,8 @@ func Open(cfg Config) (*Applier, error) {
 	if cfg.Table == "" {
 		cfg.Table = DefaultTable
 	}
-	if cfg.AffinityClients == 0 {
-		cfg.AffinityClients = DefaultAffinityClients
+	if cfg.MaxAffinityClients == 0 {
+		cfg.MaxAffinityClients = DefaultMaxAffinityClients
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -133,17 +133,23 @@ func Open(cfg Config) (*Applier, error) {
 		except: services{}, dirty: services{}, gone: services{},
 		reread: map[model.ServiceName]*model.Service{}}
 	if own {
-		a.limits = cmp.Or(cfg.Limits, &conntrack.Limits{MaxPerCore: new(0)})
+		a.limits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
-	liberal := cfg.Limits != nil && a.flows.Liberal(*cfg.Limits)
+	liberal := cfg.ConntrackLimits != nil && a.flows.IsLiberal(*cfg.ConntrackLimits)
 	for _, f := range []*rules.Family{rules.IPv4, rules.IPv6} {
 		if !f.Is6 || !cfg.IPv4Only {
-			r := rules.Table{Family: f, Name: cfg.Table, Clients: cfg.AffinityClients, AllAddrs: cfg.AllAddrs,
-				Liberal: liberal}
-			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
-				r = r.For(conn)
+			r := rules.Table{
+				Family:              f,
+				Name:                cfg.Table,
+				MaxAffinityClients:  cfg.MaxAffinityClients,
+				NodePortsOnAllAddrs: cfg.NodePortsOnAllAddrs,
+				ConntrackLiberal:    liberal,
 			}
-			a.tables = append(a.tables, newTable(a.kernel, r, a.flows.End, func() { a.flows.Opened(f.ID, a.frontends) }))
+			if conn, real := cfg.Kernel.(*nfnl.Conn); real {
+				r = r.AdaptToKernel(conn)
+			}
+			a.tables = append(a.tables,
+				newTable(a.kernel, r, a.flows.MarkFrontendRemoved, func() { a.flows.MarkTableInstalled(f.ID, a.frontends) }))
 		}
 	}
 	if err := errors.Join(a.readAddrs(), a.observe()); err != nil {
@@ -153,9 +159,9 @@ func Open(cfg Config) (*Applier, error) {
 	return a, nil
 }
 
-// Present reports whether a node's namespace has minato's tables. If so, the addresses that an earlier process
+// HasTables reports whether a node's namespace has minato's tables. If so, the addresses that an earlier process
 // programmed still work.
-func Present(ns netns.NS) (bool, error) {
+func HasTables(ns netns.NS) (bool, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return false, err
@@ -176,9 +182,9 @@ func Present(ns netns.NS) (bool, error) {
 // Name names the component in the status.
 func (a *Applier) Name() string { return "nftables" }
 
-// Except leaves out the frontends of these Services from the next Program on, because the node itself answers at their
-// addresses: for example kube-dns while the node-local DNS server runs. Each call replaces the previous list.
-func (a *Applier) Except(names ...model.ServiceName) {
+// SetExcluded leaves out the frontends of these Services from the next Program on, because the node itself answers at
+// their addresses: for example kube-dns while the node-local DNS server runs. Each call replaces the previous list.
+func (a *Applier) SetExcluded(names ...model.ServiceName) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.Copy(a.dirty, a.except)
@@ -220,7 +226,7 @@ func (a *Applier) Run(ctx context.Context) error {
 
 // Close closes the socket. The tables stay and keep working.
 func (a *Applier) Close() error {
-	a.flows.Finish()
+	a.flows.FlushUntranslated()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.kernel.Close()

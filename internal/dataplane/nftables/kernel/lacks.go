@@ -14,11 +14,11 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// CanServe returns an error if the kernel cannot choose among endpoints. Only the first Service would show that, since
-// a table without Services has no such rule.
-func (a *Applier) CanServe() error {
+// CheckKernelSupport returns an error if the kernel cannot choose among endpoints. Only the first Service would show
+// that, since a table without Services has no such rule.
+func (a *Applier) CheckKernelSupport() error {
 	conn, real := a.cfg.Kernel.(*nfnl.Conn)
-	if t := a.tables[0]; real && t.NoNumgen && conn.Lacks(t.ID, nfnl.HashedRandom(2, nfnl.R(0))...) {
+	if t := a.tables[0]; real && t.NoNumgen && conn.LacksExpr(t.ID, nfnl.HashedRandom(2, nfnl.R(0))...) {
 		return errors.New("the kernel has neither nft_numgen nor nft_hash; `minato doctor` on this machine has the cure")
 	}
 	return nil

@@ -48,7 +48,7 @@ func (l live) listRules() ([]nfnl.Rule, error) {
 // raw returns the element with e's key as the kernel encodes it.
 func (l live) raw(e rules.Element) (n nfnl.Element, ok bool, err error) {
 	enc := rules.Encoder{Family: l.Family}
-	return l.kernel.Element(l.ID, l.Name, e.Set, enc.Key(e).Key)
+	return l.kernel.Element(l.ID, l.Name, e.Set, enc.EncodeKey(e).Key)
 }
 
 // one returns the element with e's key, or the zero element if there is none.

@@ -11,28 +11,28 @@ import (
 	"minato/internal/model"
 )
 
-// Answer is what the kernel does with a new connection.
-type Answer struct {
-	Service     model.ServiceName
-	Verdict     model.Verdict
-	Affinity    time.Duration
-	Endpoints   []netip.AddrPort // in the order of their slots, each equally likely; one may have several
-	Unserved    uint8            // as in nftables.Class
-	Masquerade  bool
-	Sources     []netip.Prefix // client ranges that are admitted; empty: all clients
-	Pool        uint32
-	Connections // of the pool; only Read fills them in
+// LookupResult is what the kernel does with a new connection.
+type LookupResult struct {
+	Service          model.ServiceName
+	Verdict          model.Verdict
+	Affinity         time.Duration
+	Endpoints        []netip.AddrPort // in the order of their slots, each equally likely; one may have several
+	Unserved         uint8            // as in nftables.Class
+	Masquerade       bool
+	SourceRanges     []netip.Prefix // client ranges that are admitted; empty: all clients
+	Pool             uint32
+	ConnectionCounts // of the pool; only Read fills them in
 }
 
 // Lookup returns what happens to a new connection with the key, according to the last committed elements. It reports
 // false if the address and port are no frontend.
-func (a *Applier) Lookup(k nftables.Key) (Answer, bool) {
+func (a *Applier) Lookup(k nftables.Key) (LookupResult, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.lookup(k)
 }
 
-// frontends implements conntrack.Frontends.
+// frontends implements conntrack.FrontendLookup.
 func (a *Applier) frontends(k nftables.Key) (masqueraded []netip.AddrPort, ok bool) {
 	answer, ok := a.Lookup(k)
 	if !answer.Masquerade {
@@ -41,11 +41,11 @@ func (a *Applier) frontends(k nftables.Key) (masqueraded []netip.AddrPort, ok bo
 	return answer.Endpoints, ok
 }
 
-func (a *Applier) lookup(k nftables.Key) (Answer, bool) {
+func (a *Applier) lookup(k nftables.Key) (LookupResult, bool) {
 	if t := a.table(k); t != nil {
 		return t.lookup(k)
 	}
-	return Answer{}, false
+	return LookupResult{}, false
 }
 
 // table returns the table of the key's IP family, nil if there is none.
@@ -58,18 +58,18 @@ func (a *Applier) table(k nftables.Key) *table {
 	return nil
 }
 
-func (t *table) lookup(k nftables.Key) (Answer, bool) {
+func (t *table) lookup(k nftables.Key) (LookupResult, bool) {
 	to, of, ok := t.state.Frontend(k)
 	if !ok {
-		return Answer{}, false
+		return LookupResult{}, false
 	}
 	out := answerOf(to.Class)
 	out.Service, out.Pool, out.Masquerade = of, to.Pool, t.state.Masquerades(k)
-	if to.Class.Guarded {
-		out.Sources = t.state.Clients(to.Pool)
+	if to.Class.HasSourceRanges {
+		out.SourceRanges = t.state.SourceRanges(to.Pool)
 	}
 	for _, addr := range t.state.Endpoints(to.Pool) {
-		if len(out.Endpoints) < int(to.Class.N) {
+		if len(out.Endpoints) < int(to.Class.Slots) {
 			out.Endpoints = append(out.Endpoints, addr)
 		}
 	}
@@ -77,49 +77,51 @@ func (t *table) lookup(k nftables.Key) (Answer, bool) {
 }
 
 // answerOf returns the part of the answer that follows from the class alone.
-func answerOf(c rules.Class) Answer {
-	p := c.Planned()
-	return Answer{Verdict: p.Verdict, Affinity: p.Affinity, Unserved: p.Unserved}
+func answerOf(c rules.Class) LookupResult {
+	p := c.ToPlan()
+	return LookupResult{Verdict: p.Verdict, Affinity: p.Affinity, Unserved: p.Unserved}
 }
 
-// Pin is the endpoint to which session affinity sends a client.
-type Pin struct {
+// AffinityEntry is the endpoint to which session affinity sends a client.
+type AffinityEntry struct {
 	Endpoint netip.AddrPort // invalid: none
-	Left     time.Duration  // time until the client is forgotten
+	TTL      time.Duration  // time until the client is forgotten
 }
 
-// Read looks up in the kernel what happens to a new connection with the key, element by element as a packet would. It
-// also looks up the session affinity of one client, if client is valid. A missing endpoint is returned as the zero
-// AddrPort. Unlike Lookup, Read does not rely on what was committed, and it does not wait for Program. Answer.Service
-// and Answer.Sources stay empty.
-func (a *Applier) Read(k nftables.Key, client netip.Addr) (answer Answer, pin Pin, ok bool, err error) {
+// LookupInKernel looks up in the kernel what happens to a new connection with the key, element by element as a packet
+// would. It also looks up the session affinity of one client, if client is valid. A missing endpoint is returned as the
+// zero AddrPort. Unlike Lookup, Read does not rely on what was committed, and it does not wait for Program.
+// Answer.Service and Answer.SourceRanges stay empty.
+func (a *Applier) LookupInKernel(
+	k nftables.Key, client netip.Addr,
+) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
 	if t := a.table(k); t != nil {
 		return t.answer(k, client)
 	}
 	return answer, pin, false, nil
 }
 
-func (l live) answer(k nftables.Key, client netip.Addr) (answer Answer, pin Pin, ok bool, err error) {
+func (l live) answer(k nftables.Key, client netip.Addr) (answer LookupResult, pin AffinityEntry, ok bool, err error) {
 	look := func(e rules.Element) (found rules.Element, ok bool) { // finds nothing after an error
 		if err == nil {
 			found, ok, err = l.one(e)
 		}
 		return found, ok
 	}
-	svc, ok := look(rules.Element{Set: rules.SetSvc, Key: k})
+	svc, ok := look(rules.Element{Set: rules.SetService, Key: k})
 	if !ok {
 		return answer, pin, false, err
 	}
 	answer = answerOf(svc.Class)
 	answer.Pool = svc.Pool
-	_, answer.Masquerade = look(rules.Element{Set: rules.SetMasq, Key: k})
-	for i := range svc.Class.N {
+	_, answer.Masquerade = look(rules.Element{Set: rules.SetMasquerade, Key: k})
+	for i := range svc.Class.Slots {
 		slot, _ := look(rules.Element{Set: rules.SetSlot, Pool: svc.Pool, Slot: i})
-		ep, _ := look(rules.Element{Set: rules.SetEp, Endpoint: slot.Endpoint})
+		ep, _ := look(rules.Element{Set: rules.SetEndpoint, Endpoint: slot.Endpoint})
 		answer.Endpoints = append(answer.Endpoints, ep.Target)
 	}
 	if err == nil {
-		answer.Connections, err = l.poolConnections(svc.Pool)
+		answer.ConnectionCounts, err = l.poolConnections(svc.Pool)
 	}
 	if err == nil && answer.Affinity > 0 && client.IsValid() {
 		pin, err = l.pin(svc.Pool, client)
@@ -128,11 +130,11 @@ func (l live) answer(k nftables.Key, client netip.Addr) (answer Answer, pin Pin,
 }
 
 // pin reads which endpoint the rules remember for a client. An endpoint that no longer exists does not count.
-func (l live) pin(pool uint32, client netip.Addr) (Pin, error) {
-	n, ok, err := l.kernel.Element(l.ID, l.Name, rules.SetAff, l.AffinityKey(pool, client))
+func (l live) pin(pool uint32, client netip.Addr) (AffinityEntry, error) {
+	n, ok, err := l.kernel.Element(l.ID, l.Name, rules.SetAffinity, l.AffinityKey(pool, client))
 	if err != nil || !ok {
-		return Pin{}, err
+		return AffinityEntry{}, err
 	}
-	ep, _, err := l.one(rules.Element{Set: rules.SetEp, Endpoint: l.AffinityEndpoint(n)})
-	return Pin{ep.Target, time.Duration(n.Expires) * time.Millisecond}, err
+	ep, _, err := l.one(rules.Element{Set: rules.SetEndpoint, Endpoint: l.AffinityEndpoint(n)})
+	return AffinityEntry{ep.Target, time.Duration(n.ExpiresMS) * time.Millisecond}, err
 }

@@ -105,8 +105,8 @@ func (m *metrics) changed(c model.ServiceChange) (causes []cause) {
 			continue
 		}
 		m.endpoints.Inc()
-		if s.Triggered.After(m.started) {
-			causes = append(causes, cause{s.Triggered, s.IPv6})
+		if s.TriggeredAt.After(m.started) {
+			causes = append(causes, cause{s.TriggeredAt, s.IPv6})
 		}
 	}
 	return causes
@@ -134,7 +134,7 @@ func (m *metrics) programmed(c programCall, tables []*table, failed bool) {
 		kind = m.full
 	}
 	for _, t := range tables {
-		label := t.ID.Label()
+		label := t.ID.MetricLabel()
 		if c.worked {
 			m.sync.WithLabelValues(label).Observe(now.Sub(c.start).Seconds())
 			kind.WithLabelValues(label).Observe(now.Sub(c.start).Seconds())
@@ -171,10 +171,11 @@ func (a *Applier) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(pendingDesc, prometheus.GaugeValue, float64(len(a.dirty)))
 	for _, t := range a.tables {
 		for policy, n := range t.nowhere() {
-			out <- prometheus.MustNewConstMetric(nowhereDesc, prometheus.GaugeValue, float64(n), t.ID.Label(), policy)
+			out <- prometheus.MustNewConstMetric(nowhereDesc, prometheus.GaugeValue, float64(n), t.ID.MetricLabel(), policy)
 		}
-		for _, set := range []rules.SetName{rules.SetSvc, rules.SetEp, rules.SetClass, rules.SetMasq} {
-			out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue, float64(t.state.Len(set)), t.ID.Label(),
+		for _, set := range []rules.SetName{rules.SetService, rules.SetEndpoint, rules.SetClass, rules.SetMasquerade} {
+			out <- prometheus.MustNewConstMetric(elementsDesc, prometheus.GaugeValue,
+				float64(t.state.Len(set)), t.ID.MetricLabel(),
 				set)
 		}
 		listed, err := t.listRules()
@@ -182,8 +183,8 @@ func (a *Applier) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.NewInvalidMetric(verdictsDesc, err)
 			continue
 		}
-		for v, n := range rules.Connections(listed) {
-			out <- prometheus.MustNewConstMetric(verdictsDesc, prometheus.CounterValue, float64(n), t.ID.Label(), v)
+		for v, n := range rules.CountConnections(listed) {
+			out <- prometheus.MustNewConstMetric(verdictsDesc, prometheus.CounterValue, float64(n), t.ID.MetricLabel(), v)
 		}
 		t.collectClients(out, listed)
 		t.collectServices(out)
@@ -195,7 +196,7 @@ func (a *Applier) Collect(out chan<- prometheus.Metric) {
 func (t *table) nowhere() map[string]int {
 	pools := map[string]map[uint32]bool{"internal": {}, "external": {}}
 	for k, to := range t.state.Frontends() {
-		if to.Class.Base() != rules.Dropped || !t.isLocal(k) {
+		if to.Class.Base() != rules.DropClass || !t.isLocal(k) {
 			continue
 		}
 		policy := "external"
@@ -228,15 +229,16 @@ func (t *table) collectServices(out chan<- prometheus.Metric) {
 		out <- prometheus.NewInvalidMetric(servicesDesc, err)
 		return
 	}
-	sum := map[model.ServiceName]Connections{}
+	sum := map[model.ServiceName]ConnectionCounts{}
 	for _, p := range pools {
 		c := sum[p.Service]
-		sum[p.Service] = Connections{c.Forwarded + p.Forwarded, c.Refused + p.Refused, c.Dropped + p.Dropped}
+		sum[p.Service] = ConnectionCounts{c.Forwarded + p.Forwarded, c.Refused + p.Refused, c.Dropped + p.Dropped}
 	}
 	for s, c := range sum {
 		for verdict, n := range map[string]uint64{"forwarded": c.Forwarded, "refused": c.Refused, "dropped": c.Dropped} {
 			if n > 0 {
-				out <- prometheus.MustNewConstMetric(servicesDesc, prometheus.CounterValue, float64(n), t.ID.Label(), s.Namespace,
+				out <- prometheus.MustNewConstMetric(servicesDesc, prometheus.CounterValue, float64(n),
+					t.ID.MetricLabel(), s.Namespace,
 					s.Name, verdict)
 			}
 		}

@@ -14,13 +14,13 @@ import (
 
 func TestNodePortAtAllAddressesTakesOnlyPacketsToTheMachine(t *testing.T) {
 	k := nfnltest.New()
-	a, err := kernel.Open(kernel.Config{Kernel: k, AllAddrs: true})
+	a, err := kernel.Open(kernel.Config{Kernel: k, NodePortsOnAllAddrs: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := node1()
-	n.Proxy = &model.ProxySettings{}
-	apply(t, a, snapshot(web("web", 1, "10.244.1.5")).On(n))
+	n.Proxy = &model.KubeProxySettings{}
+	apply(t, a, snapshot(web("web", 1, "10.244.1.5")).ForNode(n))
 	const foreign = 0x10001 // bits of other programs
 	for _, c := range []struct {
 		to    string
@@ -29,13 +29,13 @@ func TestNodePortAtAllAddressesTakesOnlyPacketsToTheMachine(t *testing.T) {
 	}{{"192.0.2.1", true, "dnat"}, {"192.0.2.1", false, "accept"}, {"127.0.0.1", true, "accept"},
 		{"0.0.0.0", true, "accept"}} {
 		p := nfnltest.Packet{Src: netip.MustParseAddrPort("192.0.2.7:40000"), Protocol: uint8(model.TCP), Mark: foreign,
-			Dst: netip.MustParseAddrPort(c.to + ":30001"), Local: c.local}
+			Dst: netip.MustParseAddrPort(c.to + ":30001"), DstIsLocal: c.local}
 		r := k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting", p)
 		if r.Action != c.want {
 			t.Errorf("%s, local %t: %s, want %s", c.to, c.local, r.Action, c.want)
 		}
 		if r.Action == "dnat" {
-			p.Original, p.Dst, p.Mark = p.Dst, r.To, r.Mark
+			p.OriginalDst, p.Dst, p.Mark = p.Dst, r.To, r.Mark
 			if r = k.Run(nfnl.IPv4, kernel.DefaultTable, "postrouting", p); r.Action != "snat" {
 				t.Errorf("%s is not masqueraded", c.to)
 			}

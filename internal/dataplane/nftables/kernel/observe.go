@@ -37,9 +37,9 @@ func explainFloor(err error) error {
 	release := unix.ByteSliceToString(system.Release[:])
 	var refusal *nfnl.Error
 	switch {
-	case errors.As(err, &refusal) && refusal.Errno != unix.EPERM && version.Older(release, version.MinimumKernel):
+	case errors.As(err, &refusal) && refusal.Errno != unix.EPERM && version.IsOlder(release, version.MinimumKernel):
 		return fmt.Errorf("this is Linux %s, but minato needs Linux %s or newer: %w", release, version.MinimumKernel, err)
-	case nfnl.Absent(err):
+	case nfnl.IsUnsupported(err):
 		return fmt.Errorf("a kernel module of nf_tables may be missing; `minato doctor` on this machine names it: %w", err)
 	}
 	return err
@@ -53,14 +53,14 @@ func (t *table) observe() error {
 		return err
 	}
 	i := slices.IndexFunc(tables, func(x nfnl.Table) bool { return x.Name == t.Name })
-	t.outdated = i >= 0 && tables[i].Comment != t.Stamp()
+	t.outdated = i >= 0 && tables[i].Comment != t.VersionHash()
 	before := t.state
 	t.reset()
 	for k := range before.Frontends() { // another process may have deleted them
 		t.ended(k)
 	}
 	if t.outdated { // flows through frontends of the old version may have to end too
-		return t.each(rules.SetSvc, func() {}, func(e rules.Element) { t.ended(e.Key) }, func(nfnl.Element) {})
+		return t.each(rules.SetService, func() {}, func(e rules.Element) { t.ended(e.Key) }, func(nfnl.Element) {})
 	}
 	if i >= 0 {
 		if err := t.read(); err != nil {
@@ -68,7 +68,7 @@ func (t *table) observe() error {
 		}
 	}
 	t.unfinished = true
-	err = t.kernel.Elements(t.ID, t.Name, rules.SetRange, func() { t.unfinished = true },
+	err = t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, func() { t.unfinished = true },
 		func(nfnl.Element) { t.unfinished = false })
 	if err = ignoreMissing(err); err != nil {
 		return err
@@ -79,11 +79,11 @@ func (t *table) observe() error {
 // read fills the state from the kernel. It deletes elements that this program cannot have written.
 func (t *table) read() error {
 	b := nfnl.NewBatch()
-	for _, set := range rules.StateSets {
+	for _, set := range rules.ServiceSets {
 		var foreign []nfnl.Element
 		restart := func() {
 			foreign = nil
-			t.state.Each(set, func(e rules.Element) { t.state.Apply(e, true) })
+			t.state.ForEachElement(set, func(e rules.Element) { t.state.Apply(e, true) })
 		}
 		err := t.each(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
 			func(n nfnl.Element) {
@@ -108,10 +108,10 @@ func (t *table) read() error {
 // Packets change this set all the time, so a dump may be interrupted. That does no harm: each element that stays in the
 // set appears in at least one of the attempts.
 func (t *table) readAffinity() error {
-	err := t.kernel.Elements(t.ID, t.Name, rules.SetAff, func() {}, func(n nfnl.Element) {
-		t.state.Remembered(t.AffinityEndpoint(n))
+	err := t.kernel.Elements(t.ID, t.Name, rules.SetAffinity, func() {}, func(n nfnl.Element) {
+		t.state.ReserveEndpointID(t.AffinityEndpoint(n))
 	})
-	if errors.Is(err, nfnl.ErrChanged) {
+	if errors.Is(err, nfnl.ErrDumpInterrupted) {
 		return nil
 	}
 	return ignoreMissing(err)
@@ -127,7 +127,7 @@ func (t *table) repairRules() error {
 	for _, c := range classes {
 		t.state.Apply(rules.Element{Set: rules.SetClass, Class: c}, true)
 	}
-	if len(static) == 0 && t.state.Installed() {
+	if len(static) == 0 && t.state.HasStaticElements() {
 		return nil
 	}
 	b := nfnl.NewBatch()
@@ -135,7 +135,7 @@ func (t *table) repairRules() error {
 	if err := t.kernel.Commit(b); err != nil {
 		return fmt.Errorf("install rules in table %s %s: %w", t.ID, t.Name, err)
 	}
-	t.state.Install()
+	t.state.AddStaticElements()
 	return nil
 }
 
@@ -151,15 +151,15 @@ func (t *table) wrongRules() (static []string, classes []rules.Class, err error)
 		return nil, nil, err
 	}
 	have := comments(listed)
-	want := comments(t.Static())
+	want := comments(t.StaticRules())
 	for _, c := range t.Chains() {
 		if !slices.Contains(chains, c) || !slices.Equal(have[c.Name], want[c.Name]) {
 			static = append(static, c.Name)
 		}
 	}
-	t.state.Each(rules.SetClass, func(e rules.Element) {
-		if c := e.Class; c != rules.Rejected && c != rules.Dropped &&
-			!slices.Equal(have[c.Chain()], comments(t.ClassRules(c))[c.Chain()]) {
+	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
+		if c := e.Class; c != rules.RejectClass && c != rules.DropClass &&
+			!slices.Equal(have[c.ChainName()], comments(t.ClassRules(c))[c.ChainName()]) {
 			classes = append(classes, c)
 		}
 	})

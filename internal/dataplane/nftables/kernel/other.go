@@ -15,8 +15,8 @@ func (a *Applier) Commit(b *nfnl.Batch) error {
 	return a.kernel.Commit(b)
 }
 
-// Has reports whether a frontend is programmed.
-func (a *Applier) Has(k nftables.Key) bool {
+// HasFrontend reports whether a frontend is programmed.
+func (a *Applier) HasFrontend(k nftables.Key) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	_, ok := a.lookup(k)

@@ -35,7 +35,7 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 		a.flows.SetLimits(*a.limits)
 		a.limits = nil
 	}
-	a.flows.Note(next)
+	a.flows.MarkChangedServices(next)
 	call := programCall{start: time.Now()}
 	for range 2 { // the second attempt follows after the kernel was read again
 		if a.lost {
@@ -106,10 +106,10 @@ func (a *Applier) finishTables() error {
 
 // programNode writes the node's own addresses. If they have changed, all Services must be planned again.
 func (a *Applier) programNode(next *model.Snapshot) error {
-	if a.node != nil && a.node.Serves(next.Node) {
+	if a.node != nil && a.node.MatchesNode(next.Node) {
 		return nil
 	}
-	if next.Node.Proxy != nil && !a.cfg.AllAddrs {
+	if next.Node.Proxy != nil && !a.cfg.NodePortsOnAllAddrs {
 		return errors.New("program nftables: the tables have no rules for NodePorts at all addresses")
 	}
 	node := nftables.PlanNode(next.Node)
@@ -174,7 +174,7 @@ func (a *Applier) plan(next *model.Snapshot, n model.ServiceName, reap bool) ass
 		return nftables.PlanService(next.Service(n), next.Node, a.except[n])
 	}
 	return assign.Plan{Name: n, ServicePlan: plan(n), Reap: reap,
-		Wants: func(other model.ServiceName, k nftables.Key) bool {
+		WantsFrontend: func(other model.ServiceName, k nftables.Key) bool {
 			_, _, wants := plan(other).Frontend(k)
 			return wants
 		}}
@@ -195,11 +195,11 @@ func (a *Applier) sweepAll() error {
 
 // cleanFlows deletes the flows that no longer lead anywhere.
 func (a *Applier) cleanFlows(next *model.Snapshot) {
-	a.flows.Clean(conntrack.Reached{Snapshot: next, Except: a.except, Pending: a.dirty, Closed: a.closed,
-		Has: func(k nftables.Key) bool {
+	a.flows.Clean(conntrack.ProgrammedState{Snapshot: next, Excluded: a.except, Pending: a.dirty, FailedClosed: a.closed,
+		HasFrontend: func(k nftables.Key) bool {
 			_, ok := a.lookup(k)
 			if !ok && slices.Contains(next.Node.Addrs, k.Addr) { // earlier versions had a NodePort at each address
-				_, ok = a.lookup(k.AtAllAddrs())
+				_, ok = a.lookup(k.WithUnspecifiedAddr())
 			}
 			return ok
 		}})

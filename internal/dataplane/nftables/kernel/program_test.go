@@ -45,10 +45,10 @@ func TestTheRestOfTheServiceRange(t *testing.T) {
 	expect(t, k, key(model.Inside, "10.96.0.1:81", model.TCP), "reset [] masquerade=false")
 	expect(t, k, key(model.Inside, "10.96.0.99:80", model.TCP), "drop [] masquerade=false")
 	expect(t, k, key(model.Inside, "192.0.2.1:80", model.TCP), "accept [] masquerade=false")
-	a.Except(dns.Name)
+	a.SetExcluded(dns.Name)
 	apply(t, a, snapshot(web("web", 1, "10.244.1.5"), web("none", 2), dns))
 	expect(t, k, key(model.Inside, "10.96.0.10:80", model.TCP), "accept [] masquerade=false")
-	a.Except()
+	a.SetExcluded()
 	apply(t, a, snapshot(web("web", 1, "10.244.1.5"), web("none", 2), dns))
 	expect(t, k, key(model.Inside, "10.96.0.10:80", model.TCP), "dnat [10.244.1.9:8080] masquerade=false")
 }
@@ -60,7 +60,7 @@ func TestEndpointThatReachesItselfIsMasqueraded(t *testing.T) {
 		ep := netip.MustParseAddrPort(to)
 		r := k.Run(nfnl.IPv4, kernel.DefaultTable, "postrouting",
 			nfnltest.Packet{Src: netip.AddrPortFrom(ep.Addr(), 40000), Dst: ep,
-				Protocol: uint8(model.TCP), Original: netip.MustParseAddrPort("10.96.0.1:80")})
+				Protocol: uint8(model.TCP), OriginalDst: netip.MustParseAddrPort("10.96.0.1:80")})
 		if r.Action != want {
 			t.Errorf("%s to itself: %s, want %s", ep.Addr(), r.Action, want)
 		}
@@ -150,7 +150,7 @@ func TestClientsThatAreExcludedStayOutWhenTheirExclusionCannotBeProgrammed(t *te
 	}
 	renamed := func(s *model.Service) *model.Service { // gives it a port name that is too long for the tables
 		for i := range s.Frontends {
-			s.Frontends[i].PortName = strings.Repeat("p", nfnl.MaxComment)
+			s.Frontends[i].PortName = strings.Repeat("p", nfnl.MaxCommentLen)
 		}
 		return s
 	}
@@ -187,7 +187,7 @@ func TestClientsThatAreExcludedStayOutWhenTheirExclusionCannotBeProgrammed(t *te
 				if err != nil || len(failed) != 1 {
 					t.Fatalf("failed %v, err %v", failed, err)
 				}
-				var exposed *kernel.ExposedError
+				var exposed *kernel.SourceRangeError
 				if errors.As(failed[c.after.Name], &exposed) != c.closed {
 					t.Errorf("the error is %v", failed[c.after.Name])
 				}
@@ -205,7 +205,7 @@ func TestAServiceWhoseNamesAreTooLongDoesNotHoldUpTheOthers(t *testing.T) {
 	k := nfnltest.New()
 	a := open(t, k)
 	long := web("long", 2, "10.244.1.3")
-	port := strings.Repeat("p", nfnl.MaxComment)
+	port := strings.Repeat("p", nfnl.MaxCommentLen)
 	for i := range long.Frontends {
 		long.Frontends[i].PortName = port
 	}
@@ -229,7 +229,8 @@ func TestASlotOfAnyNumberThatSomebodyAddsIsDeleted(t *testing.T) {
 	before := k.Dump()
 	b := nfnl.NewBatch()
 	b.AddElements(nfnl.IPv4, kernel.DefaultTable, "slot", nfnl.Element{
-		Key: append(nfnl.Number(1), nfnl.Number(math.MaxUint32)...), Data: append(nfnl.Number(0), nfnl.Number(1)...)})
+		Key:  append(nfnl.NativeU32(1), nfnl.NativeU32(math.MaxUint32)...),
+		Data: append(nfnl.NativeU32(0), nfnl.NativeU32(1)...)})
 	if err := k.Commit(b); err != nil {
 		t.Fatal(err)
 	}
@@ -262,11 +263,13 @@ func TestNothingIsDeletedBeforeTheSnapshotIsComplete(t *testing.T) {
 	k := nfnltest.New()
 	apply(t, open(t, k), snapshot(web("old", 1, "10.244.1.2")))
 	a := open(t, k)
-	incomplete := model.Empty().With(func(e *model.Edit) { e.SetService(web("new", 2, "10.244.1.3")) }).On(theNode)
+	incomplete := model.EmptySnapshot().Edit(func(e *model.Editor) {
+		e.SetService(web("new", 2, "10.244.1.3"))
+	}).ForNode(theNode)
 	apply(t, a, incomplete)
 	expect(t, k, key(model.Inside, "10.96.0.1:80", model.TCP), "dnat [10.244.1.2:8080] masquerade=false")
 	expect(t, k, key(model.Inside, "10.96.0.2:80", model.TCP), "dnat [10.244.1.3:8080] masquerade=false")
-	apply(t, a, edited(incomplete).On(theNode))
+	apply(t, a, edited(incomplete).ForNode(theNode))
 	expect(t, k, key(model.Inside, "10.96.0.1:80", model.TCP), "drop [] masquerade=false")
 }
 
@@ -283,7 +286,7 @@ func TestAffinityNeverLeavesTheService(t *testing.T) {
 		to := key(model.Inside, "10.96.0.1:80", model.TCP)
 		r := k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting",
 			nfnltest.Packet{Src: client(to), Dst: netip.AddrPortFrom(to.Addr, to.Port),
-				Protocol: uint8(model.TCP), Random: func(uint32) uint32 { return random }, Learn: true})
+				Protocol: uint8(model.TCP), Random: func(uint32) uint32 { return random }, UpdateSets: true})
 		if r.Action != "dnat" {
 			t.Fatalf("got %+v", r)
 		}
@@ -326,11 +329,11 @@ func TestANewTableRefusesNothingBeforeItHasAllServices(t *testing.T) {
 		"at the first attempt": func(*askingKernel) {},
 		"after a lost answer": func(k *askingKernel) {
 			commits := 0
-			k.Faults = func() nfnltest.Fault {
+			k.NextFault = func() nfnltest.Fault {
 				if commits++; commits == 5 { // the first one with elements of the Service
-					return nfnltest.Vanish
+					return nfnltest.FaultRequestLost
 				}
-				return nfnltest.None
+				return nfnltest.FaultNone
 			}
 		},
 		"after a restart": func(k *askingKernel) {
@@ -346,7 +349,7 @@ func TestANewTableRefusesNothingBeforeItHasAllServices(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			apply(t, a, model.Empty().On(theNode))
+			apply(t, a, model.EmptySnapshot().ForNode(theNode))
 			apply(t, a, snapshot(web("web", 1, "10.244.1.5")))
 			if i := slices.Index(k.actions, "dnat"); i < 0 || slices.ContainsFunc(k.actions[:i],
 				func(action string) bool { return action != "accept" }) {
@@ -380,16 +383,16 @@ func TestServicesArePendingUntilTheKernelHasThem(t *testing.T) {
 		return n
 	}
 	commits := 0
-	k.Faults = func() nfnltest.Fault {
+	k.NextFault = func() nfnltest.Fault {
 		if commits++; commits > 2 { // the first two write the node's addresses
-			return nfnltest.Vanish
+			return nfnltest.FaultRequestLost
 		}
-		return nfnltest.None
+		return nfnltest.FaultNone
 	}
 	if _, err := a.Program(t.Context(), s); err == nil || pending() != 2 {
 		t.Errorf("%g Services are pending after error %v, want 2", pending(), err)
 	}
-	k.Faults = nil
+	k.NextFault = nil
 	if apply(t, a, s); pending() != 0 {
 		t.Errorf("%g Services are pending in the end", pending())
 	}
@@ -437,6 +440,6 @@ func TestClientsOutsideAreServedAfterTheNodeHasChanged(t *testing.T) {
 	apply(t, a, s)
 	changed := node1()
 	changed.Addrs = append(changed.Addrs, netip.MustParseAddr("192.0.2.77"))
-	apply(t, a, s.On(changed))
+	apply(t, a, s.ForNode(changed))
 	expect(t, k, key(model.Outside, "10.96.0.1:80", model.TCP), "dnat [10.244.1.5:8080] masquerade=true")
 }

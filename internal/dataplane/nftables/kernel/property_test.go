@@ -25,7 +25,8 @@ import (
 // faults makes one commit in ten fail.
 func faults(t *rapid.T) func() nfnltest.Fault {
 	return func() nfnltest.Fault {
-		return rapid.SampledFrom([]nfnltest.Fault{nfnltest.Refused, nfnltest.Lost, nfnltest.Vanish, 0, 0, 0, 0, 0, 0, 0, 0,
+		return rapid.SampledFrom([]nfnltest.Fault{nfnltest.FaultRefused, nfnltest.FaultResponseLost,
+			nfnltest.FaultRequestLost, 0, 0, 0, 0, 0, 0, 0, 0,
 			0, 0, 0, 0,
 			0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}).Draw(t, "fault")
 	}
@@ -143,8 +144,8 @@ func reach(t *rapid.T, k *nfnltest.Kernel, a *kernel.Applier, s *model.Snapshot)
 // checkExcluded checks that no excluded client is admitted, even if Services could not be programmed.
 func checkExcluded(t *rapid.T, k *nfnltest.Kernel, s *model.Snapshot, failed map[model.ServiceName]error) {
 	for key, want := range frontends(s) {
-		var exposed *kernel.ExposedError
-		if errors.As(failed[want.port.service], &exposed) && exposed.Closing != nil {
+		var exposed *kernel.SourceRangeError
+		if errors.As(failed[want.port.service], &exposed) && exposed.FailClosedErr != nil {
 			continue
 		}
 		if got := send(k, key); want.excluded && got.action == "dnat" {
@@ -157,8 +158,8 @@ func TestAnySequenceOfChangesRestartsAndFaultsReachesThePlan(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		k := nfnltest.New()
 		c := &checker{t: t, k: k, prev: map[nftables.Key]outcome{}, next: map[nftables.Key]outcome{}}
-		k.Committed = c.committed
-		k.Faults = faults(t)
+		k.OnCommit = c.committed
+		k.NextFault = faults(t)
 		reopen := func() (a *kernel.Applier) {
 			err := errors.New("never tried")
 			for err != nil {
@@ -167,7 +168,7 @@ func TestAnySequenceOfChangesRestartsAndFaultsReachesThePlan(t *testing.T) {
 			return a
 		}
 		a := reopen()
-		s := model.Empty().On(theNode)
+		s := model.EmptySnapshot().ForNode(theNode)
 		for range rapid.IntRange(1, 6).Draw(t, "changes") {
 			s = genSnapshot(t, s)
 			c.prev, c.next = c.next, frontends(s)
@@ -193,7 +194,7 @@ func checkReached(t *rapid.T, k *nfnltest.Kernel, a *kernel.Applier, s *model.Sn
 		}
 		answer, ok := a.Lookup(key)
 		slices.SortFunc(answer.Endpoints, netip.AddrPort.Compare)
-		if len(answer.Sources) > 0 && !slices.ContainsFunc(answer.Sources,
+		if len(answer.SourceRanges) > 0 && !slices.ContainsFunc(answer.SourceRanges,
 			func(p netip.Prefix) bool { return p.Contains(client(key).Addr()) }) {
 			answer.Endpoints = nil
 		}

@@ -23,26 +23,27 @@ func TestReadSeesWhatThePacketsMeet(t *testing.T) {
 	from := netip.MustParseAddr("10.244.1.200")
 
 	to := key(model.Outside, "10.96.0.1:80", model.TCP)
-	read, pin, ok, err := a.Read(to, from)
+	read, pin, ok, err := a.LookupInKernel(to, from)
 	want, _ := a.Lookup(to)
 	if err != nil || !ok || !slices.Equal(read.Endpoints, want.Endpoints) || !read.Masquerade ||
 		read.Verdict != model.Forward || pin.Endpoint.IsValid() {
 		t.Errorf("got %+v, %+v, %t, %v; want %+v", read, pin, ok, err, want)
 	}
-	if read, _, ok, err := a.Read(key(model.Inside, "10.96.0.3:80", model.TCP), from); err != nil || !ok ||
+	if read, _, ok, err := a.LookupInKernel(key(model.Inside, "10.96.0.3:80", model.TCP), from); err != nil || !ok ||
 		read.Verdict != model.Reject {
 		t.Errorf("got %+v, %t, %v; want a refusal", read, ok, err)
 	}
-	if _, _, ok, err := a.Read(key(model.Inside, "10.96.0.1:81", model.TCP), from); err != nil || ok {
+	if _, _, ok, err := a.LookupInKernel(key(model.Inside, "10.96.0.1:81", model.TCP), from); err != nil || ok {
 		t.Errorf("got %t, %v for a port that is no frontend", ok, err)
 	}
-	if _, pin, _, err := a.Read(key(model.Inside, "10.96.0.2:80", model.TCP), from); err != nil || pin.Endpoint.IsValid() {
+	if _, pin, _, err := a.LookupInKernel(key(model.Inside, "10.96.0.2:80", model.TCP), from); err != nil ||
+		pin.Endpoint.IsValid() {
 		t.Errorf("a client that was never there has %+v, %v", pin, err)
 	}
 	k.Run(nfnl.IPv4, kernel.DefaultTable, "prerouting",
 		nfnltest.Packet{Src: netip.AddrPortFrom(from, 4000), Dst: netip.MustParseAddrPort("10.96.0.2:80"),
-			Protocol: uint8(model.TCP), Random: func(uint32) uint32 { return 0 }, Learn: true})
-	if _, pin, _, err := a.Read(key(model.Inside, "10.96.0.2:80", model.TCP), from); err != nil ||
+			Protocol: uint8(model.TCP), Random: func(uint32) uint32 { return 0 }, UpdateSets: true})
+	if _, pin, _, err := a.LookupInKernel(key(model.Inside, "10.96.0.2:80", model.TCP), from); err != nil ||
 		pin.Endpoint.String() != "10.244.1.7:8080" {
 		t.Errorf("a client that was there has %+v, %v", pin, err)
 	}
@@ -63,7 +64,7 @@ func TestReadSeesWhatSomebodyDeleted(t *testing.T) {
 	if err := k.Commit(b); err != nil {
 		t.Fatal(err)
 	}
-	read, _, ok, err := a.Read(key(model.Inside, "10.96.0.1:80", model.TCP), netip.Addr{})
+	read, _, ok, err := a.LookupInKernel(key(model.Inside, "10.96.0.1:80", model.TCP), netip.Addr{})
 	if err != nil || !ok || len(read.Endpoints) != 2 || !slices.Contains(read.Endpoints, netip.AddrPort{}) {
 		t.Errorf("got %+v, %t, %v", read, ok, err)
 	}

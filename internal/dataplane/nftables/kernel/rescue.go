@@ -11,10 +11,10 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Rescue makes addresses reachable that the Service ranges in the kernel cut off, and returns these addresses. It
+// UnblockAddrs makes addresses reachable that the Service ranges in the kernel cut off, and returns these addresses. It
 // removes the ranges of their family; the next complete snapshot brings the right ones. It needs no Applier, and works
 // on the tables of earlier versions, also while their agent runs.
-func Rescue(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err error) {
+func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func Rescue(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err error) 
 		}
 		if dropped && !slices.Contains(rescued, a) {
 			rescued = append(rescued, a)
-			b.FlushSet(nfnl.FamilyOf(a), DefaultTable, rules.SetRange)
+			b.FlushSet(nfnl.FamilyOf(a), DefaultTable, rules.SetServiceCIDRs)
 		}
 	}
 	return rescued, conn.Commit(b)
@@ -38,16 +38,16 @@ func Rescue(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err error) 
 func drops(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
 	f := nfnl.FamilyOf(a)
 	var nearest netip.Addr // the last bound of a range up to a
-	err = conn.Elements(f, DefaultTable, rules.SetRange, func() { nearest, inRange = netip.Addr{}, false },
+	err = conn.Elements(f, DefaultTable, rules.SetServiceCIDRs, func() { nearest, inRange = netip.Addr{}, false },
 		func(e nfnl.Element) {
 			if bound, _ := netip.AddrFromSlice(e.Key); !a.Less(bound) && nearest.Less(bound) {
-				nearest, inRange = bound, !e.End
+				nearest, inRange = bound, !e.IntervalEnd
 			}
 		})
 	if err != nil || !inRange {
 		return false, ignoreMissing(err)
 	}
-	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPass} {
+	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPassthrough} {
 		if _, found, err := conn.Element(f, DefaultTable, set, a.AsSlice()); found || err != nil {
 			return false, err
 		}

@@ -67,7 +67,7 @@ func (r *round) assign(names []model.ServiceName, limit int) (n int) {
 			}
 			t.changes.Add(c)
 			operations += t.changes.Len()
-			if c.Left {
+			if c.NeedsReap {
 				r.left[plan.Name] = true
 			}
 		}
@@ -82,7 +82,7 @@ func (r *round) commit(ctx context.Context, group []model.ServiceName) error {
 	}
 	for _, t := range r.tables {
 		if err := t.commit(r.batch); err != nil {
-			r.metrics.failures.WithLabelValues(t.ID.Label()).Inc()
+			r.metrics.failures.WithLabelValues(t.ID.MetricLabel()).Inc()
 			return r.divide(ctx, group, err)
 		}
 	}
@@ -93,7 +93,7 @@ func (r *round) commit(ctx context.Context, group []model.ServiceName) error {
 func (r *round) divide(ctx context.Context, group []model.ServiceName, err error) error {
 	r.refused = true
 	for _, t := range r.tables {
-		t.changes.Undo()
+		t.changes.Rollback()
 		t.changes = t.state.NewBatch()
 	}
 	var refusal *nfnl.Error

@@ -40,25 +40,26 @@ func TestAnySequenceOfSharesRestartsAndFaultsReachesThePlan(t *testing.T) {
 		a, s := open(t, k), snapshot()
 		for range rapid.IntRange(1, 4).Draw(t, "changes") {
 			svc := genShared(t)
-			s, k.Faults = edited(s, svc), faults(t)
+			s, k.NextFault = edited(s, svc), faults(t)
 			if _, err := a.Program(context.Background(), s); err == nil && rapid.Bool().Draw(t, "restart") {
-				k.Faults = nil
+				k.NextFault = nil
 				a = open(t, k)
 			}
-			k.Faults = nil
+			k.NextFault = nil
 			apply(t, a, s)
-			got, _, found, err := a.Read(to, netip.Addr{})
+			got, _, found, err := a.LookupInKernel(to, netip.Addr{})
 			f, pool, _ := nftables.PlanService(svc, theNode, false).Frontend(to)
-			held := nftables.Held{Found: found, Verdict: got.Verdict, Affinity: got.Affinity, Endpoints: got.Endpoints,
+			held := nftables.ObservedFrontend{Found: found, Verdict: got.Verdict, Affinity: got.Affinity,
+				Endpoints:  got.Endpoints,
 				Masquerade: got.Masquerade, Unserved: got.Unserved}
-			if d := held.Differences(f, pool); err != nil || len(d) > 0 {
+			if d := held.Diff(f, pool); err != nil || len(d) > 0 {
 				t.Fatalf("the kernel %v (%v)", d, err)
 			}
 			if d, err := a.Diff(context.Background()); err != nil || len(d) > 0 {
 				t.Fatalf("differences: %v %v", d, err)
 			}
-			have := []int{size(t, k, nfnl.IPv4, rules.SetSlot), size(t, k, nfnl.IPv4, rules.SetEp)}
-			if want := []int{pool.Class.N, len(pool.Endpoints)}; !slices.Equal(have, want) {
+			have := []int{size(t, k, nfnl.IPv4, rules.SetSlot), size(t, k, nfnl.IPv4, rules.SetEndpoint)}
+			if want := []int{pool.Class.Slots, len(pool.Endpoints)}; !slices.Equal(have, want) {
 				t.Fatalf("slots and endpoints: %v, want %v", have, want)
 			}
 		}

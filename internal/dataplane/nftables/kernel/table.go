@@ -52,12 +52,12 @@ func (t *table) commit(b *nfnl.Batch) error {
 	if t.outdated {
 		return t.replace(changes)
 	}
-	for step := range assign.Steps {
+	for step := range assign.NumSteps {
 		o := changes.Operations(step)
 		b.Reset()
 		t.write(b, o)
 		if err := t.kernel.Commit(b); err != nil {
-			changes.Undo()
+			changes.Rollback()
 			return err
 		}
 		t.committed(changes, step, o)
@@ -67,9 +67,9 @@ func (t *table) commit(b *nfnl.Batch) error {
 
 // committed updates the state after the kernel has accepted a step.
 func (t *table) committed(changes *assign.Batch, step assign.Step, o assign.Operations) {
-	changes.Done(step, o)
+	changes.MarkCommitted(step, o)
 	for e := range o.Del {
-		if e.Set == rules.SetSvc {
+		if e.Set == rules.SetService {
 			t.ended(e.Key)
 		}
 	}
@@ -83,17 +83,17 @@ func (t *table) replace(changes *assign.Batch) error {
 	for _, set := range rules.NodeSets {
 		b.AddElements(t.ID, t.Name, set, t.node[set]...)
 	}
-	var steps [assign.Steps]assign.Operations
-	for step := range assign.Steps {
+	var steps [assign.NumSteps]assign.Operations
+	for step := range assign.NumSteps {
 		steps[step] = changes.Operations(step)
 		t.write(b, steps[step])
 	}
 	if err := t.kernel.Commit(b); err != nil {
-		changes.Undo()
+		changes.Rollback()
 		return fmt.Errorf("replace outdated table %s %s: %w", t.ID, t.Name, err)
 	}
 	t.outdated = false
-	t.state.Install()
+	t.state.AddStaticElements()
 	for step, o := range steps {
 		t.committed(changes, assign.Step(step), o)
 	}
@@ -104,22 +104,22 @@ func (t *table) replace(changes *assign.Batch) error {
 // write encodes operations grouped by set, which takes fewer messages.
 func (t *table) write(b *nfnl.Batch, o assign.Operations) {
 	enc := rules.Encoder{Family: t.Family}
-	for _, set := range rules.StateSets {
+	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.DeleteEach(t.ID, t.Name, set, encoded(o.Del, set, enc.Key))
+			b.DeleteElementsSeq(t.ID, t.Name, set, encoded(o.Del, set, enc.EncodeKey))
 		}
 	}
 	t.DeleteClasses(b, classes(o.Del)...)
 	for _, c := range classes(o.Add) {
 		t.AddClass(b, c)
 	}
-	endpoints := t.state.Len(rules.SetEp)
-	for _, set := range rules.StateSets {
+	endpoints := t.state.Len(rules.SetEndpoint)
+	for _, set := range rules.ServiceSets {
 		if set != rules.SetClass {
-			b.AddEach(t.ID, t.Name, set, encoded(o.Add, set, func(e rules.Element) nfnl.Element {
-				n := enc.Whole(e)
-				if set == rules.SetEp {
-					n.Counted = endpoints < countedEndpoints
+			b.AddElementsSeq(t.ID, t.Name, set, encoded(o.Add, set, func(e rules.Element) nfnl.Element {
+				n := enc.Encode(e)
+				if set == rules.SetEndpoint {
+					n.HasCounter = endpoints < countedEndpoints
 					endpoints++
 				}
 				return n

@@ -32,14 +32,14 @@ func (w *watched) Commit(b *nfnl.Batch) error {
 	if b.Len() == 0 {
 		return nil
 	}
-	b.Expect(0)
+	b.ExpectGeneration(0)
 	if w.known {
-		b.Expect(w.generation)
+		b.ExpectGeneration(w.generation)
 	}
 	err := w.Kernel.Commit(b)
-	if w.known && errors.Is(err, nfnl.ErrOtherGeneration) {
+	if w.known && errors.Is(err, nfnl.ErrGenerationMismatch) {
 		w.known = false
-		b.Expect(0)
+		b.ExpectGeneration(0)
 		err = w.Kernel.Commit(b)
 	}
 	var refusal *nfnl.Error

@@ -57,13 +57,13 @@ func web(name string, id int, endpoints ...string) *model.Service {
 
 // snapshot returns a complete snapshot of node1 with these Services.
 func snapshot(services ...*model.Service) *model.Snapshot {
-	return edited(model.Empty(), services...).On(theNode)
+	return edited(model.EmptySnapshot(), services...).ForNode(theNode)
 }
 
 var theNode = node1()
 
 func edited(s *model.Snapshot, services ...*model.Service) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		e.SetComplete()
 		for _, svc := range services {
 			e.SetService(svc)
@@ -137,7 +137,7 @@ func send(k *nfnltest.Kernel, to nftables.Key) outcome {
 		out.action, out.chain = r.Action, r.Chain
 		if r.Action == "dnat" {
 			out.to = append(out.to, r.To)
-			p.Original, p.Dst, p.Mark = p.Dst, r.To, r.Mark
+			p.OriginalDst, p.Dst, p.Mark = p.Dst, r.To, r.Mark
 			out.masquerade = k.Run(nfnl.FamilyOf(to.Addr), kernel.DefaultTable, "postrouting", p).Action == "snat"
 		}
 	}

@@ -15,16 +15,16 @@ import (
 
 // Class is a nftables.Class as the kernel stores it: two words in the data of svc, which are also the key of map class.
 type Class struct {
-	N        uint32 // slots; 0: none
-	Seconds  uint32 // duration of session affinity; 0: none
-	Guarded  bool   // only clients in the pool's ranges are admitted
-	Unserved uint8  // as in nftables.Class
+	Slots           uint32 // slots; 0: none
+	AffinitySeconds uint32 // duration of session affinity; 0: none
+	HasSourceRanges bool   // only clients in the pool's ranges are admitted
+	Unserved        uint8  // as in nftables.Class
 }
 
 // The classes without endpoints.
 var (
-	Rejected = Class{}
-	Dropped  = Class{Seconds: 1}
+	RejectClass = Class{}
+	DropClass   = Class{AffinitySeconds: 1}
 )
 
 // The second word has the seconds, then a byte for Unserved, and the bit that makes a class guarded.
@@ -34,11 +34,11 @@ const (
 )
 
 func (c Class) words(b []byte) []byte {
-	second := c.Seconds | uint32(c.Unserved)<<unservedShift
-	if c.Guarded {
+	second := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
+	if c.HasSourceRanges {
 		second |= guardBit
 	}
-	return number(number(b, c.N), second)
+	return number(number(b, c.Slots), second)
 }
 
 func (r *reader) class() Class {
@@ -47,39 +47,45 @@ func (r *reader) class() Class {
 }
 
 // Base returns the class that applies to the admitted clients of a guarded class.
-func (c Class) Base() Class { return Class{N: c.N, Seconds: c.Seconds, Unserved: c.Unserved} }
+func (c Class) Base() Class {
+	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
+}
 
 // longestAffinity is the API's limit of sessionAffinityConfig.clientIP.timeoutSeconds.
 const longestAffinity = 86400 * time.Second
 
-// ClassOf converts a planned class. The result is not guarded: it admits clients of any address.
-func ClassOf(c nftables.Class) Class {
+// ClassFromPlan converts a planned class. The result is not guarded: it admits clients of any address.
+func ClassFromPlan(c nftables.Class) Class {
 	switch c.Verdict {
 	case model.Reject:
-		return Rejected
+		return RejectClass
 	case model.Drop:
-		return Dropped
+		return DropClass
 	}
-	return Class{N: uint32(c.N), Seconds: uint32(math.Ceil(min(c.Affinity, longestAffinity).Seconds())),
+	return Class{Slots: uint32(c.Slots), AffinitySeconds: uint32(math.Ceil(min(c.Affinity, longestAffinity).Seconds())),
 		Unserved: c.Unserved}
 }
 
-// Planned is the reverse of ClassOf.
-func (c Class) Planned() nftables.Class {
+// ToPlan is the reverse of ClassOf.
+func (c Class) ToPlan() nftables.Class {
 	switch c.Base() {
-	case Rejected:
+	case RejectClass:
 		return nftables.Class{Verdict: model.Reject}
-	case Dropped:
+	case DropClass:
 		return nftables.Class{Verdict: model.Drop}
 	}
-	return nftables.Class{N: int(c.N), Affinity: time.Duration(c.Seconds) * time.Second, Unserved: c.Unserved}
+	return nftables.Class{
+		Slots:    int(c.Slots),
+		Affinity: time.Duration(c.AffinitySeconds) * time.Second,
+		Unserved: c.Unserved,
+	}
 }
 
 func (c Class) String() string {
-	if c.Guarded {
-		return c.Planned().String() + ", of clients in range"
+	if c.HasSourceRanges {
+		return c.ToPlan().String() + ", of clients in range"
 	}
-	return c.Planned().String()
+	return c.ToPlan().String()
 }
 
 // affinityChains is the prefix of the names of all chains with session affinity, and of no other chain.
@@ -88,36 +94,37 @@ const affinityChains = "affinity-"
 // commentRandom marks the rule that chooses a random endpoint.
 const commentRandom = "random endpoint"
 
-// Chain returns the name of the class's chain.
-func (c Class) Chain() string {
+// ChainName returns the name of the class's chain.
+func (c Class) ChainName() string {
 	switch {
-	case c.Guarded:
-		return c.Base().Chain() + "-in-range"
-	case c == Rejected:
+	case c.HasSourceRanges:
+		return c.Base().ChainName() + "-in-range"
+	case c == RejectClass:
 		return chainRefused
-	case c == Dropped:
+	case c == DropClass:
 		return chainDropped
 	case c.Unserved > 0:
-		return fmt.Sprintf("%s-unserved-%d", Class{N: c.N, Seconds: c.Seconds}.Chain(), c.Unserved)
-	case c.Seconds > 0:
-		return fmt.Sprintf(affinityChains+"%d-over-%d", c.Seconds, c.N)
+		return fmt.Sprintf("%s-unserved-%d", Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}.ChainName(),
+			c.Unserved)
+	case c.AffinitySeconds > 0:
+		return fmt.Sprintf(affinityChains+"%d-over-%d", c.AffinitySeconds, c.Slots)
 	}
-	return fmt.Sprintf("random-over-%d", c.N)
+	return fmt.Sprintf("random-over-%d", c.Slots)
 }
 
 // AddClass writes the class's chain and its element of the class map. The chain may exist already. A guarded class
 // needs its base, which must be added first.
 func (r Table) AddClass(b *nfnl.Batch, c Class) {
-	if c != Rejected && c != Dropped {
-		b.AddChain(nfnl.Chain{Family: r.ID, Table: r.Name, Name: c.Chain()})
-		b.FlushChain(r.ID, r.Name, c.Chain())
+	if c != RejectClass && c != DropClass {
+		b.AddChain(nfnl.Chain{Family: r.ID, Table: r.Name, Name: c.ChainName()})
+		b.FlushChain(r.ID, r.Name, c.ChainName())
 		for _, rule := range r.ClassRules(c) {
 			b.AddRule(rule)
 		}
 	}
 	b.AddElements(r.ID, r.Name, SetClass, nfnl.Element{
 		Key:     c.words(nil),
-		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.Chain()},
+		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.ChainName()},
 	})
 }
 
@@ -126,10 +133,10 @@ func (r Table) AddClass(b *nfnl.Batch, c Class) {
 func (r Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	for _, c := range classes {
 		b.DeleteElements(r.ID, r.Name, SetClass, nfnl.Element{Key: c.words(nil)})
-		b.FlushChain(r.ID, r.Name, c.Chain())
+		b.FlushChain(r.ID, r.Name, c.ChainName())
 	}
 	for _, c := range classes {
-		b.DeleteChain(r.ID, r.Name, c.Chain())
+		b.DeleteChain(r.ID, r.Name, c.ChainName())
 	}
 }
 
@@ -137,13 +144,13 @@ func (r Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 // drops the packet. A packet that arrives between two changes is therefore dropped, and the client sends it again; it
 // never enters conntrack untranslated.
 func (r Table) ClassRules(c Class) []nfnl.Rule {
-	chain := c.Chain()
+	chain := c.ChainName()
 	var out []nfnl.Rule
 	add := func(comment string, parts ...[]nfnl.Expr) { out = append(out, r.rule(chain, comment, parts...)) }
-	if c.Guarded {
+	if c.HasSourceRanges {
 		load, key, _ := r.client()
 		pool := r.pool(r.key()) // NodePorts have no source ranges
-		add("client in range", pool, seq(load, nfnl.Lookup(SetAllow, key)), decide(nfnl.Goto, c.Base().Chain()))
+		add("client in range", pool, seq(load, nfnl.Lookup(SetSourceRanges, key)), decide(nfnl.Goto, c.Base().ChainName()))
 		add("client not in range", pool, r.counted(model.Drop), decide(nfnl.Drop, ""))
 		add("look-up failed", decide(nfnl.Drop, ""))
 		return out
@@ -153,7 +160,7 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 		add("unserved others", r.unserved(c, nfnl.NotEqual), goTo(chainDropped))
 	}
 	for _, key := range r.keys() {
-		if c.Seconds > 0 {
+		if c.AffinitySeconds > 0 {
 			add("known client", r.pool(key), r.knownClient(c))
 			add("new client", r.pool(key), r.newClient(c))
 		}
@@ -167,7 +174,8 @@ func (r Table) ClassRules(c Class) []nfnl.Rule {
 // which is right in either byte order because both numbers fit into one byte.
 func (r Table) unserved(c Class, tcp nfnl.CmpOp) []nfnl.Expr {
 	return slices.Concat(seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(tcp, nfnl.R(0), []byte{byte(model.TCP)})),
-		r.draw(nftables.UnservedOf, nfnl.R(0)), seq(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.Number(uint32(c.Unserved)))))
+		r.draw(nftables.UnservedDenominator, nfnl.R(0)),
+		seq(nfnl.Cmp(nfnl.Less, nfnl.R(0), nfnl.NativeU32(uint32(c.Unserved)))))
 }
 
 // draw loads a random number below n.
@@ -186,9 +194,9 @@ func (f *Family) pool(key []nfnl.Expr) []nfnl.Expr {
 
 func (r Table) random(c Class) []nfnl.Expr {
 	pool := nfnl.R(r.rAfter() + 1)
-	return slices.Concat(r.draw(c.N, pool+1), seq(
+	return slices.Concat(r.draw(c.Slots, pool+1), seq(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
-		nfnl.LookupMap(SetEp, pool+3, nfnl.R(0)),
+		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),
 	), r.forward())
 }
 
@@ -205,16 +213,16 @@ func (f *Family) client() (load nfnl.Expr, key, after nfnl.Reg) {
 	return nfnl.Payload(nfnl.NetworkHeader, f.saddr, f.addrLen, key+1), key, after
 }
 
-func (c Class) timeout() uint64 { return uint64(c.Seconds) * 1000 }
+func (c Class) timeout() uint64 { return uint64(c.AffinitySeconds) * 1000 }
 
 // knownClient forwards to the endpoint that the client had before, if it still exists, and restarts the client's
 // timeout.
 func (f *Family) knownClient(c Class) []nfnl.Expr {
 	load, key, found := f.client()
 	return append(seq(load,
-		nfnl.LookupMap(SetAff, key, found),
-		nfnl.LookupMap(SetEp, found+1, nfnl.R(0)),
-		nfnl.Dynset(SetAff, nfnl.DynsetUpdate, key, found, c.timeout()),
+		nfnl.LookupMap(SetAffinity, key, found),
+		nfnl.LookupMap(SetEndpoint, found+1, nfnl.R(0)),
+		nfnl.Dynset(SetAffinity, nfnl.DynsetUpdate, key, found, c.timeout()),
 	), f.forward()...)
 }
 
@@ -227,10 +235,10 @@ func (r Table) newClient(c Class) []nfnl.Expr {
 	if r.Is6 {
 		slot = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
 	}
-	return slices.Concat(seq(load, nfnl.Dynset(SetAff, nfnl.DynsetDelete, key, key, 0)), r.draw(c.N, slot+1), seq(
-		nfnl.Bitwise(key, slot, nfnl.Number(math.MaxUint32), nfnl.Number(0)),
+	return slices.Concat(seq(load, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0)), r.draw(c.Slots, slot+1), seq(
+		nfnl.Bitwise(key, slot, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),
 		nfnl.LookupMap(SetSlot, slot, found),
-		nfnl.LookupMap(SetEp, found+1, nfnl.R(0)),
-		nfnl.Dynset(SetAff, nfnl.DynsetAdd, key, found, c.timeout()),
+		nfnl.LookupMap(SetEndpoint, found+1, nfnl.R(0)),
+		nfnl.Dynset(SetAffinity, nfnl.DynsetAdd, key, found, c.timeout()),
 	), r.forward())
 }

@@ -11,18 +11,18 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Verdicts is the number of different verdicts on a connection to a pool.
-const Verdicts = model.Drop + 1
+// NumVerdicts is the number of different verdicts on a connection to a pool.
+const NumVerdicts = model.Drop + 1
 
-// Uncounted is the element that matches if another process has deleted the counter of a pool. The pool then loses only
-// its count, and not its connections.
-var Uncounted = Element{Set: SetCount}
+// FallbackCounter is the element that matches if another process has deleted the counter of a pool. The pool then loses
+// only its count, and not its connections.
+var FallbackCounter = Element{Set: SetCount}
 
 // counted looks up the pool's counter. It expects the pool in the register into which pool() loads it, and overwrites
 // the register after that.
 func (f *Family) counted(v model.Verdict) []nfnl.Expr {
 	pool := nfnl.R(f.rAfter() + 1)
-	return seq(nfnl.Immediate(pool+1, nfnl.Number(uint32(v))), nfnl.Lookup(SetCount, pool))
+	return seq(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(v))), nfnl.Lookup(SetCount, pool))
 }
 
 // countEnd returns the rules of the chain of a class without endpoints.
@@ -34,9 +34,9 @@ func (r Table) countEnd(v model.Verdict, to string) (out []nfnl.Rule) {
 	return append(out, r.rule(chain, "look-up failed", goTo(to)))
 }
 
-// Connections adds up the counters of the rules. Only the first packet of a connection reaches a chain that translates,
-// so each counted packet is a new connection.
-func Connections(rules []nfnl.Rule) map[string]uint64 {
+// CountConnections adds up the counters of the rules. Only the first packet of a connection reaches a chain that
+// translates, so each counted packet is a new connection.
+func CountConnections(rules []nfnl.Rule) map[string]uint64 {
 	sum := map[string]uint64{"forwarded": 0, "refused": 0, "dropped": 0}
 	for _, r := range rules {
 		if v, n := outcome(r); v != "" && r.Comment != commentPing && r.Comment != commentInvalid {
@@ -46,9 +46,9 @@ func Connections(rules []nfnl.Rule) map[string]uint64 {
 	return sum
 }
 
-// Forgone adds up the connections whose clients could not be remembered. In the chain of a class with session affinity,
-// they reach the rule after the one that remembers the client.
-func Forgone(rules []nfnl.Rule) (sum uint64) {
+// CountAffinityOverflows adds up the connections whose clients could not be remembered. In the chain of a class with
+// session affinity, they reach the rule after the one that remembers the client.
+func CountAffinityOverflows(rules []nfnl.Rule) (sum uint64) {
 	for _, r := range rules {
 		if r.Comment == commentRandom && strings.HasPrefix(r.Chain, affinityChains) {
 			_, n := outcome(r)

@@ -30,11 +30,11 @@ type Element struct {
 // KeyOnly returns the element without its data. Two elements with the same key are the same element.
 func (e Element) KeyOnly() Element {
 	switch e.Set {
-	case SetSvc:
+	case SetService:
 		return Element{Set: e.Set, Key: e.Key}
 	case SetSlot:
 		return Element{Set: e.Set, Pool: e.Pool, Slot: e.Slot}
-	case SetEp:
+	case SetEndpoint:
 		return Element{Set: e.Set, Endpoint: e.Endpoint}
 	}
 	return e
@@ -42,17 +42,17 @@ func (e Element) KeyOnly() Element {
 
 func (e Element) String() string {
 	switch e.Set {
-	case SetSvc:
+	case SetService:
 		return fmt.Sprintf("svc %s: pool %d of %s, %s", e.Key, e.Pool, e.Label, e.Class)
 	case SetSlot:
 		return fmt.Sprintf("slot %d of pool %d: endpoint %d", e.Slot, e.Pool, e.Endpoint)
-	case SetEp:
+	case SetEndpoint:
 		return fmt.Sprintf("ep %d: %s", e.Endpoint, e.Target)
-	case SetMasq:
+	case SetMasquerade:
 		return fmt.Sprintf("masq %s", e.Key)
 	case SetClass:
 		return fmt.Sprintf("class %s", e.Class)
-	case SetAllow:
+	case SetSourceRanges:
 		return fmt.Sprintf("allow %s to pool %d", e.Prefix, e.Pool)
 	case SetCount:
 		return fmt.Sprintf("count of pool %d, %s", e.Pool, e.Verdict)
@@ -66,44 +66,44 @@ type Encoder struct {
 	buf []byte
 }
 
-// Key encodes only the key of an element.
-func (c *Encoder) Key(e Element) nfnl.Element {
-	if e == Uncounted {
+// EncodeKey encodes only the key of an element.
+func (c *Encoder) EncodeKey(e Element) nfnl.Element {
+	if e == FallbackCounter {
 		return nfnl.Element{CatchAll: true}
 	}
 	c.buf = c.appendKey(c.buf[:0], e)
 	n := nfnl.Element{Key: c.buf}
-	if e.Set == SetAllow {
+	if e.Set == SetSourceRanges {
 		_, last := bounds(e.Prefix)
 		n.KeyEnd = c.addr(number(nil, e.Pool), last)
 	}
 	return n
 }
 
-// Whole encodes an element with its data.
-func (c *Encoder) Whole(e Element) nfnl.Element {
-	n := c.Key(e)
+// Encode encodes an element with its data.
+func (c *Encoder) Encode(e Element) nfnl.Element {
+	n := c.EncodeKey(e)
 	keyLen := len(c.buf)
 	c.buf = c.appendData(c.buf, e)
 	n.Data = c.buf[keyLen:]
-	n.Comment, n.Counted = e.Label, e.Set == SetCount && e != Uncounted
+	n.Comment, n.HasCounter = e.Label, e.Set == SetCount && e != FallbackCounter
 	return n
 }
 
 func (c *Encoder) appendKey(b []byte, e Element) []byte {
 	switch e.Set {
-	case SetSvc, SetMasq:
+	case SetService, SetMasquerade:
 		b = c.addr(number(b, uint32(e.Key.Scope)), e.Key.Addr)
 		return port(append(b, byte(e.Key.Protocol), 0, 0, 0), e.Key.Port)
 	case SetSlot:
 		return number(number(b, e.Pool), e.Slot)
-	case SetEp:
+	case SetEndpoint:
 		return number(b, e.Endpoint)
 	case SetHairpin:
 		return c.addr(c.addr(b, e.Key.Addr), e.Key.Addr)
 	case SetClass:
 		return e.Class.words(b)
-	case SetAllow:
+	case SetSourceRanges:
 		return c.addr(number(b, e.Pool), e.Prefix.Addr())
 	case SetCount:
 		return number(number(b, e.Pool), uint32(e.Verdict))
@@ -113,11 +113,11 @@ func (c *Encoder) appendKey(b []byte, e Element) []byte {
 
 func (c *Encoder) appendData(b []byte, e Element) []byte {
 	switch e.Set {
-	case SetSvc:
+	case SetService:
 		return e.Class.words(number(number(b, 0), e.Pool))
 	case SetSlot:
 		return number(number(b, 0), e.Endpoint)
-	case SetEp:
+	case SetEndpoint:
 		return port(c.addr(b, e.Target.Addr()), e.Target.Port())
 	}
 	return b
@@ -127,40 +127,40 @@ func (c *Encoder) appendData(b []byte, e Element) []byte {
 // differs after it was decoded and encoded again.
 func (c *Encoder) Decode(set SetName, n nfnl.Element) (e Element, ok bool) {
 	if n.CatchAll {
-		return Uncounted, set == SetCount
+		return FallbackCounter, set == SetCount
 	}
 	e, ok = Element{Set: set}, true
 	k, d := reader{c.Family, n.Key}, reader{c.Family, n.Data}
 	switch set {
-	case SetSvc:
+	case SetService:
 		e.Key = k.frontend()
 		d.number()
 		e.Pool, e.Class, e.Label = d.number(), d.class(), n.Comment
-	case SetMasq:
+	case SetMasquerade:
 		e.Key = k.frontend()
 	case SetSlot:
 		e.Pool, e.Slot = k.number(), k.number()
 		d.number()
 		e.Endpoint = d.number()
 		ok = e.Slot < MaxSlots
-	case SetEp:
+	case SetEndpoint:
 		e.Endpoint = k.number()
 		addr := d.addr()
 		e.Target = netip.AddrPortFrom(addr, d.port())
 	case SetClass:
 		e.Class = k.class()
-		ok = n.Verdict != nil && n.Verdict.Chain == e.Class.Chain()
-	case SetAllow:
+		ok = n.Verdict != nil && n.Verdict.Chain == e.Class.ChainName()
+	case SetSourceRanges:
 		end := reader{c.Family, n.KeyEnd}
 		end.number()
 		e.Pool, e.Prefix = k.number(), prefixOf(k.addr(), end.addr())
 	case SetCount:
 		e.Pool, e.Verdict = k.number(), model.Verdict(k.number())
-		ok = e.Verdict < Verdicts
+		ok = e.Verdict < NumVerdicts
 	default:
 		e.Key.Addr = k.addr()
 	}
-	same := c.Whole(e)
+	same := c.Encode(e)
 	return e, ok && bytes.Equal(same.Key, n.Key) && bytes.Equal(same.KeyEnd, n.KeyEnd) && bytes.Equal(same.Data, n.Data)
 }
 
@@ -181,16 +181,16 @@ func (f *Family) NodeElements(p nftables.NodePlan, serviceCIDRs []netip.Prefix) 
 	inside := number(number(nil, 0), uint32(model.Inside))
 	outside := number(number(nil, 0), uint32(model.Outside))
 	scope := []nfnl.Element{{CatchAll: true, Data: outside}}
-	scope = append(scope, f.intervals(p.Inside, inside)...)
-	out := map[SetName][]nfnl.Element{SetScope: scope, SetLink: linkScopes(p.PodLinks), SetNode: nil,
-		SetEither: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
-		SetRange:  f.intervals(serviceCIDRs, nil), SetNodePorts: f.intervals(p.NodePorts, nil)}
+	scope = append(scope, f.intervals(p.InsideCIDRs, inside)...)
+	out := map[SetName][]nfnl.Element{SetScope: scope, SetLink: linkScopes(p.PodInterfaces), SetNode: nil,
+		SetCombinedScope: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
+		SetServiceCIDRs:  f.intervals(serviceCIDRs, nil), SetNodePorts: f.intervals(p.NodePortCIDRs, nil)}
 	source := p.Source4
 	if f.Is6 {
 		source = p.Source6
 	}
 	for _, key := range []uint32{nodeAddress, nodeInside} {
-		if source.IsValid() && (key == nodeAddress || p.SourceInside) {
+		if source.IsValid() && (key == nodeAddress || p.UseSourceForInside) {
 			out[SetNode] = append(out[SetNode], nfnl.Element{Key: number(nil, key), Data: f.addr(nil, source)})
 		}
 	}
@@ -198,21 +198,21 @@ func (f *Family) NodeElements(p nftables.NodePlan, serviceCIDRs []netip.Prefix) 
 }
 
 // linkScopes returns the elements of SetLink. Packets that start on the node have a link with an empty name.
-func linkScopes(pods model.Links) []nfnl.Element {
+func linkScopes(pods model.InterfaceMatcher) []nfnl.Element {
 	out := []nfnl.Element{{CatchAll: true, Data: number(nil, uint32(model.Outside))}}
 	add := func(name string, last int) { // names that are equal up to the byte last
 		after := nfnl.InterfaceName(name)
 		after[last]++
 		out = append(out, nfnl.Element{Key: nfnl.InterfaceName(name), Data: number(nil, uint32(model.Inside))},
-			nfnl.Element{Key: after, End: true})
+			nfnl.Element{Key: after, IntervalEnd: true})
 	}
-	add("", nfnl.InterfaceBytes-1)
+	add("", nfnl.InterfaceNameSize-1)
 	switch {
 	case pods.Name == "":
 	case pods.Prefix:
 		add(pods.Name, len(pods.Name)-1)
 	default:
-		add(pods.Name, nfnl.InterfaceBytes-1)
+		add(pods.Name, nfnl.InterfaceNameSize-1)
 	}
 	return out
 }
@@ -242,7 +242,7 @@ func (f *Family) intervals(in []netip.Prefix, data []byte) (out []nfnl.Element) 
 	for _, s := range joined {
 		out = append(out, nfnl.Element{Key: f.addr(nil, s.first), Data: data})
 		if s.after.IsValid() {
-			out = append(out, nfnl.Element{Key: f.addr(nil, s.after), End: true})
+			out = append(out, nfnl.Element{Key: f.addr(nil, s.after), IntervalEnd: true})
 		}
 	}
 	return out

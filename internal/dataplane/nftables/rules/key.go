@@ -27,7 +27,7 @@ func (f *Family) load(offset uint32, register int) nfnl.Expr {
 // inside matches a packet whose address at an offset has scope Inside.
 func (f *Family) inside(offset uint32) []nfnl.Expr {
 	return seq(f.load(offset, rFirst), nfnl.LookupMap(SetScope, nfnl.R(rFirst), nfnl.R(rFirst)),
-		nfnl.Cmp(nfnl.Equal, nfnl.R(rKey), nfnl.Number(uint32(model.Inside))))
+		nfnl.Cmp(nfnl.Equal, nfnl.R(rKey), nfnl.NativeU32(uint32(model.Inside))))
 }
 
 // scope loads the packet's scope into rKey: Inside if its source or its link says so. A rule cannot branch, and old
@@ -36,7 +36,7 @@ func (f *Family) scope() []nfnl.Expr {
 	return seq(
 		f.load(f.saddr, rFirst), nfnl.LookupMap(SetScope, nfnl.R(rFirst), nfnl.R(rFirst)),
 		nfnl.Meta(nfnl.MetaIIFName, nfnl.R(rKey+1)), nfnl.LookupMap(SetLink, nfnl.R(rKey+1), nfnl.R(rKey+1)),
-		nfnl.LookupMap(SetEither, nfnl.R(rKey), nfnl.R(rFirst)),
+		nfnl.LookupMap(SetCombinedScope, nfnl.R(rKey), nfnl.R(rFirst)),
 	)
 }
 
@@ -54,11 +54,13 @@ func (f *Family) key() []nfnl.Expr { return append(f.scope(), f.destination(f.ad
 
 // service looks the key up in svc, and loads its data into the four registers from rAfter on. Rules that only ask
 // whether the key exists load them too, because Linux before 6.5 refuses a look-up in a map that loads nothing.
-func (f *Family) service() nfnl.Expr { return nfnl.LookupMap(SetSvc, nfnl.R(rKey), nfnl.R(f.rAfter())) }
+func (f *Family) service() nfnl.Expr {
+	return nfnl.LookupMap(SetService, nfnl.R(rKey), nfnl.R(f.rAfter()))
+}
 
 // outside loads the scope Outside into rKey, whatever the packet's own scope is.
 func outside() []nfnl.Expr {
-	return seq(nfnl.Immediate(nfnl.R(rKey), nfnl.Number(uint32(model.Outside))))
+	return seq(nfnl.Immediate(nfnl.R(rKey), nfnl.NativeU32(uint32(model.Outside))))
 }
 
 // nodePort is like destination, but loads the unspecified address. It matches only packets to an address of the machine
@@ -76,12 +78,12 @@ func (r Table) nodePort() []nfnl.Expr {
 		return match
 	}
 	return append(match,
-		nfnl.DestinationType(nfnl.R(rFirst)), nfnl.Cmp(nfnl.Equal, nfnl.R(rFirst), nfnl.Number(unix.RTN_LOCAL)))
+		nfnl.DestinationType(nfnl.R(rFirst)), nfnl.Cmp(nfnl.Equal, nfnl.R(rFirst), nfnl.NativeU32(unix.RTN_LOCAL)))
 }
 
 // keys returns the ways to load a packet's key, in the order in which the rules try them.
 func (r Table) keys() [][]nfnl.Expr {
-	if r.AllAddrs {
+	if r.NodePortsOnAllAddrs {
 		return [][]nfnl.Expr{r.key(), append(r.scope(), r.nodePort()...)}
 	}
 	return [][]nfnl.Expr{r.key()}

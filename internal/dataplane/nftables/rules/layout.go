@@ -16,11 +16,12 @@ import (
 // SetName names one of the sets and maps of a table.
 type SetName = string
 
-// StateSets depend on the Services, and NodeSets on the node alone.
+// ServiceSets depend on the Services, and NodeSets on the node alone.
 var (
-	StateSets = []SetName{SetSvc, SetClass, SetSlot, SetEp, SetAllow, SetMasq, SetHairpin, SetVIP, SetLB,
-		SetPass, SetCount}
-	NodeSets = []SetName{SetScope, SetLink, SetEither, SetRange, SetNode, SetNodePorts}
+	ServiceSets = []SetName{SetService, SetClass, SetSlot, SetEndpoint, SetSourceRanges,
+		SetMasquerade, SetHairpin, SetVIP, SetLB,
+		SetPassthrough, SetCount}
+	NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, SetNode, SetNodePorts}
 )
 
 // MaxSlots is the largest number of slots that a pool can have.
@@ -29,23 +30,23 @@ const MaxSlots = 1 << 20
 // The sets. Some values are the key of another look-up. They are in the second word of their map's data, after an
 // unused word: nft 1.0.6 aborts when it lists a rule whose look-up key comes from the first word of another look-up.
 const (
-	SetScope   = "scope"   // source address (intervals)             -> 0 . scope
-	SetLink    = "link"    // name of the incoming link (intervals)  -> scope
-	SetEither  = "either"  // scope of the source . of the link      -> 0 . scope
-	SetNode    = "node"    // nodeAddress or nodeInside              -> the node's own address
-	SetRange   = "range"   // addresses of the Service CIDRs (intervals)
-	SetSvc     = "svc"     // scope . address . protocol . port      -> 0 . pool . endpoints . affinity
-	SetClass   = "class"   // endpoints . affinity                   -> goto its chain
-	SetSlot    = "slot"    // pool . number of the slot              -> 0 . endpoint
-	SetEp      = "ep"      // endpoint                               -> address . port
-	SetAff     = "aff"     // pool . client address                  -> 0 . endpoint, filled by the rules
-	SetAllow   = "allow"   // pool . client address (ranges) of clients in spec.loadBalancerSourceRanges
-	SetMasq    = "masq"    // scope . address . protocol . port of connections to masquerade
-	SetHairpin = "hairpin" // address . address of endpoints on this node
-	SetVIP     = "vip"     // ClusterIPs; ports without a frontend are refused
-	SetLB      = "lb"      // load balancer addresses; they answer pings, and other ports drop packets
-	SetPass    = "pass"    // ClusterIPs that another program serves
-	SetCount   = "count"   // pool . verdict, with a counter of connections
+	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
+	SetLink          = "link"    // name of the incoming link (intervals)  -> scope
+	SetCombinedScope = "either"  // scope of the source . of the link      -> 0 . scope
+	SetNode          = "node"    // nodeAddress or nodeInside              -> the node's own address
+	SetServiceCIDRs  = "range"   // addresses of the Service CIDRs (intervals)
+	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . endpoints . affinity
+	SetClass         = "class"   // endpoints . affinity                   -> goto its chain
+	SetSlot          = "slot"    // pool . number of the slot              -> 0 . endpoint
+	SetEndpoint      = "ep"      // endpoint                               -> address . port
+	SetAffinity      = "aff"     // pool . client address                  -> 0 . endpoint, filled by the rules
+	SetSourceRanges  = "allow"   // pool . client address (ranges) of clients in spec.loadBalancerSourceRanges
+	SetMasquerade    = "masq"    // scope . address . protocol . port of connections to masquerade
+	SetHairpin       = "hairpin" // address . address of endpoints on this node
+	SetVIP           = "vip"     // ClusterIPs; ports without a frontend are refused
+	SetLB            = "lb"      // load balancer addresses; they answer pings, and other ports drop packets
+	SetPassthrough   = "pass"    // ClusterIPs that another program serves
+	SetCount         = "count"   // pool . verdict, with a counter of connections
 
 	SetNodePorts = "nodeports" // addresses that answer NodePorts if the machine has them (intervals)
 )
@@ -85,27 +86,35 @@ func (r Table) sets() []nfnl.Set {
 	sets := []nfnl.Set{
 		{Name: SetScope, Flags: nfnl.Map | nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen, DataType: pair,
 			DataLen: 8},
-		{Name: SetLink, Flags: nfnl.Map | nfnl.Interval, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceBytes,
+		{Name: SetLink, Flags: nfnl.Map | nfnl.Interval, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceNameSize,
 			DataType: mark, DataLen: 4},
-		{Name: SetEither, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
+		{Name: SetCombinedScope, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
 		{Name: SetNodePorts, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: SetNode, Flags: nfnl.Map, KeyType: mark, KeyLen: 4, DataType: f.addrType, DataLen: f.addrLen},
-		{Name: SetRange, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetSvc, Flags: nfnl.Map, KeyType: key, KeyLen: f.addrLen + 12,
+		{Name: SetServiceCIDRs, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: SetService, Flags: nfnl.Map, KeyType: key, KeyLen: f.addrLen + 12,
 			DataType: nfnl.Concat(mark, mark, mark, mark), DataLen: 16},
 		{Name: SetClass, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: nfnl.TypeVerdict},
 		{Name: SetSlot, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
-		{Name: SetEp, Flags: nfnl.Map, KeyType: mark, KeyLen: 4,
+		{Name: SetEndpoint, Flags: nfnl.Map, KeyType: mark, KeyLen: 4,
 			DataType: nfnl.Concat(f.addrType, nfnl.TypePort), DataLen: f.addrLen + 4},
-		{Name: SetAff, Flags: nfnl.Map | nfnl.Timeout | nfnl.Dynamic, KeyType: nfnl.Concat(mark, f.addrType),
-			KeyLen: f.addrLen + 4, DataType: pair, DataLen: 8, Size: uint32(r.Clients), DefaultTimeoutMS: 10800 * 1000},
-		{Name: SetAllow, Flags: nfnl.Interval | nfnl.Concatenated, KeyType: nfnl.Concat(mark, f.addrType),
-			KeyLen: f.addrLen + 4, Fields: [4]uint32{4, f.addrLen}},
-		{Name: SetMasq, KeyType: key, KeyLen: f.addrLen + 12},
+		{
+			Name:             SetAffinity,
+			Flags:            nfnl.Map | nfnl.Timeout | nfnl.Dynamic,
+			KeyType:          nfnl.Concat(mark, f.addrType),
+			KeyLen:           f.addrLen + 4,
+			DataType:         pair,
+			DataLen:          8,
+			Size:             uint32(r.MaxAffinityClients),
+			DefaultTimeoutMS: 10800 * 1000,
+		},
+		{Name: SetSourceRanges, Flags: nfnl.Interval | nfnl.Concatenated, KeyType: nfnl.Concat(mark, f.addrType),
+			KeyLen: f.addrLen + 4, FieldLens: [4]uint32{4, f.addrLen}},
+		{Name: SetMasquerade, KeyType: key, KeyLen: f.addrLen + 12},
 		{Name: SetHairpin, KeyType: nfnl.Concat(f.addrType, f.addrType), KeyLen: 2 * f.addrLen},
 		{Name: SetVIP, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: SetLB, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetPass, KeyType: f.addrType, KeyLen: f.addrLen},
+		{Name: SetPassthrough, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: SetCount, KeyType: pair, KeyLen: 8},
 	}
 	for i := range sets {

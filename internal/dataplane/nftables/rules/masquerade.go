@@ -15,12 +15,12 @@ const MasqueradeMark = 1 << 14
 // setMark sets or clears MasqueradeMark, and keeps the other bits.
 func setMark(to uint32) []nfnl.Expr {
 	return seq(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)),
-		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), nfnl.Number(^uint32(MasqueradeMark)), nfnl.Number(to)),
+		nfnl.Bitwise(nfnl.R(0), nfnl.R(0), nfnl.NativeU32(^uint32(MasqueradeMark)), nfnl.NativeU32(to)),
 		nfnl.SetMeta(nfnl.MetaMark, nfnl.R(0)))
 }
 
 func goTo(chain string) []nfnl.Expr {
-	return seq(nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: chain}))
+	return seq(nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain}))
 }
 
 // own returns the rules for connections that start on the node. They use the pools of pods, but the kernel has chosen
@@ -30,7 +30,7 @@ func (r Table) own() []nfnl.Rule {
 	return []nfnl.Rule{
 		r.rule(chainOwn, "source is inside", r.inside(r.saddr), next),
 		r.rule(chainOwn, "masquerade as for other machines", outside(), r.destination(r.address()),
-			seq(nfnl.Lookup(SetMasq, nfnl.R(rKey))), masquerade, next),
+			seq(nfnl.Lookup(SetMasquerade, nfnl.R(rKey))), masquerade, next),
 		r.rule(chainOwn, "ClusterIP", seq(r.load(r.daddr, 0), nfnl.Lookup(SetVIP, nfnl.R(0))), next),
 		r.rule(chainOwn, "external address", masquerade, next),
 	}
@@ -41,18 +41,18 @@ func (r Table) own() []nfnl.Rule {
 func (r Table) postrouting() []nfnl.Rule {
 	pair := seq(r.load(r.saddr, 0), r.load(r.daddr, r.words), nfnl.Lookup(SetHairpin, nfnl.R(0)))
 	source := func(key uint32) []nfnl.Expr {
-		return seq(nfnl.Immediate(nfnl.R(0), nfnl.Number(key)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(r.words)),
+		return seq(nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(key)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(r.words)),
 			nfnl.SNAT(r.ID, nfnl.R(r.words)))
 	}
 	return []nfnl.Rule{
 		r.rule(chainPostrouting, "not translated",
-			nfnl.HasBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
-			seq(nfnl.Decide(nfnl.Verdict{Code: nfnl.Return}))),
+			nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, nfnl.R(0)), nfnl.CtStatusDNAT, nfnl.Equal),
+			seq(nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Return}))),
 		r.rule(chainPostrouting, "masquerade",
-			nfnl.HasBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
+			nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), MasqueradeMark, nfnl.NotEqual),
 			setMark(0), decide(nfnl.Goto, chainSource)),
 		r.rule(chainPostrouting, "to itself", pair, decide(nfnl.Goto, chainSource)),
-		r.rule(chainSource, "pod link of minato up", nfnl.LongName(nfnl.MetaOIFName, model.PodLinkPrefix),
+		r.rule(chainSource, "pod link of minato up", nfnl.MatchMaxLengthName(nfnl.MetaOIFName, model.PodInterfacePrefix),
 			source(nodeAddress)),
 		r.rule(chainSource, "inside a node of minato up", r.inside(r.daddr), source(nodeInside)),
 		r.rule(chainSource, "address of the outgoing link", seq(nfnl.Masquerade())),

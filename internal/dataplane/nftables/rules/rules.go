@@ -57,20 +57,21 @@ const (
 // the elements of the maps decide what happens to a packet.
 type Table struct {
 	*Family
-	Name    string
-	Clients int // limit of clients that session affinity remembers
-	// AllAddrs adds the rules for frontends with the unspecified address.
-	AllAddrs bool
-	// Liberal leaves out the rules that drop invalid packets, as kube-proxy does with nf_conntrack_tcp_be_liberal.
-	Liberal bool
+	Name               string
+	MaxAffinityClients int // limit of clients that session affinity remembers
+	// NodePortsOnAllAddrs adds the rules for frontends with the unspecified address.
+	NodePortsOnAllAddrs bool
+	// ConntrackLiberal leaves out the rules that drop invalid packets, as kube-proxy does with
+	// nf_conntrack_tcp_be_liberal.
+	ConntrackLiberal bool
 	// NoNumgen and NoFib choose the rules for a kernel without these expressions. With NoFib, SetNodePorts must have only
 	// addresses of the machine.
 	NoNumgen, NoFib bool
 }
 
-// For returns the table with the rules that a kernel can run.
-func (r Table) For(kernel *nfnl.Conn) Table {
-	r.NoNumgen, r.NoFib = kernel.Lacks(r.ID, nfnl.Random(2, nfnl.R(0))), r.AllAddrs && kernel.LacksFib(r.ID)
+// AdaptToKernel returns the table with the rules that a kernel can run.
+func (r Table) AdaptToKernel(kernel *nfnl.Conn) Table {
+	r.NoNumgen, r.NoFib = kernel.LacksExpr(r.ID, nfnl.Random(2, nfnl.R(0))), r.NodePortsOnAllAddrs && kernel.LacksFIB(r.ID)
 	return r
 }
 
@@ -100,11 +101,11 @@ func (r Table) rule(chain, comment string, parts ...[]nfnl.Expr) nfnl.Rule {
 func seq(e ...nfnl.Expr) []nfnl.Expr { return e }
 
 func decide(code nfnl.VerdictCode, chain string) []nfnl.Expr {
-	return seq(nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: code, Chain: chain}))
+	return seq(nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain}))
 }
 
-// Static returns the rules of all chains except the class chains.
-func (r Table) Static() []nfnl.Rule {
+// StaticRules returns the rules of all chains except the class chains.
+func (r Table) StaticRules() []nfnl.Rule {
 	var out []nfnl.Rule
 	add := func(chain, comment string, parts ...[]nfnl.Expr) {
 		out = append(out, r.rule(chain, comment, parts...))
@@ -112,7 +113,7 @@ func (r Table) Static() []nfnl.Rule {
 	add(chainReject, "TCP", seq(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)),
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}),
 		nfnl.Counter(), nfnl.RejectReset()))
-	add(chainReject, "others", seq(nfnl.Counter(), nfnl.RejectPort(r.ID)))
+	add(chainReject, "others", seq(nfnl.Counter(), nfnl.RejectPortUnreachable(r.ID)))
 	add(chainDrop, "all", decide(nfnl.Drop, ""))
 	for verdict, to := range []string{model.Reject: chainReject, model.Drop: chainDrop} {
 		if to != "" {
@@ -120,15 +121,15 @@ func (r Table) Static() []nfnl.Rule {
 		}
 	}
 	daddr := r.load(r.daddr, 0)
-	add(chainVIP, "answered by others", seq(daddr, nfnl.Lookup(SetPass, nfnl.R(0))), decide(nfnl.Return, ""))
+	add(chainVIP, "answered by others", seq(daddr, nfnl.Lookup(SetPassthrough, nfnl.R(0))), decide(nfnl.Return, ""))
 	add(chainVIP, "no such port", seq(daddr, nfnl.Lookup(SetVIP, nfnl.R(0))), decide(nfnl.Goto, chainReject))
 	add(chainVIP, "no such Service", decide(nfnl.Drop, ""))
 	out = slices.Concat(out, r.frontend(), r.own(),
 		r.entry(chainPrerouting, chainFrontend), r.entry(chainOutput, chainOwn))
 	endpoint := seq(r.load(r.saddr, 0), r.load(r.saddr, r.words), nfnl.Lookup(SetHairpin, nfnl.R(0)))
-	fromPod := append(r.scope(), nfnl.Cmp(nfnl.Equal, nfnl.R(rKey), nfnl.Number(uint32(model.Inside))))
+	fromPod := append(r.scope(), nfnl.Cmp(nfnl.Equal, nfnl.R(rKey), nfnl.NativeU32(uint32(model.Inside))))
 	for _, pod := range [][]nfnl.Expr{fromPod, r.inside(r.daddr), endpoint} {
-		if !r.Liberal {
+		if !r.ConntrackLiberal {
 			add(chainForward, commentInvalid, invalid(), pod, decide(nfnl.Drop, ""))
 		}
 	}
@@ -142,12 +143,12 @@ func (r Table) Static() []nfnl.Rule {
 func (r Table) entry(chain, next string) (out []nfnl.Rule) {
 	add := func(comment string, parts ...[]nfnl.Expr) { out = append(out, r.rule(chain, comment, parts...)) }
 	daddr := r.load(r.daddr, 0)
-	if r.AllAddrs { // such a packet would match the key of a NodePort, at any link
+	if r.NodePortsOnAllAddrs { // such a packet would match the key of a NodePort, at any link
 		add("unspecified address", seq(daddr, nfnl.Cmp(nfnl.Equal, nfnl.R(0), make([]byte, r.addrLen)),
-			nfnl.Decide(nfnl.Verdict{Code: nfnl.Return})))
+			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Return})))
 	}
 	add("frontend", outside(), r.destination(r.address()), seq(r.service()), goTo(next))
-	if r.AllAddrs {
+	if r.NodePortsOnAllAddrs {
 		add("NodePort", outside(), r.nodePort(), goTo(next))
 	}
 	add("rest of the service range", r.restOfRange())
@@ -160,7 +161,7 @@ func (r Table) frontend() (out []nfnl.Rule) {
 	svc := nfnl.R(r.rAfter())
 	for _, key := range r.keys() {
 		out = append(out,
-			r.rule(chainFrontend, "masquerade", key, seq(nfnl.Lookup(SetMasq, nfnl.R(rKey))), setMark(MasqueradeMark)),
+			r.rule(chainFrontend, "masquerade", key, seq(nfnl.Lookup(SetMasquerade, nfnl.R(rKey))), setMark(MasqueradeMark)),
 			r.rule(chainFrontend, "to its class", key,
 				seq(r.service(), nfnl.LookupVerdict(SetClass, svc+2))))
 	}
@@ -174,7 +175,7 @@ func (r Table) frontend() (out []nfnl.Rule) {
 
 // restOfRange sends packets to the Service ranges to chainVIP.
 func (f *Family) restOfRange() []nfnl.Expr {
-	return append(seq(f.load(f.daddr, 0), nfnl.Lookup(SetRange, nfnl.R(0))), decide(nfnl.Goto, chainVIP)...)
+	return append(seq(f.load(f.daddr, 0), nfnl.Lookup(SetServiceCIDRs, nfnl.R(0))), decide(nfnl.Goto, chainVIP)...)
 }
 
 // commentInvalid marks the rules that count single packets instead of connections.
@@ -185,7 +186,7 @@ const commentInvalid = "not in order"
 // (kubernetes/kubernetes#74839). Only packets of pods and of this node's endpoints are dropped: of other machines'
 // connections, this node may see only one direction.
 func invalid() []nfnl.Expr {
-	return append(nfnl.HasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateInvalid, nfnl.NotEqual),
+	return append(nfnl.MatchBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{byte(model.TCP)}))
 }
 
@@ -198,14 +199,14 @@ func (f *Family) ping(daddr nfnl.Expr) []nfnl.Expr {
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.icmp}),
 		nfnl.Payload(nfnl.TransportHeader, 0, 1, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.echoRequest}),
 		daddr, nfnl.Lookup(SetLB, nfnl.R(0)),
-		nfnl.Immediate(nfnl.R(0), nfnl.Number(nodeAddress)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.words)),
+		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(nodeAddress)), nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.words)),
 		nfnl.Counter(), nfnl.DNATAddr(f.ID, nfnl.R(f.words)))
 }
 
 // Install writes all static parts into the batch. If the table exists with the same stamp, Install restores its chains
 // and rules, and leaves its elements alone.
 func (r Table) Install(b *nfnl.Batch) {
-	b.AddTable(nfnl.Table{Family: r.ID, Name: r.Name, Comment: r.Stamp()})
+	b.AddTable(nfnl.Table{Family: r.ID, Name: r.Name, Comment: r.VersionHash()})
 	r.body(b)
 }
 
@@ -225,26 +226,29 @@ func (r Table) addRules(b *nfnl.Batch) {
 	for _, c := range r.Chains() {
 		b.FlushChain(r.ID, r.Name, c.Name)
 	}
-	for _, rule := range r.Static() {
+	for _, rule := range r.StaticRules() {
 		b.AddRule(rule)
 	}
-	for _, c := range []Class{Rejected, Dropped} {
+	for _, c := range []Class{RejectClass, DropClass} {
 		r.AddClass(b, c)
 	}
 }
 
-// AddSamples writes one class of each kind. Together with Install, that is every kind of rule that a table can have.
-func (r Table) AddSamples(b *nfnl.Batch) {
-	for _, c := range []Class{{N: 1}, {N: 1, Seconds: 1}, {N: 1, Guarded: true}, {N: 1, Unserved: 1}} {
+// AddSampleClasses writes one class of each kind. Together with Install, that is every kind of rule that a table can
+// have.
+func (r Table) AddSampleClasses(b *nfnl.Batch) {
+	for _, c := range []Class{{Slots: 1}, {Slots: 1, AffinitySeconds: 1}, {Slots: 1, HasSourceRanges: true},
+		{Slots: 1, Unserved: 1}} {
 		r.AddClass(b, c)
 	}
 }
 
-// Stamp identifies the version of the sets and rules by a hash of their content. It is stored as the table's comment.
-func (r Table) Stamp() string {
+// VersionHash identifies the version of the sets and rules by a hash of their content. It is stored as the table's
+// comment.
+func (r Table) VersionHash() string {
 	b := nfnl.NewBatch()
 	r.body(b)
-	r.AddSamples(b)
+	r.AddSampleClasses(b)
 	h := fnv.New64a()
 	for m := range b.Messages() {
 		h.Write(m.Body)

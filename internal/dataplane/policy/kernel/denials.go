@@ -55,7 +55,7 @@ func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial
 	to, _ := netip.AddrFromSlice(e.Key[length : 2*length])
 	return netpol.Denial{Node: node, Direction: d, From: from, Protocol: model.Protocol(e.Key[2*length]),
 		To: netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*length+4:])), Packets: e.Packets,
-		LeftSeconds: int(e.Expires / 1000)}
+		TTLSeconds: int(e.ExpiresMS / 1000)}
 }
 
 func (a *Applier) describe(d *netpol.Denial) {
@@ -70,7 +70,7 @@ func (a *Applier) describe(d *netpol.Denial) {
 		pod, peer = peer, pod
 	}
 	if a.plan != nil && !a.plan.Allows(d.Direction, pod, peer, d.Protocol, d.To.Port()) {
-		d.Policies = a.plan.Isolating(d.Direction, pod)
+		d.Policies = a.plan.IsolatingPolicies(d.Direction, pod)
 	}
 }
 

@@ -28,9 +28,9 @@ type flow struct {
 	socket socket // of the proxy, if the flow is at its node
 }
 
-// EndForbidden ends the connections that changes have forbidden since the last call. It reads all tracked connections,
-// and Update goes on meanwhile.
-func (a *Applier) EndForbidden() error {
+// ResetDeniedConnections ends the connections that changes have forbidden since the last call. It reads all tracked
+// connections, and Update goes on meanwhile.
+func (a *Applier) ResetDeniedConnections() error {
 	a.mu.Lock()
 	due := a.narrowed && a.plan != nil && !a.cfg.Audit
 	a.narrowed = a.narrowed && !due
@@ -65,15 +65,15 @@ func (a *Applier) EndForbidden() error {
 // flows yields the connections of the node's pods, and those that the node itself has made.
 func (n *node) flows(yield func(flow)) error {
 	var own []netip.Addr
-	if err := n.Netns.Do(func() (err error) { own, err = netns.OwnAddrs(); return err }); err != nil {
+	if err := n.Netns.Do(func() (err error) { own, err = netns.HostAddrs(); return err }); err != nil {
 		return err
 	}
 	for _, family := range n.Families {
 		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, family.icmp()} {
-			err := n.conn.Flows(nfnl.FamilyOf(family.DNS), protocol, func(tracked nfnl.Flow) {
-				f := flow{Flow: tracked, node: n, pods: family.Pods, from: tracked.Src.Addr(), to: tracked.ReplySrc,
+			err := n.conn.Flows(nfnl.FamilyOf(family.ClusterDNS), protocol, func(tracked nfnl.Flow) {
+				f := flow{Flow: tracked, node: n, pods: family.PodCIDR, from: tracked.Src.Addr(), to: tracked.ReplySrc,
 					ofNode: slices.Contains(own, tracked.Src.Addr())}
-				if tracked.Dst.Addr() == family.DNS && f.to.Addr() == family.DNS {
+				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
 					f.to = tracked.Dst
 				}
 				if f.ofNode || f.pods.Contains(f.from) || f.pods.Contains(f.to.Addr()) {
@@ -93,7 +93,7 @@ func (a *Applier) findProxies(all []flow) {
 	proxies := map[tuple]netip.Addr{} // by the packets that leave the node
 	for i := range all {
 		f := &all[i]
-		protocol, proxy := model.Protocol(f.Protocol), netpol.ProxyAddr(f.pods)
+		protocol, proxy := model.Protocol(f.Protocol), netpol.ProxySourceAddr(f.pods)
 		if f.ofNode {
 			f.socket = a.socketOf(tuple{protocol, f.Src, f.Dst})
 		}
@@ -109,7 +109,7 @@ func (a *Applier) findProxies(all []flow) {
 }
 
 func (f flow) allowedBy(plan *policy.Plan) bool {
-	protocol, to, byProxy := model.Protocol(f.Protocol), f.to.Addr(), f.from == netpol.ProxyAddr(f.pods)
+	protocol, to, byProxy := model.Protocol(f.Protocol), f.to.Addr(), f.from == netpol.ProxySourceAddr(f.pods)
 	if f.pods.Contains(f.from) && !byProxy && !plan.Allows(netpol.Egress, f.from, to, protocol, f.to.Port()) {
 		return false
 	}

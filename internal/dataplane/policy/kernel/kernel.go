@@ -39,14 +39,14 @@ type Config struct {
 
 // Applier programs the nodes. It is safe for concurrent use.
 type Applier struct {
-	Proxy
+	ProxyConnTracker
 	cfg   Config
 	nodes []*node
 
 	mu       sync.Mutex
 	policies map[model.ObjectName]*model.NetworkPolicy // closed if they are too large by themselves
 	members  map[netip.Addr]*policy.Member
-	tooLarge map[model.ObjectName]string // with the reason; see netpol.Closed
+	tooLarge map[model.ObjectName]string // with the reason; see netpol.FailClosed
 	crowded  map[model.ObjectName]string // the same for those that do not fit beside the others
 	plan     *policy.Plan                // nil if there are no policies, or if the kernel may differ
 	settled  bool                        // the kernel has the plan, or rightly has no table
@@ -67,7 +67,7 @@ func Open(cfg Config) (*Applier, error) {
 		if n.Commit == nil {
 			n.Commit = conn.Commit
 		}
-		fenced := len(n.Families) == 1 && n.Families[0].DNS.Is4() && !cfg.Audit && netns.HasIPv6()
+		fenced := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4() && !cfg.Audit && netns.HasIPv6()
 		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, fenced: fenced})
 	}
 	return a, nil
@@ -94,8 +94,8 @@ func (a *Applier) Update(c policy.Changes) error {
 			delete(a.policies, name)
 			continue
 		}
-		if reason := policy.TooLarge(p); reason != "" {
-			a.tooLarge[name], c.Policies[name] = reason, new(netpol.Closed(*p))
+		if reason := policy.TooLargeReason(p); reason != "" {
+			a.tooLarge[name], c.Policies[name] = reason, new(netpol.FailClosed(*p))
 		}
 		a.policies[name] = c.Policies[name]
 	}
@@ -122,8 +122,8 @@ func guarded(f func() error) (err error) {
 	return err
 }
 
-// Closed returns the policies that grant nothing, each with the reason.
-func (a *Applier) Closed() map[model.ObjectName]string {
+// QuarantinedPolicies returns the policies that grant nothing, each with the reason.
+func (a *Applier) QuarantinedPolicies() map[model.ObjectName]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := maps.Clone(a.tooLarge)
@@ -235,7 +235,7 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 			}
 			reason = "the kernel has no room for it: " + err.Error()
 		}
-		heaviest, most := plan.Heaviest(round)
+		heaviest, most := plan.LargestPolicies(round)
 		if len(heaviest) == 0 ||
 			fits && (most <= harmless || !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)) {
 			return nil, err
@@ -251,7 +251,7 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 		}
 		for _, p := range heaviest {
 			name := model.ObjectName{Namespace: p.Namespace, Name: p.Name}
-			policies[name], crowded[name] = new(netpol.Closed(*p)), reason
+			policies[name], crowded[name] = new(netpol.FailClosed(*p)), reason
 		}
 	}
 }
@@ -259,8 +259,8 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 // compareEvery is how often Tend compares all elements.
 const compareEvery = 5 * time.Minute
 
-// Tend removes unused elements, and repairs what other programs have changed. Call it every second.
-func (a *Applier) Tend() error {
+// Reconcile removes unused elements, and repairs what other programs have changed. Call it every second.
+func (a *Applier) Reconcile() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.plan == nil {
@@ -277,8 +277,8 @@ func (a *Applier) Tend() error {
 	return a.repair(err)
 }
 
-// Differences says how the kernel differs from the plan, by node.
-func (a *Applier) Differences() map[string]string {
+// Diff says how the kernel differs from the plan, by node.
+func (a *Applier) Diff() map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := map[string]string{}

@@ -48,8 +48,8 @@ func TestEveryKindOfRuleInBothFamilies(t *testing.T) {
 		{"b", "a", "udp", 9000}: true, {"b", "a", "udp", 80}: false, {"a", "c", "tcp", 9000}: true,
 		{"c", "node1", "tcp", 9000}: true, {"c", "node2", "tcp", 80}: false,
 		{"proxy1", "a", "tcp", 80}: true, {"proxy2", "a", "tcp", 80}: true, {"proxy1", "a", "tcp", 9000}: false})
-	check(t, w.Tend())
-	if found := w.Differences(); len(found) > 0 {
+	check(t, w.Reconcile())
+	if found := w.Diff(); len(found) > 0 {
 		t.Error(found)
 	}
 	netnstest.Run(t, w.hosts["node1"].ns, "nft", "list", "ruleset")
@@ -75,7 +75,7 @@ func TestSCTP(t *testing.T) {
 			_, err := client.WriteTo(b, &net.IPAddr{IP: net.ParseIP(to)})
 			check(t, err)
 		}
-		check(t, server.SetDeadline(time.Now().Add(netnstest.Wait)))
+		check(t, server.SetDeadline(time.Now().Add(netnstest.LongTimeout)))
 		got := make([]byte, 200)
 		if _, _, err := server.ReadFrom(got); err != nil || got[1] != 2 {
 			t.Errorf("%s: packet %d is the first to arrive (%v), but only the last one is allowed", network, got[1], err)
@@ -98,10 +98,10 @@ func TestConnectionsEndWhenTheyBecomeForbiddenAndOthersGoOn(t *testing.T) {
 				for _, y := range []way{{from, "a", "tcp", 80}, {from, "a", "udp", 80}, {from, "a", "tcp", 9000},
 					{from, "a", "udp", 9000}} {
 					for family := range 2 {
-						c, err := w.dial(y, family, netnstest.Wait)
+						c, err := w.dial(y, family, netnstest.LongTimeout)
 						check(t, err)
 						defer c.Close()
-						check(t, echo(c, netnstest.Wait))
+						check(t, echo(c, netnstest.LongTimeout))
 						all = append(all, kept{y, c})
 					}
 				}
@@ -117,7 +117,7 @@ func TestConnectionsEndWhenTheyBecomeForbiddenAndOthersGoOn(t *testing.T) {
 			for _, c := range all {
 				tries.Go(func() {
 					stays := c.port == 80 || c.from == "node1"
-					err := echo(c, map[bool]time.Duration{true: netnstest.Wait, false: silence}[stays || c.network == "tcp"])
+					err := echo(c, map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[stays || c.network == "tcp"])
 					if (err == nil) != stays || c.network == "tcp" && errors.Is(err, os.ErrDeadlineExceeded) {
 						t.Errorf("%v to %s must go on: %t; got %v", c.way, c.RemoteAddr(), stays, err)
 					}
@@ -164,7 +164,7 @@ func TestAPingEndsToo(t *testing.T) {
 	check(t, err)
 	defer c.Close()
 	_, err = c.Write([]byte{8, 0, 0xf7, 0xf7, 0, 7, 0, 1})
-	check(t, errors.Join(err, c.SetDeadline(time.Now().Add(netnstest.Wait))))
+	check(t, errors.Join(err, c.SetDeadline(time.Now().Add(netnstest.LongTimeout))))
 	_, err = c.Read(make([]byte, 100))
 	check(t, err)
 	before := pings()
@@ -190,13 +190,13 @@ func TestChangesAndRestartsNeitherOpenNorDrop(t *testing.T) {
 	defer clients.Wait()
 	defer stop.Store(true)
 	for family := range 2 {
-		forbidden, err := w.dial(way{"a", "c", "udp", 9000}, family, netnstest.Wait)
+		forbidden, err := w.dial(way{"a", "c", "udp", 9000}, family, netnstest.LongTimeout)
 		check(t, err)
 		clients.Go(func() {
 			defer forbidden.Close()
 			for !stop.Load() {
 				_, _ = forbidden.Write([]byte("?")) // a lost one does not matter
-				if err := w.try(way{"a", "c", "udp", 80}, family, netnstest.Wait); err != nil {
+				if err := w.try(way{"a", "c", "udp", 80}, family, netnstest.LongTimeout); err != nil {
 					t.Errorf("an allowed connection: %v", err)
 					return
 				}
@@ -212,7 +212,7 @@ func TestChangesAndRestartsNeitherOpenNorDrop(t *testing.T) {
 			w.restart()
 		}
 		w.set(version(i)...)
-		check(t, w.Tend())
+		check(t, w.Reconcile())
 	}
 }
 
@@ -224,7 +224,7 @@ func TestWithoutPoliciesThereIsNoTableAndTheProxyHasTheAddressOfItsNode(t *testi
 	}{{nil, "172.30.0.11"}, {[]string{"{ingress: [{}]}"}, "10.244.1.0"}, {nil, "172.30.0.11"}} {
 		w.restart()
 		w.set(c.specs...)
-		check(t, w.try(way{"proxy1", "c", "tcp", 9000}, 0, netnstest.Wait))
+		check(t, w.try(way{"proxy1", "c", "tcp", 9000}, 0, netnstest.LongTimeout))
 		seen := netip.MustParseAddrPort((<-w.hosts["c"].conns).RemoteAddr().String()).Addr().String()
 		tables := netnstest.Run(t, w.hosts["node1"].ns, "nft", "list", "tables")
 		if seen != c.source || strings.Count(tables, "minato-policy") != 2*len(c.specs) {
@@ -267,12 +267,13 @@ func TestAPolicyThatIsTooLargeGrantsNothingAndOthersStillDo(t *testing.T) {
 	w.set("{ingress: [{ports: ["+strings.Join(ports, ",")+"]}]}", other)
 	w.expect(map[way]bool{{"b", "a", "tcp", 80}: false, {"a", "b", "tcp", 80}: false, {"c", "a", "tcp", 80}: true,
 		{"node1", "b", "tcp", 80}: true})
-	if closed := w.Closed(); len(closed) != 1 || closed[model.ObjectName{Namespace: "shop", Name: "p0"}] == "" {
+	if closed := w.QuarantinedPolicies(); len(closed) != 1 ||
+		closed[model.ObjectName{Namespace: "shop", Name: "p0"}] == "" {
 		t.Errorf("closed: %v", closed)
 	}
 	w.set("{ingress: [{ports: ["+strings.Join(ports[:10000], ",")+"]}]}", other)
 	w.expect(map[way]bool{{"a", "b", "tcp", 80}: true})
-	if closed := w.Closed(); len(closed) > 0 {
+	if closed := w.QuarantinedPolicies(); len(closed) > 0 {
 		t.Errorf("still closed: %v", closed)
 	}
 }
@@ -301,7 +302,8 @@ func TestAPolicyThatTheKernelRefusesGrantsNothing(t *testing.T) {
 	w.set(small)
 	w.set(small, "{ingress: [{ports: ["+strings.Join(ports, ",")+"]}]}")
 	w.expect(map[way]bool{{"a", "b", "tcp", 80}: false, {"c", "a", "tcp", 80}: true})
-	if closed := w.Closed(); len(closed) != 1 || !strings.Contains(fmt.Sprint(closed), "shop/p1:the kernel has no room") {
+	if closed := w.QuarantinedPolicies(); len(closed) != 1 ||
+		!strings.Contains(fmt.Sprint(closed), "shop/p1:the kernel has no room") {
 		t.Errorf("closed: %v", closed)
 	}
 }
@@ -312,10 +314,10 @@ func TestWhatAnotherProgramRemovesComesBack(t *testing.T) {
 	for _, command := range []string{"flush map ip minato-policy-a peer", "flush chain ip6 minato-policy-b forward",
 		"delete table ip minato-policy-a"} {
 		netnstest.Run(t, w.hosts["node1"].ns, "nft", command)
-		if found := w.Differences(); len(found) != 1 || found["node1"] == "" {
+		if found := w.Diff(); len(found) != 1 || found["node1"] == "" {
 			t.Errorf("after %s: %v", command, found)
 		}
-		check(t, w.Tend())
+		check(t, w.Reconcile())
 		w.expect(map[way]bool{{"b", "a", "tcp", 80}: false, {"c", "a", "tcp", 80}: true})
 	}
 }

@@ -39,15 +39,15 @@ func (n *node) layouts() (all []layout) {
 		all = append(all, layout{Family: f, name: n.table, audit: n.audit})
 	}
 	if n.fenced {
-		all = append(all, layout{Family: Family{DNS: netip.IPv6Unspecified()}, name: n.table, fence: true})
+		all = append(all, layout{Family: Family{ClusterDNS: netip.IPv6Unspecified()}, name: n.table, fence: true})
 	}
 	return all
 }
 
 // prepare adds a table with all elements of a plan, which drops nothing yet. It spares a table that is in force.
 func (n *node) prepare(plan *policy.Plan) error {
-	for _, n.table = range Tables() {
-		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].DNS), n.table, chainForward)
+	for _, n.table = range TableNames() {
+		rules, err := n.conn.Rules(nfnl.FamilyOf(n.Families[0].ClusterDNS), n.table, chainForward)
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func (n *node) others() (all []nfnl.Table, err error) {
 			return nil, err
 		}
 		all = append(all, slices.DeleteFunc(tables,
-			func(t nfnl.Table) bool { return t.Name == n.table || !slices.Contains(Tables(), t.Name) })...)
+			func(t nfnl.Table) bool { return t.Name == n.table || !slices.Contains(TableNames(), t.Name) })...)
 	}
 	return all, nil
 }
@@ -151,21 +151,21 @@ func (n *node) apply(step policy.Step) error {
 // encode yields the elements of this table that stand for one of the plan, each with its set.
 func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
-		if l.fence || e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.DNS.Is6() {
+		if l.fence || e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6() {
 			return
 		}
-		addr, id, zero := e.Addrs.Addr().AsSlice(), nfnl.Number(e.Key[0]), nfnl.Number(0)
-		value := slices.Concat(zero, nfnl.Number(e.Value[0]))
+		addr, id, zero := e.Addrs.Addr().AsSlice(), nfnl.NativeU32(e.Key[0]), nfnl.NativeU32(0)
+		value := slices.Concat(zero, nfnl.NativeU32(e.Value[0]))
 		switch set, second := string(e.Set), e.Key[1]; e.Set {
-		case policy.Pod:
-			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.Number(e.Value[1]))}) {
+		case policy.SetPod:
+			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.NativeU32(e.Value[1]))}) {
 				yield(setSelf, nfnl.Element{Key: slices.Concat(addr, addr)})
 			}
-		case policy.Peer:
-			yield(set, nfnl.Element{Key: slices.Concat(addr, nfnl.Number(uint32(e.Addrs.Bits()))), Data: value})
-		case policy.Grant:
-			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.Number(second)), Data: value})
-		case policy.Port, policy.Page:
+		case policy.SetPeer:
+			yield(set, nfnl.Element{Key: slices.Concat(addr, nfnl.NativeU32(uint32(e.Addrs.Bits()))), Data: value})
+		case policy.SetGrant:
+			yield(set, nfnl.Element{Key: slices.Concat(id, zero, nfnl.NativeU32(second)), Data: value})
+		case policy.SetPort, policy.SetPortPage:
 			yield(set, nfnl.Element{Key: append(id, byte(second>>16), 0, 0, 0, byte(second>>8), byte(second), 0, 0)})
 		}
 	}

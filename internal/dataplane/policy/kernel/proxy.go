@@ -23,9 +23,9 @@ const (
 	markBits  = 0x3fff
 )
 
-// Proxy makes the connections of the Ingress proxies to their backends. It remembers them, because those from before
-// the first policy look like any connection of their node. The zero value is ready.
-type Proxy struct {
+// ProxyConnTracker makes the connections of the Ingress proxies to their backends. It remembers them, because those
+// from before the first policy look like any connection of their node. The zero value is ready.
+type ProxyConnTracker struct {
 	mu      sync.Mutex
 	sockets map[tuple]socket
 	open    int // sockets, when they were last counted
@@ -43,7 +43,7 @@ type socket interface {
 }
 
 // Dialer returns the function with which the proxy in a namespace connects to an IP address, by TCP or UDP.
-func (p *Proxy) Dialer(ns netns.NS) func(ctx context.Context, network, address string) (net.Conn, error) {
+func (p *ProxyConnTracker) Dialer(ns netns.NS) func(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		return errors.Join(c.Control(func(fd uintptr) {
 			err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, proxyMark)
@@ -58,7 +58,7 @@ func (p *Proxy) Dialer(ns netns.NS) func(ctx context.Context, network, address s
 	}
 }
 
-func (p *Proxy) add(c net.Conn) {
+func (p *ProxyConnTracker) add(c net.Conn) {
 	type endpoint interface{ AddrPort() netip.AddrPort }
 	plain := func(a net.Addr) netip.AddrPort {
 		at := a.(endpoint).AddrPort()
@@ -86,7 +86,7 @@ func control(s socket, f func(fd int)) bool {
 }
 
 // socketOf returns nil unless the proxy has this connection open.
-func (p *Proxy) socketOf(t tuple) socket {
+func (p *ProxyConnTracker) socketOf(t tuple) socket {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.sockets[t]; s != nil && control(s, func(int) {}) {

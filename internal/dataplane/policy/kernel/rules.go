@@ -16,14 +16,14 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Tables returns the names that the table can have. A new one is complete and in force before the old one goes. The
+// TableNames returns the names that the table can have. A new one is complete and in force before the old one goes. The
 // third name is for the attempt after one that was interrupted.
-func Tables() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
+func TableNames() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
 
-// A node remembers MaxDenials denials for each direction and IP family, each until DenialLife after its last packet.
+// A node remembers MaxDenials denials for each direction and IP family, each until DenialTTL after its last packet.
 const (
 	MaxDenials = 4096
-	DenialLife = 5 * time.Minute
+	DenialTTL  = 5 * time.Minute
 )
 
 const (
@@ -38,8 +38,8 @@ func denied(d netpol.Direction) string { return string(d) + "-denied" }
 
 // Family is an IP family of a node.
 type Family struct {
-	Pods netip.Prefix // of this node
-	DNS  netip.Addr   // of the cluster; the node answers there itself
+	PodCIDR    netip.Prefix // of this node
+	ClusterDNS netip.Addr   // of the cluster; the node answers there itself
 }
 
 // layout writes the sets and rules of one table. A rule must not read the registers of the rule before it, so each
@@ -56,13 +56,13 @@ type layout struct {
 
 type exprs = []nfnl.Expr
 
-func (l layout) id() nfnl.Family { return nfnl.FamilyOf(l.DNS) }
-func (l layout) words() int      { return l.DNS.BitLen() / 32 }
+func (l layout) id() nfnl.Family { return nfnl.FamilyOf(l.ClusterDNS) }
+func (l layout) words() int      { return l.ClusterDNS.BitLen() / 32 }
 
 // load loads the source or the destination address.
 func (l layout) load(destination bool, to int) nfnl.Expr {
 	offset, length := uint32(12), uint32(4*l.words())
-	if l.DNS.Is6() {
+	if l.ClusterDNS.Is6() {
 		offset = 8
 	}
 	if destination {
@@ -76,24 +76,24 @@ func (l layout) sets() []nfnl.Set {
 		return nil
 	}
 	addr, length, mark := nfnl.TypeAddr4, uint32(4*l.words()), nfnl.TypeMark
-	if l.DNS.Is6() {
+	if l.ClusterDNS.Is6() {
 		addr = nfnl.TypeAddr6
 	}
 	two, three := nfnl.Concat(mark, mark), nfnl.Concat(mark, mark, mark)
 	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
 	all := []nfnl.Set{
-		{Name: string(policy.Pod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: three, DataLen: 12},
-		{Name: string(policy.Peer), Flags: nfnl.Map, KeyType: nfnl.Concat(addr, mark), KeyLen: length + 4, DataType: two,
+		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: three, DataLen: 12},
+		{Name: string(policy.SetPeer), Flags: nfnl.Map, KeyType: nfnl.Concat(addr, mark), KeyLen: length + 4, DataType: two,
 			DataLen: 8},
-		{Name: string(policy.Grant), Flags: nfnl.Map, KeyType: three, KeyLen: 12, DataType: two, DataLen: 8},
-		{Name: string(policy.Port), KeyType: port, KeyLen: 12},
-		{Name: string(policy.Page), KeyType: port, KeyLen: 12},
+		{Name: string(policy.SetGrant), Flags: nfnl.Map, KeyType: three, KeyLen: 12, DataType: two, DataLen: 8},
+		{Name: string(policy.SetPort), KeyType: port, KeyLen: 12},
+		{Name: string(policy.SetPortPage), KeyType: port, KeyLen: 12},
 		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
 	}
 	for _, d := range netpol.Directions() {
 		all = append(all, nfnl.Set{Name: denied(d), Flags: nfnl.Dynamic | nfnl.Timeout, Size: MaxDenials,
 			KeyType: nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort), KeyLen: 2*length + 8,
-			DefaultTimeoutMS: uint64(DenialLife.Milliseconds())})
+			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds())})
 	}
 	for i := range all {
 		all[i].Family, all[i].Table = l.id(), l.name
@@ -119,7 +119,7 @@ func (c chain) at(kind string, hook nfnl.Hook, priority int32) chain {
 }
 
 func verdict(code nfnl.VerdictCode, chain string) exprs {
-	return exprs{nfnl.Decide(nfnl.Verdict{Code: code, Chain: chain})}
+	return exprs{nfnl.ImmediateVerdict(nfnl.Verdict{Code: code, Chain: chain})}
 }
 
 func is(load nfnl.Expr, op nfnl.CmpOp, value []byte) exprs {
@@ -131,7 +131,7 @@ func masked(load nfnl.Expr, mask []byte, op nfnl.CmpOp, value []byte) exprs {
 }
 
 func inState(bits uint32) exprs {
-	return nfnl.HasBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), bits, nfnl.NotEqual)
+	return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, nfnl.R(0)), bits, nfnl.NotEqual)
 }
 
 func hasProtocol(p uint8) exprs {
@@ -145,7 +145,7 @@ func podLink(d netpol.Direction) exprs {
 	if d == netpol.Ingress {
 		link = nfnl.MetaOIFName
 	}
-	return nfnl.LongName(link, model.PodLinkPrefix)
+	return nfnl.MatchMaxLengthName(link, model.PodInterfacePrefix)
 }
 
 // chains returns all chains. Packets are judged after their destination is translated, and before their source is.
@@ -154,13 +154,13 @@ func (l layout) chains() []chain {
 		return []chain{l.chain("input", slices.Concat(podLink(netpol.Egress), verdict(nfnl.Drop, ""))).
 			at("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
-	accept, proxy := verdict(nfnl.Accept, ""), netpol.ProxyAddr(l.Pods).AsSlice()
+	accept, proxy := verdict(nfnl.Accept, ""), netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	known := slices.Concat(inState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
 	judge := func(d netpol.Direction) exprs { return slices.Concat(podLink(d), verdict(nfnl.Jump, string(d))) }
 	first := append([]exprs{known}, l.strays()...)
-	notToDNS := slices.Concat(is(l.load(true, 0), nfnl.NotEqual, l.DNS.AsSlice()), accept)
-	wasToDNS := slices.Concat(is(nfnl.OriginalDestination(l.id(), nfnl.R(0)), nfnl.Equal, l.DNS.AsSlice()),
-		is(l.load(true, 0), nfnl.Equal, l.DNS.AsSlice()), accept)
+	notToDNS := slices.Concat(is(l.load(true, 0), nfnl.NotEqual, l.ClusterDNS.AsSlice()), accept)
+	wasToDNS := slices.Concat(is(nfnl.OriginalDestination(l.id(), nfnl.R(0)), nfnl.Equal, l.ClusterDNS.AsSlice()),
+		is(l.load(true, 0), nfnl.Equal, l.ClusterDNS.AsSlice()), accept)
 	return slices.Concat(l.direction(netpol.Egress), l.direction(netpol.Ingress), l.strayChains(), []chain{
 		l.chain(chainForward, slices.Concat(first, []exprs{judge(netpol.Egress), judge(netpol.Ingress)})...).
 			at("filter", nfnl.Forward, nfnl.PriorityFilter+1),
@@ -171,8 +171,8 @@ func (l layout) chains() []chain {
 			at("filter", nfnl.Prerouting, nfnl.PriorityServices-2),
 		// The node reaches its own pods freely, but its proxy does not. So the proxy gets an address of its own.
 		l.chain("proxy-source", slices.Concat(
-			masked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.Number(markBits), nfnl.Equal, nfnl.Number(proxyMark)),
-			is(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.Number(0)), l.subjects(netpol.Ingress),
+			masked(nfnl.Meta(nfnl.MetaMark, nfnl.R(0)), nfnl.NativeU32(markBits), nfnl.Equal, nfnl.NativeU32(proxyMark)),
+			is(nfnl.Meta(nfnl.MetaIIF, nfnl.R(0)), nfnl.Equal, nfnl.NativeU32(0)), l.subjects(netpol.Ingress),
 			exprs{nfnl.Immediate(nfnl.R(0), proxy), nfnl.SNAT(l.id(), nfnl.R(0))})).
 			at("nat", nfnl.Postrouting, nfnl.PrioritySNAT-1),
 		l.chain("proxy", known, slices.Concat(is(l.load(false, 0), nfnl.Equal, proxy), judge(netpol.Ingress))).
@@ -213,7 +213,7 @@ const rSubjects, rList = 8, 12
 
 // subjects loads both subjects of the pod whose policies decide.
 func (l layout) subjects(d netpol.Direction) exprs {
-	return exprs{l.load(d == netpol.Ingress, 0), nfnl.LookupMap(string(policy.Pod), nfnl.R(0), nfnl.R(rSubjects-1))}
+	return exprs{l.load(d == netpol.Ingress, 0), nfnl.LookupMap(string(policy.SetPod), nfnl.R(0), nfnl.R(rSubjects-1))}
 }
 
 // direction returns the chains that judge a packet. They return to their caller if it may pass. A commit between two
@@ -225,16 +225,16 @@ func (l layout) direction(d netpol.Direction) []chain {
 
 func (l layout) judge(d netpol.Direction, name, otherwise string) []chain {
 	subject := rSubjects + slices.Index(netpol.Directions(), d)
-	entry := l.chain(name, slices.Concat(l.subjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.Number(0))},
+	entry := l.chain(name, slices.Concat(l.subjects(d), exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subject), nfnl.NativeU32(0))},
 		verdict(nfnl.Return, "")))
 	noClass := nfnl.Immediate(nfnl.R(subject+1), make([]byte, 8))
 	anyone := l.chain(name+"-anyone", grants(append(l.subjects(d), noClass), subject, otherwise)...)
 	all := []chain{anyone}
-	for bits := l.DNS.BitLen(); bits >= 0; bits -= policy.Stride {
+	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.words()-bits/8)...)
 		class := exprs{l.load(d == netpol.Egress, 0), nfnl.Bitwise(nfnl.R(0), nfnl.R(0), mask, make([]byte, len(mask))),
-			nfnl.Immediate(nfnl.R(l.words()), nfnl.Number(uint32(bits))),
-			nfnl.LookupMap(string(policy.Peer), nfnl.R(0), nfnl.R(subject+1))}
+			nfnl.Immediate(nfnl.R(l.words()), nfnl.NativeU32(uint32(bits))),
+			nfnl.LookupMap(string(policy.SetPeer), nfnl.R(0), nfnl.R(subject+1))}
 		c := l.chain(fmt.Sprint(name, "-", bits), grants(slices.Concat(l.subjects(d), class), subject, anyone.Name)...)
 		entry.rules, all = append(entry.rules, slices.Concat(class, verdict(nfnl.Goto, c.Name))), append(all, c)
 	}
@@ -244,14 +244,14 @@ func (l layout) judge(d netpol.Direction, name, otherwise string) []chain {
 
 // grants returns the rules that let a packet pass if its port is in the list of a grant. key loads the grant's key.
 func grants(key exprs, at int, otherwise string) []exprs {
-	list := slices.Concat(key, exprs{nfnl.LookupMap(string(policy.Grant), nfnl.R(at), nfnl.R(rList-1))})
+	list := slices.Concat(key, exprs{nfnl.LookupMap(string(policy.SetGrant), nfnl.R(at), nfnl.R(rList-1))})
 	port, pass := nfnl.R(rList+2), verdict(nfnl.Return, "")
 	withPort := slices.Concat(list, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(rList+1)), destinationPort(port)})
 	return []exprs{
-		slices.Concat(withPort, exprs{nfnl.Lookup(string(policy.Port), nfnl.R(rList))}, pass),
-		slices.Concat(list, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(rList), nfnl.Number(policy.AllPorts))}, pass),
+		slices.Concat(withPort, exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(rList))}, pass),
+		slices.Concat(list, exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(rList), nfnl.NativeU32(policy.AllPorts))}, pass),
 		slices.Concat(withPort, exprs{nfnl.Bitwise(port, port, []byte{0xff, 0}, []byte{0, 0}),
-			nfnl.Lookup(string(policy.Page), nfnl.R(rList))}, pass),
+			nfnl.Lookup(string(policy.SetPortPage), nfnl.R(rList))}, pass),
 		verdict(nfnl.Goto, otherwise),
 	}
 }
@@ -266,10 +266,10 @@ func (l layout) denials(d netpol.Direction) chain {
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmp()} {
 		load := destinationPort(port)
 		if p == l.icmp() {
-			load = nfnl.Immediate(port, nfnl.Number(0))
+			load = nfnl.Immediate(port, nfnl.NativeU32(0))
 		}
 		c.rules = append(c.rules, slices.Concat(isNew, hasProtocol(p), ends,
-			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountIn(denied(d), nfnl.R(0))}))
+			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountInSet(denied(d), nfnl.R(0))}))
 	}
 	if c.rules = append(c.rules, append(isNew, nfnl.Counter())); !l.audit {
 		c.rules = append(c.rules, verdict(nfnl.Drop, ""))
@@ -278,7 +278,7 @@ func (l layout) denials(d netpol.Direction) chain {
 }
 
 func (f Family) icmp() uint8 {
-	if f.DNS.Is6() {
+	if f.ClusterDNS.Is6() {
 		return unix.IPPROTO_ICMPV6
 	}
 	return unix.IPPROTO_ICMP

@@ -55,7 +55,7 @@ func (w *world) associates(from string, family, port int, within time.Duration) 
 func TestAssociationsOfSCTP(t *testing.T) {
 	w := newWorld(t)
 	for family, a := range w.hosts["c"].addrs {
-		w.members[a] = &policy.Member{Pod: netpol.PodIn("other", nil, map[string]string{"app": "c"}, nil)}
+		w.members[a] = &policy.Member{Pod: netpol.NewPod("other", nil, map[string]string{"app": "c"}, nil)}
 		for _, port := range []int{80, 81} {
 			fd, at := w.sctpSocket("a", "a", family, port)
 			defer unix.Close(fd)
@@ -75,7 +75,8 @@ func TestAssociationsOfSCTP(t *testing.T) {
 			for family := range 2 {
 				port := 80 + i/2
 				want := open(from, port)
-				if w.associates(from, family, port, map[bool]time.Duration{true: netnstest.Wait, false: silence}[want]) != want {
+				if w.associates(from, family, port,
+					map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[want]) != want {
 					t.Errorf("%s: from %s to %s must pass: %t", spec, from,
 						netip.AddrPortFrom(w.hosts["a"].addrs[family], uint16(port)), want)
 				}

@@ -46,7 +46,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	prefix, addr := netip.MustParsePrefix, netip.MustParseAddr
-	cfg := nodes.Config{Name: netnstest.Name("p"), StateDir: t.TempDir(), HostNetns: netnstest.New(t).Host,
+	cfg := nodes.Config{Name: netnstest.UniqueName("p"), StateDir: t.TempDir(), HostNetns: netnstest.New(t).Host,
 		Families: []nodes.Family{{NodeCIDR: prefix("172.30.0.0/24"), PodCIDR: prefix("10.244.0.0/16"),
 			ServiceCIDR: prefix("10.96.0.0/12"), HostAddr: addr("172.30.0.1")}, {NodeCIDR: prefix("fd00:30::/64"),
 			PodCIDR: prefix("fd00:244::/56"), ServiceCIDR: prefix("fd00:96::/112"), HostAddr: addr("fd00:30::1")}}}
@@ -69,18 +69,18 @@ func newWorld(t *testing.T) *world {
 		check(t, err)
 		w.add(n.Name, ns, n.Addrs)
 		w.cfg.Nodes = append(w.cfg.Nodes, kernel.Node{Name: n.Name, Netns: ns, Families: []kernel.Family{
-			{Pods: n.PodCIDRs[0], DNS: addr("10.96.0.10")}, {Pods: n.PodCIDRs[1], DNS: addr("fd00:96::a")}}})
+			{PodCIDR: n.PodCIDRs[0], ClusterDNS: addr("10.96.0.10")}, {PodCIDR: n.PodCIDRs[1], ClusterDNS: addr("fd00:96::a")}}})
 		for _, pods := range n.PodCIDRs {
-			w.members[netpol.ProxyAddr(pods)] = &policy.Member{Pod: netpol.ProxyPods(nil)[0].Pod(nil), StandIn: true}
+			w.members[netpol.ProxySourceAddr(pods)] = &policy.Member{Pod: netpol.ProxyPods(nil)[0].Pod(nil), IsPlaceholder: true}
 		}
 	}
 	for name, node := range map[string]string{"a": "node1", "b": "node1", "c": "node2"} {
-		ns := netnstest.Namespace(t, "pod")
+		ns := netnstest.NewNamespace(t, "pod")
 		r, err := network.Attach(t.Context(), nodes.AttachRequest{Node: node, Netns: ns.Path(), ContainerID: name})
 		check(t, err)
 		w.add(name, ns, []netip.Addr{r.Addrs[0].Addr(), r.Addrs[1].Addr()})
 		for _, a := range w.hosts[name].addrs {
-			w.members[a] = &policy.Member{Name: name, Pod: netpol.PodIn("shop", nil, map[string]string{"app": name},
+			w.members[a] = &policy.Member{Name: name, Pod: netpol.NewPod("shop", nil, map[string]string{"app": name},
 				[]model.Port{{Name: "web", Protocol: model.TCP, Port: 80}})}
 		}
 	}
@@ -140,13 +140,13 @@ func (w *world) set(specs ...string) {
 		name := model.ObjectName{Namespace: o.Namespace, Name: o.Name}
 		if c.Policies[name] = nil; i < len(specs) {
 			check(w.t, yaml.UnmarshalStrict([]byte(specs[i]), &o.Spec))
-			p, err := kube.NetworkPolicy(&o)
+			p, err := kube.ConvertNetworkPolicy(&o)
 			check(w.t, err)
 			c.Policies[name] = &p
 		}
 	}
 	check(w.t, w.Update(c))
-	check(w.t, w.EndForbidden())
+	check(w.t, w.ResetDeniedConnections())
 }
 
 // way is a kind of connection. "proxy1" and "proxy2" are the proxies of the nodes.
@@ -190,7 +190,7 @@ func (w *world) expect(ways map[way]bool) {
 	for y, passes := range ways {
 		for family := range 2 {
 			go func() {
-				err := w.try(y, family, map[bool]time.Duration{true: netnstest.Wait, false: silence}[passes])
+				err := w.try(y, family, map[bool]time.Duration{true: netnstest.LongTimeout, false: silence}[passes])
 				if (err == nil) == passes {
 					results <- nil
 				} else {

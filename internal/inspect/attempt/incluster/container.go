@@ -87,7 +87,7 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 	if pod.Spec.HostNetwork {
 		where = "in the network of "
 	}
-	p.Say(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
+	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
 		pod.Name, p.image(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
 	// A cancelled request might create the pod after the request that deletes it.
 	creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
@@ -103,7 +103,8 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 		deleting, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
 		defer cancel()
 		if err := pods.Delete(deleting, pod.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
-			p.Say(fmt.Sprintf("could not delete the pod (%v); run `kubectl -n %s delete pod %s`", err, pod.Namespace, pod.Name))
+			p.Notify(fmt.Sprintf("could not delete the pod (%v); run `kubectl -n %s delete pod %s`",
+				err, pod.Namespace, pod.Name))
 		}
 	}()
 	if err != nil {
@@ -118,7 +119,7 @@ func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose strin
 		return "", err
 	}
 	c := p.container(argv)
-	p.Say(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
+	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
 		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
 	patch, err := json.Marshal(map[string]map[string][]corev1.Container{"spec": {"ephemeralContainers": {c}}})
 	if err != nil {
@@ -163,7 +164,7 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 	pods, state := p.api.CoreV1().Pods(pod.Namespace), "its node has not started it"
 	for hint := time.Now().Add(requestLimit); ; {
 		if !hint.IsZero() && time.Now().After(hint) {
-			p.Say("waiting for container " + container + ": " + state)
+			p.Notify("waiting for container " + container + ": " + state)
 			hint = time.Time{}
 		}
 		now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
@@ -198,18 +199,19 @@ func progress(pod *corev1.Pod, container string, state *string) (ended bool, err
 			return true, nil
 		case t != nil:
 			return false, imageError(fmt.Sprintf("the image %s ended with exit code %d: %s", c.Image, t.ExitCode,
-				attempt.Printable(cmp.Or(t.Message, t.Reason))))
+				attempt.StripControlChars(cmp.Or(t.Message, t.Reason))))
 		case w == nil:
 			*state = "it still runs"
 		case w.Reason == "" || w.Reason == "ContainerCreating" || w.Reason == "PodInitializing":
 			*state = "it is still being created; `kubectl describe pod` shows why"
 		default:
 			return false, imageError(fmt.Sprintf("the image %s does not start: %s: %s", c.Image, w.Reason,
-				attempt.Printable(w.Message)))
+				attempt.StripControlChars(w.Message)))
 		}
 	}
 	if pod.Status.Phase == corev1.PodFailed {
-		return false, errors.New("the pod has failed: " + attempt.Printable(pod.Status.Reason+": "+pod.Status.Message))
+		return false, errors.New("the pod has failed: " +
+			attempt.StripControlChars(pod.Status.Reason+": "+pod.Status.Message))
 	}
 	return false, nil
 }

@@ -35,24 +35,28 @@ type Config struct {
 	Kubeconfig, Context string       // empty: as kubectl without a flag
 	Namespace           string       // of the pod for a node; empty: default
 	Image               string       // must contain busybox
-	OwnImage            string       // that of minato-agent, which is tried first; may be empty
-	Say                 func(string) // tells the user what will be run or created
+	AgentImage          string       // that of minato-agent, which is tried first; may be empty
+	Notify              func(string) // tells the user what will be run or created
 }
 
 // Probe makes the connection that r explains, and corrects r. After an error, r keeps its verdict.
 func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer attempt.Explainer) error {
 	config, err := kube.UserConfig(cfg.Kubeconfig, cfg.Context)
 	if err != nil {
-		return attempt.Failed(r, err)
+		return attempt.RecordFailure(r, err)
 	}
-	api, err := kube.CommandClient(config)
+	api, err := kube.NewCommandClient(config)
 	if err != nil {
-		return attempt.Failed(r, err)
+		return attempt.RecordFailure(r, err)
 	}
 	p := &prober{Config: cfg, rest: config, api: api, from: r.From}
 	if r.From.Kind == "lan" {
-		return attempt.Probe(ctx, r, attempt.Direct{From: "this machine", Say: cfg.Say, Dial: new(net.Dialer).DialContext,
-			Tables: p.Sockets}, explainer)
+		return attempt.Probe(ctx, r, attempt.LocalProber{
+			From:             "this machine",
+			Notify:           cfg.Notify,
+			Dial:             new(net.Dialer).DialContext,
+			ReadSocketTables: p.Sockets,
+		}, explainer)
 	}
 	return attempt.Probe(ctx, r, p, explainer)
 }
@@ -65,7 +69,7 @@ type prober struct {
 }
 
 // Run carries out the steps where the client is.
-func (p *prober) Run(ctx context.Context, s attempt.Steps) (attempt.Seen, error) {
+func (p *prober) Run(ctx context.Context, s attempt.Steps) (attempt.Observations, error) {
 	for {
 		seen, err := p.run(ctx, s)
 		if !p.fallsBack(err) {
@@ -74,9 +78,9 @@ func (p *prober) Run(ctx context.Context, s attempt.Steps) (attempt.Seen, error)
 	}
 }
 
-func (p *prober) run(ctx context.Context, s attempt.Steps) (attempt.Seen, error) {
+func (p *prober) run(ctx context.Context, s attempt.Steps) (attempt.Observations, error) {
 	command, parse := command, parse
-	if p.OwnImage != "" {
+	if p.AgentImage != "" {
 		command, parse = ownCommand, parseReply
 	}
 	var output, from, sidecar string
@@ -97,7 +101,7 @@ func (p *prober) run(ctx context.Context, s attempt.Steps) (attempt.Seen, error)
 		output, err = p.inTemporary(ctx, pod, s.String())
 	}
 	if err != nil {
-		return attempt.Seen{}, err
+		return attempt.Observations{}, err
 	}
 	seen, err := parse(s, output)
 	if err != nil {
@@ -114,7 +118,7 @@ func (p *prober) running(ctx context.Context, namespace, name string) (*corev1.P
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read pod %s/%s: %w", namespace, name, err)
-	case pod.DeletionTimestamp != nil || kube.PodEnded(pod):
+	case pod.DeletionTimestamp != nil || kube.IsPodFinished(pod):
 		return nil, fmt.Errorf("pod %s/%s has ended or is terminating", namespace, name)
 	}
 	return pod, nil
@@ -140,7 +144,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	// Only listening sockets are needed. TCP lists them first, so the limit on the output cuts off none of them.
 	var tables string
 	files := []string{"/proc/net/" + protocol, "/proc/net/" + protocol + "6"}
-	p.Say(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
+	p.Notify(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
 	for _, file := range files {
 		table, err := p.exec(ctx, pod, "cat", file)
 		if tables += table + "\n"; table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
@@ -162,13 +166,13 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 // readTables reads the files with the sockets of a protocol in an ephemeral container.
 func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
 	const purpose = "read these files, because cat could not be run there"
-	if p.OwnImage == "" {
+	if p.AgentImage == "" {
 		return p.inEphemeral(ctx, pod, purpose, append(
 			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
 			files...))
 	}
-	var r attempt.Reply
-	output, err := p.inEphemeral(ctx, pod, purpose, order(attempt.Order{Protocol: protocol}))
+	var r attempt.ProbeResponse
+	output, err := p.inEphemeral(ctx, pod, purpose, order(attempt.ProbeRequest{Protocol: protocol}))
 	if err == nil {
 		err = json.Unmarshal([]byte(output), &r)
 	}

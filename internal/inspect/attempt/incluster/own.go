@@ -17,35 +17,35 @@ type imageError string
 func (e imageError) Error() string { return string(e) + "; " + imageAdvice }
 
 // image returns the image of the next container.
-func (p *prober) image() string { return cmp.Or(p.OwnImage, p.Image) }
+func (p *prober) image() string { return cmp.Or(p.AgentImage, p.Image) }
 
 // fallsBack reports whether minato's image has failed, and changes to busybox then. That image may be too old, or need
 // a pull secret that the client's namespace lacks.
 func (p *prober) fallsBack(err error) bool {
 	cause, failed := errors.AsType[imageError](err)
-	if !failed || p.OwnImage == "" {
+	if !failed || p.AgentImage == "" {
 		return false
 	}
-	p.Say(fmt.Sprintf("%.300s; using %s instead", string(cause), p.Image))
-	p.OwnImage = ""
+	p.Notify(fmt.Sprintf("%.300s; using %s instead", string(cause), p.Image))
+	p.AgentImage = ""
 	return true
 }
 
-func order(o attempt.Order) []string {
+func order(o attempt.ProbeRequest) []string {
 	text, _ := json.Marshal(o) // all its fields can be encoded
-	return []string{controlsocket.PodProgram, "--" + attempt.OrderFlag + "=" + string(text)}
+	return []string{controlsocket.PodBinary, "--" + attempt.RequestFlag + "=" + string(text)}
 }
 
 // ownCommand is command for minato's image.
 func ownCommand(s attempt.Steps, delay time.Duration) []string {
-	return order(attempt.Order{Steps: &s, Delay: delay})
+	return order(attempt.ProbeRequest{Steps: &s, Delay: delay})
 }
 
 // parseReply is parse for minato's image.
-func parseReply(s attempt.Steps, output string) (attempt.Seen, error) {
-	var r attempt.Reply
+func parseReply(s attempt.Steps, output string) (attempt.Observations, error) {
+	var r attempt.ProbeResponse
 	if json.Unmarshal([]byte(output), &r) != nil || len(r.Backends) != len(s.Backends) {
-		return attempt.Seen{}, fmt.Errorf("the probe printed %.200q", attempt.Printable(output))
+		return attempt.Observations{}, fmt.Errorf("the probe printed %.200q", attempt.StripControlChars(output))
 	}
-	return r.Seen, nil
+	return r.Observations, nil
 }

@@ -20,7 +20,7 @@ func TestMinatosImageCarriesOutTheSteps(t *testing.T) {
 		URL: &url.URL{Scheme: "http", Host: "shop.test", Path: "/a b"}}
 	var output strings.Builder
 	_, text, _ := strings.Cut(ownCommand(s, 0)[1], "=")
-	if err := attempt.Obey(t.Context(), text, &output); err != nil {
+	if err := attempt.HandleRequest(t.Context(), text, &output); err != nil {
 		t.Fatal(err)
 	}
 	seen, err := parseReply(s, output.String())
@@ -34,7 +34,7 @@ func TestMinatosImageCarriesOutTheSteps(t *testing.T) {
 }
 
 func TestBusyboxFollowsOnlyAFailureOfMinatosImage(t *testing.T) {
-	p := prober{Config: Config{Image: DefaultImage, OwnImage: "minato-agent:old", Say: func(string) {}}}
+	p := prober{Config: Config{Image: DefaultImage, AgentImage: "minato-agent:old", Notify: func(string) {}}}
 	if p.fallsBack(nil) || p.fallsBack(net.ErrClosed) || p.image() != "minato-agent:old" {
 		t.Error("it gives up an image that has not failed")
 	}

@@ -22,7 +22,7 @@ func command(s attempt.Steps, delay time.Duration) []string {
 		addr = s.Addr.String()
 	}
 	if s.URL != nil {
-		if request = s.Request(); s.TLS() {
+		if request = s.HTTPRequest(); s.UsesTLS() {
 			sni = s.URL.Hostname()
 		}
 	}
@@ -37,14 +37,14 @@ func command(s attempt.Steps, delay time.Duration) []string {
 }
 
 // parse reads the output of the script. Anything unexpected is an error, so that a wrong image gives no wrong verdict.
-func parse(s attempt.Steps, output string) (seen attempt.Seen, err error) {
+func parse(s attempt.Steps, output string) (seen attempt.Observations, err error) {
 	seen.Backends = make([]attempt.Observation, len(s.Backends))
 	if s.Name != "" {
 		seen.Name.Outcome = attempt.NotFound
 	}
 	ended := false
 	for line := range strings.Lines(output) {
-		label, text, _ := strings.Cut(attempt.Printable(line), " ")
+		label, text, _ := strings.Cut(attempt.StripControlChars(line), " ")
 		backend := slices.IndexFunc(s.Backends, func(b netip.AddrPort) bool { return b.String() == label })
 		switch {
 		case label == "hosts":
@@ -52,7 +52,7 @@ func parse(s attempt.Steps, output string) (seen attempt.Seen, err error) {
 		case label == "rcode":
 			seen.Name.Detail = text
 		case label == "silent":
-			seen.Name = attempt.Unanswered(strings.Fields(text))
+			seen.Name = attempt.DNSTimeoutObservation(strings.Fields(text))
 		case label == "resolved":
 			var a netip.Addr
 			a, err = netip.ParseAddr(text)
@@ -68,27 +68,28 @@ func parse(s attempt.Steps, output string) (seen attempt.Seen, err error) {
 				}
 			}
 		case label == "http":
-			if seen.Status, seen.HTTP = attempt.ParseStatus(text); text == "" && s.TLS() {
+			if seen.Status, seen.HTTP = attempt.ParseStatus(text); text == "" && s.UsesTLS() {
 				seen.HTTP = attempt.Observation{Outcome: attempt.Unknown, Detail: "busybox supports only some kinds of TLS"}
 			} else if seen.Status == 0 && s.H2C {
 				seen.HTTP = attempt.Observation{Outcome: attempt.Unknown, Detail: "busybox does not speak HTTP/2"}
 			}
 		case label == "header":
-			seen.ReadHeader(text)
+			seen.ParseHeader(text)
 		case label == "body":
-			seen.ReadRefusal(text)
+			seen.ParseErrorBody(text)
 		case label == "end":
 			ended = true
 		case label == "Terminated": // the shell reports that timeout has ended a program
 		default:
-			err = fmt.Errorf("the probe printed %q", attempt.Printable(line))
+			err = fmt.Errorf("the probe printed %q", attempt.StripControlChars(line))
 		}
 		if err != nil {
 			return seen, err
 		}
 	}
 	if !ended || slices.Contains(seen.Backends, attempt.Observation{}) {
-		return seen, fmt.Errorf("the probe ended early, after %q", attempt.Printable(output[max(0, len(output)-200):]))
+		return seen, fmt.Errorf("the probe ended early, after %q",
+			attempt.StripControlChars(output[max(0, len(output)-200):]))
 	}
 	if seen.Name.Outcome == attempt.Resolved && seen.Name.Detail != "by /etc/hosts" {
 		seen.Name.Detail = "" // an error for an earlier name of the search path
@@ -97,7 +98,7 @@ func parse(s attempt.Steps, output string) (seen attempt.Seen, err error) {
 	if seen.Name.Outcome == attempt.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
 		seen.Name = attempt.Observation{Outcome: attempt.Unknown, Detail: "the answer may be too large for busybox"}
 	}
-	seen.Addr = s.Choose(seen.Addrs)
+	seen.Addr = s.ChooseAddr(seen.Addrs)
 	return seen, nil
 }
 
@@ -121,7 +122,7 @@ func connection(protocol, text string) (attempt.Observation, error) {
 	}
 	switch {
 	case protocol == "udp" && has("timed out"):
-		return attempt.Observation{Outcome: attempt.Silent}, nil
+		return attempt.Observation{Outcome: attempt.NoAnswer}, nil
 	case has("timed out"):
 		return attempt.Observation{Outcome: attempt.TimedOut}, nil
 	}

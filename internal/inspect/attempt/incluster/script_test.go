@@ -24,7 +24,7 @@ func TestTheMessagesOfBusyboxGiveOutcomes(t *testing.T) {
 		"tcp 1 nc: 10.0.0.1 (10.0.0.1:80): Network is unreachable sent 0, rcvd 0":                  attempt.Unreachable,
 		"udp 1 Server: 127.0.0.1:53 Address: 127.0.0.1:53 ** server can't find localhost.":         attempt.Answered,
 		"udp 1 nslookup: read: Connection refused ;; connection timed out; no servers could be re": attempt.Refused,
-		"udp 1 ;; connection timed out; no servers could be reached":                               attempt.Silent,
+		"udp 1 ;; connection timed out; no servers could be reached":                               attempt.NoAnswer,
 		"tcp 127 nc: applet not found": "",
 	} {
 		protocol, text, _ := strings.Cut(line, " ")

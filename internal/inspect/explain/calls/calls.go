@@ -14,8 +14,8 @@ import (
 	"minato/internal/model"
 )
 
-// Amend adds what the caller knows about objects that were not read. It may be nil.
-type Amend func(*explain.Result)
+// AmendFunc adds what the caller knows about objects that were not read. It may be nil.
+type AmendFunc func(*explain.Result)
 
 // outcome is a call with its explanation.
 type outcome struct {
@@ -25,9 +25,9 @@ type outcome struct {
 	alarms  bool // it is more than a note
 }
 
-// Add follows the calls of the workloads in a namespace, and adds them and their findings to a report; "" stands for
-// all namespaces.
-func Add(w explain.World, namespace string, amend Amend, r *check.Report) {
+// AddToReport follows the calls of the workloads in a namespace, and adds them and their findings to a report; ""
+// stands for all namespaces.
+func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Report) {
 	if w.Pods == nil || w.Workloads == nil {
 		return
 	}
@@ -45,7 +45,7 @@ func Add(w explain.World, namespace string, amend Amend, r *check.Report) {
 	for _, at := range order {
 		report(settings[at], r)
 	}
-	if t.Exhausted() {
+	if t.SearchBudgetExhausted() {
 		r.NotChecked = append(r.NotChecked, "whether some unknown names are misspelled, because there are too many")
 	}
 }
@@ -58,7 +58,7 @@ type place struct {
 }
 
 func placeOf(c *check.Call) place {
-	p := place{c.Workload(), c.At, c.To}
+	p := place{c.Workload(), c.SettingRef, c.To}
 	if c.ConfigMap != "" {
 		p.in.Kind, p.in.Name, p.at.Name = "ConfigMap", c.ConfigMap, ""
 	}
@@ -75,9 +75,9 @@ func report(all []outcome, r *check.Report) {
 		if o.finding.Code == "" {
 			continue
 		}
-		f := check.Finding{Severity: check.Doubtful, Code: o.finding.Code, Kind: o.Kind, Namespace: o.Namespace,
-			Name: o.Name, Field: o.At.Field, Setting: o.Setting, Advice: o.advice, Cause: o.finding.Cause, Call: o.Call,
-			Reason: fmt.Sprintf("%s%s names %s: %s", o.Setting, model.Prefixed(" in ConfigMap ", o.ConfigMap), o.To,
+		f := check.Entry{Severity: check.Doubtful, Code: o.finding.Code, Kind: o.Kind, Namespace: o.Namespace,
+			Name: o.Name, Field: o.SettingRef.Field, Setting: o.Setting, Advice: o.advice, Cause: o.finding.Cause, Call: o.Call,
+			Reason: fmt.Sprintf("%s%s names %s: %s", o.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", o.ConfigMap), o.To,
 				o.finding.Text)}
 		if shared {
 			f.Kind, f.Name = "ConfigMap", o.ConfigMap

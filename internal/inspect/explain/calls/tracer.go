@@ -15,7 +15,7 @@ import (
 
 type tracer struct {
 	trace.Tracer
-	amend Amend
+	amend AmendFunc
 }
 
 // callsOf follows the calls of one workload. If it cannot resolve names at all, only the first call has that finding.
@@ -27,9 +27,21 @@ func (t tracer) callsOf(caller model.Caller) (all []outcome) {
 		if !ok {
 			continue
 		}
-		o := outcome{Call: &check.Call{Kind: workload.Kind, Namespace: pod.Namespace, Name: workload.Name, To: c.String(),
-			Address: c.Address(), Pod: model.ObjectName{Namespace: pod.Namespace, Name: pod.Name}, At: c.At, Port: c.Port,
-			Service: r.Service, Verdict: r.Verdict, Certain: r.Certain, Code: r.Code, Cause: cmp.Or(r.Gap.Text, r.Cause)}}
+		o := outcome{Call: &check.Call{
+			Kind:       workload.Kind,
+			Namespace:  pod.Namespace,
+			Name:       workload.Name,
+			To:         c.String(),
+			Address:    c.Address(),
+			Pod:        model.ObjectName{Namespace: pod.Namespace, Name: pod.Name},
+			SettingRef: c.HostSetting,
+			Port:       c.Port,
+			Service:    r.Service,
+			Verdict:    r.Verdict,
+			Certain:    r.Certain,
+			Code:       r.Code,
+			Cause:      cmp.Or(r.Unknown.Text, r.Cause),
+		}}
 		t.judge(&o, c, &r)
 		if r.Code == model.DNSUnused || r.Code == model.PolicyBlocksDNS {
 			if seen[r.Code] {
@@ -37,10 +49,10 @@ func (t tracer) callsOf(caller model.Caller) (all []outcome) {
 			}
 			seen[r.Code] = o.finding.Code != "" || seen[r.Code]
 		}
-		if (r.Code == model.PortMissing || r.Code == model.PortClosed) && c.PortAt.Name != "" {
-			o.At = c.PortAt
+		if (r.Code == model.PortMissing || r.Code == model.PortClosed) && c.PortSetting.Name != "" {
+			o.SettingRef = c.PortSetting
 		}
-		o.Setting, o.ConfigMap = o.At.Name, o.At.ConfigMap
+		o.Setting, o.ConfigMap = o.SettingRef.Name, o.SettingRef.ConfigMap
 		all = append(all, o)
 	}
 	return all
@@ -51,23 +63,23 @@ const maxPorts = 8
 
 // follow returns false for a text that turns out to be no address, or one that cannot be judged.
 func (t tracer) follow(from model.Pod, c model.Call) (r explain.Result, ok bool) {
-	to := explain.Destination{Namespace: from.Namespace, Protocol: model.TCP, Guessed: c.Scheme == ""}
+	to := explain.Destination{Namespace: from.Namespace, Protocol: model.TCP, ProtocolGuessed: c.Scheme == ""}
 	if c.Scheme == "udp" {
 		to.Protocol = model.UDP
 	}
 	if to.Addr, _ = netip.ParseAddr(c.Host); !to.Addr.IsValid() {
 		to.Name = c.Host
-	} else if c.Port == 0 || c.Guess || t.madeUp(to.Addr) {
+	} else if c.Port == 0 || c.Guessed || t.madeUp(to.Addr) {
 		return r, false
 	}
 	if c.Port != 0 {
 		to.Port = fmt.Sprint(c.Port)
 	}
-	r, err := t.Follow(from, to)
-	if s := t.Snapshot.Service(explain.ObjectName(r.Service)); c.Port == 0 && s != nil {
+	r, err := t.Trace(from, to)
+	if s := t.Snapshot.Service(explain.ParseObjectName(r.Service)); c.Port == 0 && s != nil {
 		for _, p := range s.Ports[:min(len(s.Ports), maxPorts)] {
 			if to.Port = cmp.Or(p.Name, to.Port); r.Fails() && !s.Headless {
-				r, err = t.Follow(from, to)
+				r, err = t.Trace(from, to)
 			}
 		}
 	}
@@ -78,23 +90,24 @@ func (t tracer) follow(from model.Pod, c model.Call) (r explain.Result, ok bool)
 		t.amend(&r)
 	}
 	inside := r.Service != "" || len(r.Backends) > 0 || r.Code == model.DNSUnused
-	return r, !c.Guess || inside || r.Code == model.NameMistaken && c.Port != 0
+	return r, !c.Guessed || inside || r.Code == model.NameMistaken && c.Port != 0
 }
 
 // madeUp reports whether only a cluster could say who has an address.
 func (t tracer) madeUp(a netip.Addr) bool {
-	s := t.Owner(a)
-	return t.Planned && (t.InServiceRange(a) || t.OfPods(a) || s != nil && !slices.Contains(s.LoadBalancer.Addrs, a))
+	s := t.ServiceByAddr(a)
+	return t.FromManifests && (t.InServiceRange(a) || t.InPodRange(a) ||
+		s != nil && !slices.Contains(s.LoadBalancer.Addrs, a))
 }
 
 // judge gives an outcome its finding, if the mistake may be in the call. A Service that is broken has its own.
 func (t tracer) judge(o *outcome, c model.Call, r *explain.Result) {
-	if r.Gap.Text != "" || r.Code == "" {
+	if r.Unknown.Text != "" || r.Code == "" {
 		return
 	}
-	s := t.Snapshot.Service(explain.ObjectName(r.Service))
+	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	own := s != nil && s.Selector != "" && s.Name.Namespace == o.Namespace && r.From.Pod.Matches(s.Selector)
-	outside := r.Service == "" && !slices.ContainsFunc(r.Backends, func(b explain.Choice) bool { return b.Pod != "" })
+	outside := r.Service == "" && !slices.ContainsFunc(r.Backends, func(b explain.Backend) bool { return b.Pod != "" })
 	switch r.Code {
 	case model.NameMissing, model.NameOutside, model.AddressUnused, model.NameOverridden:
 	case model.NameMistaken: // a setting with the workload's own name usually tells it what it is called
@@ -115,7 +128,7 @@ func (t tracer) judge(o *outcome, c model.Call, r *explain.Result) {
 		return
 	}
 	o.finding = r.Diagnosis()
-	if o.advice = []string{r.Cure}; o.finding.Code.Row().ChangedBy&model.MorePolicies != 0 {
+	if o.advice = []string{r.Fix}; o.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		o.advice = append(o.advice, fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", o.Address,
 			strings.ToLower(o.Kind), o.Namespace, o.Name))
 	}

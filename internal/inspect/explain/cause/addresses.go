@@ -59,15 +59,15 @@ func (c *Cluster) index() *addresses {
 	return x
 }
 
-// Owner returns the Service that has the address a, not counting NodePorts.
-func (c *Cluster) Owner(a netip.Addr) *model.Service { return c.index().owners[a] }
+// ServiceByAddr returns the Service that has the address a, not counting NodePorts.
+func (c *Cluster) ServiceByAddr(a netip.Addr) *model.Service { return c.index().owners[a] }
 
 // FrontendAt finds the frontend at an address. An exact match takes precedence over a NodePort, which exists on every
 // node.
 func (c *Cluster) FrontendAt(a netip.AddrPort, p model.Protocol) (s *model.Service, f model.Frontend, ok bool) {
 	x := c.index()
 	found, ok := x.frontends[frontendKey{a, p}]
-	if n := x.nodes[a.Addr()]; !ok && n != nil && n.AnswersNodePorts(a.Addr()) {
+	if n := x.nodes[a.Addr()]; !ok && n != nil && n.ServesNodePortsAt(a.Addr()) {
 		found, ok = x.frontends[nodePortKey(a, p)]
 	}
 	if !ok {
@@ -83,7 +83,7 @@ func (c *Cluster) BackendAt(a netip.Addr) *model.Backend {
 		c.backends = map[netip.Addr]*model.Backend{}
 		for s := range c.Snapshot.Services() {
 			for b := range s.AllBackends() {
-				if old := c.backends[b.Addr.Addr()]; old == nil || old.Target == "" && b.Target != "" {
+				if old := c.backends[b.Addr.Addr()]; old == nil || old.Pod == "" && b.Pod != "" {
 					c.backends[b.Addr.Addr()] = b
 				}
 			}

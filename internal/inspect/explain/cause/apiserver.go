@@ -7,29 +7,29 @@ import (
 	"minato/internal/model"
 )
 
-// APIServers returns the places from which the API server connects to Services, such as those of webhooks. The
+// APIServerOrigins returns the places from which the API server connects to Services, such as those of webhooks. The
 // likeliest comes first.
-func (c *Cluster) APIServers() (all []explain.Origin) {
-	first := c.SomeNode()
+func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
+	first := c.DefaultNode()
 	if first == nil {
 		return nil
 	}
 	add := func(o explain.Origin) {
-		if o.API = true; !slices.Contains(all, o) {
+		if o.APIServer = true; !slices.Contains(all, o) {
 			all = append(all, o)
 		}
 	}
-	if c.Engine != nil || c.LocalDNS && !c.Snapshot.AgentsKnown() { // `minato up` uses the first node that runs
+	if c.PolicyEngine != nil || c.LocalDNS && !c.Snapshot.AgentsKnown() { // `minato up` uses the first node that runs
 		for n := range c.Snapshot.Nodes() {
 			if n.Ready {
-				add(explain.OriginOfNode(n))
+				add(explain.NodeOrigin(n))
 			}
 		}
-	} else if !c.Planned && c.Pods != nil {
+	} else if !c.FromManifests && c.Pods != nil {
 		for _, selector := range []string{"k8s-app=konnectivity-agent", "app=konnectivity-agent"} {
-			agents, _ := c.Pods.Selected("kube-system", selector)
+			agents, _ := c.Pods.SelectedPods("kube-system", selector)
 			for _, p := range agents {
-				add(explain.OriginOfPod(p))
+				add(explain.PodOrigin(p))
 			}
 		}
 	}
@@ -38,10 +38,10 @@ func (c *Cluster) APIServers() (all []explain.Origin) {
 	}
 	// The node of an API server outside of the cluster only stands in for the choice of a backend.
 	outside := explain.Origin{Kind: explain.FromNode, Node: first.Name}
-	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.Planned {
+	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.FromManifests {
 		for b := range s.AllBackends() {
-			if n := c.Snapshot.LocalNode(b.Addr.Addr()); n != nil {
-				add(explain.OriginOfNode(n))
+			if n := c.Snapshot.NodeByAddr(b.Addr.Addr()); n != nil {
+				add(explain.NodeOrigin(n))
 			}
 		}
 	}

@@ -17,30 +17,31 @@ type Conditions struct{ Gateways }
 // Conditions returns the causes for the Gateway API.
 func (c *Cluster) Conditions() Conditions { return Conditions{c.Gateways()} }
 
-// NoParents and AdviseParents are the cause and the advice for a route without parents.
-const NoParents, AdviseParents = "it has no parentRefs", "name a Gateway in spec.parentRefs"
+// NoParentsReason and NoParentsAdvice are the cause and the advice for a route without parents.
+const NoParentsReason, NoParentsAdvice = "it has no parentRefs", "name a Gateway in spec.parentRefs"
 
-// OfMesh reports whether a parent is neither a Gateway nor a ListenerSet. Service meshes attach routes to Services.
-func OfMesh(p model.RouteParent) bool {
+// IsMeshParent reports whether a parent is neither a Gateway nor a ListenerSet. Service meshes attach routes to
+// Services.
+func IsMeshParent(p model.RouteParent) bool {
 	return p.Ref.Kind != "" && (p.Ref.Group != model.GatewayGroup ||
 		p.Ref.Kind != model.KindGateway && p.Ref.Kind != model.KindListenerSet)
 }
 
-// Detached says why a parent has not taken a route; empty if it has.
-func (a Conditions) Detached(r *model.Route, p model.RouteParent) (why string, advice []string) {
+// DiagnoseAttachment says why a parent has not taken a route; empty if it has.
+func (a Conditions) DiagnoseAttachment(r *model.Route, p model.RouteParent) (why string, advice []string) {
 	g := a.All.Gateway(p.Gateway)
 	if g != nil {
-		if why, advice = a.Classless(g); why != "" {
+		if why, advice = a.DiagnoseMissingClass(g); why != "" {
 			return why, advice
 		}
 	}
 	switch {
 	case len(p.Attachments) > 0:
 		return "", nil
-	case g == nil && p.Ref.Kind == model.KindGateway && !OfMesh(p):
+	case g == nil && p.Ref.Kind == model.KindGateway && !IsMeshParent(p):
 		return "there is no " + p.Ref.ObjectRef.String(), a.missingGateway(p.Ref.ObjectName)
 	case !p.Served || g == nil:
-		return p.Unserved, nil
+		return p.UnservedReason, nil
 	}
 	c, _ := p.Conditions.Get(model.Accepted)
 	why = fmt.Sprintf("%s (%s)", c.Message, c.Reason)
@@ -52,23 +53,26 @@ func (a Conditions) Detached(r *model.Route, p model.RouteParent) (why string, a
 			"`from: All`, or `from: Selector` with a label that the namespace has", r.Ref.Namespace, p.Ref.ObjectRef)}
 	case c.Reason == "NotAllowedByListeners":
 		advice = []string{fmt.Sprintf("use a listener whose protocol and allowedRoutes.kinds take the kind %s; "+
-			"%s has %s", r.Ref.Kind, g.Ref, ListenerList(g))}
+			"%s has %s", r.Ref.Kind, g.Ref, FormatListeners(g))}
 	case c.Reason == "NoMatchingListenerHostname":
 		advice = []string{fmt.Sprintf("change the hostnames of %s (%s), or that of the listener", r.Ref,
-			explain.SomeOf(r.Hostnames))}
+			explain.SummarizeList(r.Hostnames))}
 	}
 	return why, advice
 }
 
-// Classless says so if the class of a Gateway does not exist.
-func (a Conditions) Classless(g *model.Gateway) (why string, advice []string) {
-	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumed[g.Ref].MadeUp {
+// DiagnoseMissingClass says so if the class of a Gateway does not exist.
+func (a Conditions) DiagnoseMissingClass(g *model.Gateway) (why string, advice []string) {
+	if _, ok := a.All.Classes.Get(g.Class); ok || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
 	why = fmt.Sprintf("there is no GatewayClass %q, which %s names", g.Class, g.Ref)
 	var names []string
 	for name := range a.All.Classes.All() {
-		if !a.Assumed[model.ObjectRef{Kind: model.KindGatewayClass, ObjectName: model.ObjectName{Name: name}}].MadeUp {
+		if !a.Assumptions[model.ObjectRef{
+			Kind:       model.KindGatewayClass,
+			ObjectName: model.ObjectName{Name: name},
+		}].Synthesized {
 			names = append(names, name)
 		}
 	}
@@ -85,7 +89,7 @@ func (a Conditions) missingGateway(n model.ObjectName) []string {
 		case other.Name == n.Name:
 			return []string{fmt.Sprintf("Gateway %s is in namespace %s: add `namespace: %[2]s` to the parentRef", n.Name,
 				other.Namespace)}
-		case typo.Similar(other.Name, n.Name):
+		case typo.IsSimilar(other.Name, n.Name):
 			return []string{fmt.Sprintf("did you mean Gateway %s?", other)}
 		}
 		names = append(names, other.String())
@@ -93,21 +97,21 @@ func (a Conditions) missingGateway(n model.ObjectName) []string {
 	if len(names) == 0 {
 		return []string{"create the Gateway"}
 	}
-	return []string{"create the Gateway, or name one of these in parentRefs: " + explain.SomeOf(names)}
+	return []string{"create the Gateway, or name one of these in parentRefs: " + explain.SummarizeList(names)}
 }
 
-// VendorListener reports whether a listener has a protocol that only another controller knows.
-func (a Conditions) VendorListener(g *model.Gateway, l *model.Listener) bool {
-	return !a.Own(g) && (strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE") // Istio's has no domain
+// IsThirdPartyListener reports whether a listener has a protocol that only another controller knows.
+func (a Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bool {
+	return !a.IsManaged(g) && (strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE") // Istio's has no domain
 }
 
-// InvalidListener says why a listener serves nothing.
-func (a Conditions) InvalidListener(g *model.Gateway, l *model.Listener) (why string, advice []string) {
+// DiagnoseListener says why a listener serves nothing.
+func (a Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (why string, advice []string) {
 	c, _ := route.ListenerProblem(g, l)
 	switch c.Reason {
 	case "InvalidCertificateRef":
 		advice = []string{"name a Secret of type kubernetes.io/tls in tls.certificateRefs" +
-			a.Kubectl("; if cert-manager makes it, `kubectl describe certificates -n %s` says what it waits for",
+			a.KubectlAdvice("; if cert-manager makes it, `kubectl describe certificates -n %s` says what it waits for",
 				l.Ref.Owner.Namespace)}
 	case "RefNotPermitted":
 		advice = []string{fmt.Sprintf("create a ReferenceGrant in the namespace of the Secret, from the kind %s in "+
@@ -118,13 +122,13 @@ func (a Conditions) InvalidListener(g *model.Gateway, l *model.Listener) (why st
 	return fmt.Sprintf("%s is invalid: %s (%s)", l.Ref, c.Message, c.Reason), advice
 }
 
-// UnknownBackend says why nothing is known about a backend that may well work; empty for other backends.
-func (a Conditions) UnknownBackend(own bool, b model.RouteBackend) string {
+// UnknownBackendReason says why nothing is known about a backend that may well work; empty for other backends.
+func (a Conditions) UnknownBackendReason(own bool, b model.RouteBackend) string {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Problem.Is(model.BackendNotPermitted):
 	case b.Kind != "Service" && !own:
 		return "only the Gateway's controller knows this kind"
-	case b.Kind == "Service" && !a.Visible(b.Service.Namespace):
+	case b.Kind == "Service" && !a.IsNamespaceVisible(b.Service.Namespace):
 		return "this account may not list the Services of its namespace"
 	case b.Kind == "Service" && !own && s != nil && s.Type == model.TypeExternalName:
 		return "only some controllers follow an ExternalName, here to " + s.ExternalName
@@ -134,8 +138,8 @@ func (a Conditions) UnknownBackend(own bool, b model.RouteBackend) string {
 	return ""
 }
 
-// InvalidBackend says why a backend of a route cannot be used.
-func (a Conditions) InvalidBackend(r model.ObjectRef, b model.RouteBackend) (why string, advice []string) {
+// DiagnoseBackend says why a backend of a route cannot be used.
+func (a Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (why string, advice []string) {
 	switch s := a.Snapshot.Service(b.Service); {
 	case b.Kind != "Service":
 	case b.Problem.Is(model.BackendNotPermitted):
@@ -155,17 +159,18 @@ func (a Conditions) InvalidBackend(r model.ObjectRef, b model.RouteBackend) (why
 			}
 		}
 		if advice == nil {
-			advice = a.Ingresses().MissingBackend(b.Service, model.Port{Port: b.Port})
+			advice = a.Ingresses().MissingBackendAdvice(b.Service, model.Port{Port: b.Port})
 		}
 	case b.Problem.Is(model.BackendPortMissing):
-		advice = []string{fmt.Sprintf("in the backendRef, name a port of Service %s: %s", s.Name, explain.PortList(s))}
+		advice = []string{fmt.Sprintf("in the backendRef, name a port of Service %s: %s", s.Name, explain.FormatPorts(s))}
 	}
 	return b.Problem.Text, advice
 }
 
-// Displaced says so if an older route gets the connections of a TCP or UDP listener; empty if none does. r may be nil.
-func Displaced(r *model.Route, g *model.Gateway, l *model.Listener) (why, advice string) {
-	to := g.ForwardedBy(l)
+// DiagnoseListenerConflict says so if an older route gets the connections of a TCP or UDP listener; empty if none does.
+// r may be nil.
+func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listener) (why, advice string) {
+	to := g.ForwardingRoute(l)
 	if r == nil || to.Name == "" || to == r.Ref || to.Kind != r.Ref.Kind {
 		return "", ""
 	}
@@ -173,12 +178,13 @@ func Displaced(r *model.Route, g *model.Gateway, l *model.Listener) (why, advice
 		"give each route a listener of its own, or list all backends with weights in one route"
 }
 
-// PolicyProblem says why a BackendTLSPolicy is not accepted, or which reference is unresolved; empty if all is well.
-func (a Conditions) PolicyProblem(p *model.BackendPolicy) (why, field string, advice []string) {
-	c, refused := Refusal(p.Conditions, model.Accepted, 0)
+// DiagnoseBackendPolicy says why a BackendTLSPolicy is not accepted, or which reference is unresolved; empty if all is
+// well.
+func (a Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (why, field string, advice []string) {
+	c, refused := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	why, field = "is not accepted", "spec.validation"
 	if !refused {
-		if c, refused = Refusal(p.Conditions, model.ResolvedRefs, 0); !refused {
+		if c, refused = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0); !refused {
 			return "", "", nil
 		}
 		why = "has an unresolved reference"
@@ -189,7 +195,7 @@ func (a Conditions) PolicyProblem(p *model.BackendPolicy) (why, field string, ad
 	for _, t := range p.Targets {
 		if a.lacksSection(t) {
 			advice = append(advice, fmt.Sprintf("in %s, set sectionName to the name of a port, or remove it; the ports of "+
-				"Service %s are %s", p.Ref, t.Service, explain.PortList(a.Snapshot.Service(t.Service))))
+				"Service %s are %s", p.Ref, t.Service, explain.FormatPorts(a.Snapshot.Service(t.Service))))
 		}
 	}
 	return fmt.Sprintf("%s: %s (%s)", why, c.Message, c.Reason), field, advice
@@ -202,8 +208,9 @@ func (a Conditions) lacksSection(t model.PolicyTarget) bool {
 		!slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Name == t.Section })
 }
 
-// MeantFor reports whether a policy names the port of a backend, or a port that the backend's Service does not have.
-func (a Conditions) MeantFor(p *model.BackendPolicy, b model.RouteBackend) bool {
+// PolicyTargetsBackend reports whether a policy names the port of a backend, or a port that the backend's Service does
+// not have.
+func (a Conditions) PolicyTargetsBackend(p *model.BackendTLSPolicy, b model.RouteBackend) bool {
 	s := a.Snapshot.Service(b.Service)
 	return s != nil && b.Kind == "Service" && slices.ContainsFunc(p.Targets, func(t model.PolicyTarget) bool {
 		named := func(port model.Port) bool { return port.Port == b.Port && port.Name == t.Section }

@@ -13,15 +13,15 @@ import (
 	"minato/internal/model"
 )
 
-// Balancers says why a load balancer has no address, or why clients do not get to it.
-type Balancers struct{ *Cluster }
+// LoadBalancers says why a load balancer has no address, or why clients do not get to it.
+type LoadBalancers struct{ *Cluster }
 
-// Balancers returns the causes for load balancers.
-func (c *Cluster) Balancers() Balancers { return Balancers{c} }
+// LoadBalancers returns the causes for load balancers.
+func (c *Cluster) LoadBalancers() LoadBalancers { return LoadBalancers{c} }
 
-// Pending says why a Service of type LoadBalancer has no address.
-func (lb Balancers) Pending(s *model.Service) (why string, advice []string) {
-	if lb.Foreign {
+// DiagnosePending says why a Service of type LoadBalancer has no address.
+func (lb LoadBalancers) DiagnosePending(s *model.Service) (why string, advice []string) {
+	if lb.APIOnly {
 		if reports := lb.Workloads.Warnings("Service", s.Name); len(reports) > 0 {
 			return reports[0], reports[1:]
 		}
@@ -42,7 +42,7 @@ func (lb Balancers) Pending(s *model.Service) (why string, advice []string) {
 }
 
 // allocationProblems says why Services get no address from the pools.
-func (lb Balancers) allocationProblems() map[model.ServiceName]model.Finding {
+func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding {
 	if lb.problems == nil {
 		lb.problems = map[model.ServiceName]model.Finding{}
 		if p := ipam.Allocate(lb.Snapshot, nil); p != nil {
@@ -54,35 +54,35 @@ func (lb Balancers) allocationProblems() map[model.ServiceName]model.Finding {
 	return lb.problems
 }
 
-// ByOthers reports whether an address is left to a program whose choice of a node cannot be computed.
-func ByOthers(a *announce.Announcement) bool {
-	return a.Why == announce.NoPool || a.Why == announce.Elsewhere ||
-		a.Why == announce.Foreign
+// IsAnnouncedExternally reports whether an address is left to a program whose choice of a node cannot be computed.
+func IsAnnouncedExternally(a *announce.Announcement) bool {
+	return a.Reason == announce.NoPool || a.Reason == announce.OtherLoadBalancerActive ||
+		a.Reason == announce.OwnedByOtherLoadBalancer
 }
 
-// Unreachable says why machines on the LAN do not get to a node for an address; empty if they do. It is not certain if
-// a route could help.
-func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why string, advice []string,
+// DiagnoseUnreachable says why machines on the LAN do not get to a node for an address; empty if they do. It is not
+// certain if a route could help.
+func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (why string, advice []string,
 	certain bool) {
-	cause, cure, stranded := ipam.Outside(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
+	cause, cure, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
 	switch {
 	case stranded:
 		return cause, []string{cure}, true
 	case a.Node == "":
 		return lb.unannounced(s, a)
 	}
-	if reported := lb.Nodes.Unannounced(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
+	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" { // in the node's words, which include a fix
 		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
 	if cause != "" {
 		return cause, []string{cure}, false
 	}
-	if lb.Foreign && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeNamed(a.Node).NoLoadBalancers {
-		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.Excluded, a.Addr),
+	if lb.APIOnly && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeByName(a.Node).NoLoadBalancers {
+		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
 	}
 	// An agent knows the links of its node, and has just said that one of them fits.
-	if own := lb.Snapshot.NodeNamed(a.Node).Addr(false); lb.Foreign && !lb.Planned && !lb.AgentsAnnounce &&
+	if own := lb.Snapshot.NodeByName(a.Node).Addr(false); lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce &&
 		own.IsValid() && a.Addr.Is4() &&
 		!netip.PrefixFrom(own, usualLAN).Contains(a.Addr) {
 		return fmt.Sprintf("%s may be outside the network of %s, which has the address %s", a.Addr, a.Node, own),
@@ -91,73 +91,75 @@ func (lb Balancers) Unreachable(s *model.Service, a *announce.Announcement) (why
 	return "", nil, false
 }
 
-// Unreached says why the node that announces a shared address does not lead to a frontend's pods. It is zero if the
-// node does, or if that is not known.
-func (lb Balancers) Unreached(s *model.Service, f model.Frontend, a *announce.Announcement) model.Finding {
-	if !lb.KnowsSpreading(s) {
+// DiagnoseSharedAddress says why the node that announces a shared address does not lead to a frontend's pods. It is
+// zero if the node does, or if that is not known.
+func (lb LoadBalancers) DiagnoseSharedAddress(
+	s *model.Service, f model.Frontend, a *announce.Announcement,
+) model.Finding {
+	if !lb.IsDSRStateKnown(s) {
 		return model.Finding{}
 	}
-	return a.UnreachedOnLAN(s, f)
+	return a.UnreachableOnLANFinding(s, f)
 }
 
-// KnowsSpreading reports whether it is known that a Service's connections are passed to other nodes, or are not. With
+// IsDSRStateKnown reports whether it is known that a Service's connections are passed to other nodes, or are not. With
 // direct server return, only the heartbeats say that.
-func (lb Balancers) KnowsSpreading(s *model.Service) bool {
-	return !s.DirectReturn || len(lb.Snapshot.Peers) > 0
+func (lb LoadBalancers) IsDSRStateKnown(s *model.Service) bool {
+	return !s.DSR || len(lb.Snapshot.Peers) > 0
 }
 
 // usualLAN is the length of most prefixes of IPv4. The API does not have those of the nodes.
 const usualLAN = 24
 
-func (lb Balancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
+func (lb LoadBalancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
 	certain bool) {
-	reasons, l := model.Strings(a.LeftOut()), lb.Snapshot.LoadBalancing
-	switch pool := l.Pool(a.Addr); {
-	case a.Why == announce.Unadvertised && pool.OnlyRouted():
+	reasons, l := model.Strings(a.SkippedNodes()), lb.Snapshot.LoadBalancing
+	switch pool := l.PoolByAddr(a.Addr); {
+	case a.Reason == announce.NoAdvertisement && pool.IsBGPOnly():
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")
-	case a.Why == announce.Unadvertised && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
+	case a.Reason == announce.NoAdvertisement && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
 		advice = append([]string{fmt.Sprintf("pool %s needs a valid BGPAdvertisement in its namespace, or an "+
 			"L2Advertisement for clients on the LAN", a.Pool)}, orBGPNotes(l)...)
-	case a.Why == announce.Unadvertised:
+	case a.Reason == announce.NoAdvertisement:
 		advice = append(advice, fmt.Sprintf("create an L2Advertisement with `ipAddressPools: [%s]` in the namespace of "+
 			"the pool", a.Pool))
 	case s.ExternalTrafficPolicy == model.Local:
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that every ready node can announce it")
-		unselected := func(l announce.LeftOut) bool { return l.Reason == announce.NotSelected }
-		if !s.DirectReturn && slices.ContainsFunc(a.LeftOut(), unselected) {
-			advice = append(advice, "or annotate it with "+model.DirectAnnotation+"=true, so that a selected node "+
+		unselected := func(l announce.SkippedNode) bool { return l.Reason == announce.NotSelectedForL2 }
+		if !s.DSR && slices.ContainsFunc(a.SkippedNodes(), unselected) {
+			advice = append(advice, "or annotate it with "+model.DSRAnnotation+"=true, so that a selected node "+
 				"without a pod can announce it")
 		}
 	}
-	if !lb.Foreign || lb.Snapshot.AgentsKnown() {
+	if !lb.APIOnly || lb.Snapshot.AgentsKnown() {
 		advice = append(advice,
 			"`minato show announcements` shows which node announces each address, and why the others do not")
 	}
-	return fmt.Sprintf("%s: %s", lb.NobodyAnnounces(a),
-		cmp.Or(strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; "), a.Why.String())), advice, true
+	return fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a),
+		cmp.Or(strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; "), a.Reason.String())), advice, true
 }
 
-// NobodyAnnounces begins the reason why an address is not announced, in the words that fit its pool.
-func (lb Balancers) NobodyAnnounces(a *announce.Announcement) string {
-	if pool := lb.Snapshot.LoadBalancing.Pool(a.Addr); pool != nil && pool.OnlyRouted() {
+// UnannouncedPrefix begins the reason why an address is not announced, in the words that fit its pool.
+func (lb LoadBalancers) UnannouncedPrefix(a *announce.Announcement) string {
+	if pool := lb.Snapshot.LoadBalancing.PoolByAddr(a.Addr); pool != nil && pool.IsBGPOnly() {
 		return fmt.Sprintf("no node advertises %s by BGP", a.Addr)
 	}
 	return fmt.Sprintf("nobody announces %s on the LAN", a.Addr)
 }
 
-// Routing joins the plan of an address with the sessions. It returns nil unless the address is advertised by BGP.
-func (lb Balancers) Routing(a *announce.Announcement) *explain.Routing {
-	if a == nil || !a.Routed() {
+// BGPRouting joins the plan of an address with the sessions. It returns nil unless the address is advertised by BGP.
+func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting {
+	if a == nil || !a.UsesBGP() {
 		return nil
 	}
-	entries, leftOut := a.Entries()
-	r := &explain.Routing{Entries: []explain.Entry{}}
+	entries, leftOut := a.BGPAdvertisers()
+	r := &explain.BGPRouting{Entries: []explain.EntryNode{}}
 	for _, l := range leftOut {
-		r.NotBy = append(r.NotBy, explain.NotEntry{Node: l.Node, Reason: l.Reason.String()})
+		r.Excluded = append(r.Excluded, explain.ExcludedNode{Node: l.Node, Reason: l.Reason.String()})
 	}
 	known := lb.sessionsOf(entries)
 	for _, e := range entries {
-		entry := explain.Entry{Node: e.Node, Draining: e.Draining}
+		entry := explain.EntryNode{Node: e.Node, Draining: e.Draining}
 		for _, p := range lb.Snapshot.LoadBalancing.Peers {
 			if slices.Contains(e.Peers, p.Name) {
 				s := known[[2]string{e.Node, p.Name}]
@@ -171,7 +173,7 @@ func (lb Balancers) Routing(a *announce.Announcement) *explain.Routing {
 }
 
 // sessionsOf returns the known sessions by node and peer.
-func (lb Balancers) sessionsOf(entries []announce.Entry) map[[2]string]explain.Session {
+func (lb LoadBalancers) sessionsOf(entries []announce.BGPAdvertiser) map[[2]string]explain.Session {
 	var nodes []string
 	for _, e := range entries {
 		nodes = append(nodes, e.Node)
@@ -183,11 +185,13 @@ func (lb Balancers) sessionsOf(entries []announce.Entry) map[[2]string]explain.S
 	return known
 }
 
-// Unadvertised says why no router has a route for an address. why is empty if one may have it.
-func (lb Balancers) Unadvertised(s *model.Service, a netip.Addr, r *explain.Routing) (why string, advice []string) {
+// DiagnoseUnadvertised says why no router has a route for an address. why is empty if one may have it.
+func (lb LoadBalancers) DiagnoseUnadvertised(
+	s *model.Service, a netip.Addr, r *explain.BGPRouting,
+) (why string, advice []string) {
 	l := lb.Snapshot.LoadBalancing
 	switch {
-	case len(r.Usable()) > 0, l.Elsewhere != "", lb.NodesUnread:
+	case len(r.UsableEntries()) > 0, l.Elsewhere != "", lb.NodesUnreadable:
 		return "", nil
 	case len(r.Entries) > 0:
 		first := r.Entries[0].Sessions[0]
@@ -199,11 +203,11 @@ func (lb Balancers) Unadvertised(s *model.Service, a netip.Addr, r *explain.Rout
 			orBGPNotes(l, "create a BGPPeer for the router, in the namespace of the pool")
 	}
 	var reasons []string
-	for _, n := range r.NotBy[:min(len(r.NotBy), explain.MaxAddrs)] {
+	for _, n := range r.Excluded[:min(len(r.Excluded), explain.MaxAddrs)] {
 		reasons = append(reasons, n.Node+": "+n.Reason)
 	}
 	advice = []string{"check the nodeSelectors of the BGPAdvertisement and the BGPPeers, and the advertisement's peers"}
-	if !slices.ContainsFunc(l.Peers, func(p model.BGPPeer) bool { return p.Session.Carries(a.Is6()) }) {
+	if !slices.ContainsFunc(l.Peers, func(p model.BGPPeer) bool { return p.Session.CarriesFamily(a.Is6()) }) {
 		advice = []string{"add a BGPPeer with an address of this IP family, or set dualStackAddressFamily in one"}
 	}
 	advice = append(advice, orBGPNotes(l)...)
@@ -223,10 +227,11 @@ func orBGPNotes(l *model.LoadBalancing, other ...string) []string {
 }
 
 // ReachesLAN reports whether a node announces an address that also has routes, and machines on the LAN ask for it.
-func (lb Balancers) ReachesLAN(s *model.Service, a *announce.Announcement) bool {
-	if networks := lb.Snapshot.LoadBalancing.Networks; a.Node == "" || networks != nil && !model.Within(networks, a.Addr) {
+func (lb LoadBalancers) ReachesLAN(s *model.Service, a *announce.Announcement) bool {
+	if networks := lb.Snapshot.LoadBalancing.Networks; a.Node == "" ||
+		networks != nil && !model.PrefixesContain(networks, a.Addr) {
 		return false
 	}
-	why, _, _ := lb.Unreachable(s, a)
+	why, _, _ := lb.DiagnoseUnreachable(s, a)
 	return why == ""
 }

@@ -11,10 +11,10 @@ import (
 	"minato/internal/route/table"
 )
 
-// Expired says so if a certificate is no longer valid; the cause is empty otherwise.
-func (c *Cluster) Expired(certificate *model.Certificate, which string) (d model.Finding) {
+// DiagnoseExpiry says so if a certificate is no longer valid; the cause is empty otherwise.
+func (c *Cluster) DiagnoseExpiry(certificate *model.Certificate, which string) (d model.Finding) {
 	if c.Now.After(certificate.NotAfter) && !certificate.NotAfter.IsZero() {
-		return explain.Expired(which, certificate.NotAfter)
+		return explain.ExpiredCertificateFinding(which, certificate.NotAfter)
 	}
 	return d
 }
@@ -25,24 +25,25 @@ func IsAddress(host string) bool {
 	return err == nil
 }
 
-// Certificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may accept
-// it. t, byDefault and the Ingress with the rule may be nil.
-func (in Ingresses) Certificate(host string, t *table.TLS, byDefault *model.Certificate,
+// DiagnoseCertificate says why clients reject what the Ingress proxy shows for a host; the cause is empty if they may
+// accept it. t, byDefault and the Ingress with the rule may be nil.
+func (in Ingresses) DiagnoseCertificate(host string, t *table.TLS, byDefault *model.Certificate,
 	i *model.Ingress) (d model.Finding) {
 	switch {
 	case t != nil && t.Certificate != nil && (t.Certificate.Covers(host) || IsAddress(host)):
-		return in.Expired(t.Certificate, "the certificate in Secret "+t.Secret)
+		return in.DiagnoseExpiry(t.Certificate, "the certificate in Secret "+t.Secret)
 	case t != nil && t.Certificate != nil:
 		return wrongSecret(t.Secret, t.Certificate, host)
 	case byDefault != nil && (byDefault.Covers(host) || IsAddress(host)):
-		return in.Expired(byDefault, "the default certificate")
+		return in.DiagnoseExpiry(byDefault, "the default certificate")
 	case (t == nil || t.Secret == "") && passthroughCure(i) != "":
 		d = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughCure(i)}
 	case t == nil:
 		d = model.Finding{Text: "no Ingress has TLS for " + host,
 			Fix: "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it"}
 		if i != nil && len(i.TLS) > 0 && len(i.TLS[0].Hosts) > 0 {
-			d.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name, explain.FirstOf(i.TLS[0].Hosts, ", "), host)
+			d.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name,
+				explain.JoinFirst(i.TLS[0].Hosts, ", "), host)
 		}
 	case t.Secret == "":
 		d = model.Finding{Text: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
@@ -72,13 +73,13 @@ func (in Ingresses) splitEntry(t *table.TLS, host string) (d model.Finding) {
 
 func wrongSecret(name string, c *model.Certificate, host string) model.Finding {
 	return model.Finding{
-		Text: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SomeOf(c.Names), host),
+		Text: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SummarizeList(c.Names), host),
 		Fix:  "put a certificate for " + host + " into that Secret"}
 }
 
 // unusableSecret says why the Secret that an Ingress names gives no certificate for a host.
 func (in Ingresses) unusableSecret(t *table.TLS, host string) model.Finding {
-	name := explain.ObjectName(t.Secret)
+	name := explain.ParseObjectName(t.Secret)
 	d := model.Finding{Code: model.CertificateMissing,
 		Text: fmt.Sprintf("Secret %s is missing, or has no usable certificate", name),
 		Fix: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,

@@ -33,15 +33,15 @@ type Cluster struct {
 // New gives a World its defaults.
 func New(w explain.World) *Cluster {
 	w.Zone.Domain = cmp.Or(w.Zone.Domain, "cluster.local")
-	w.Nodes, w.Outside = cmp.Or[explain.Nodes](w.Nodes, explain.Unseen{}),
-		cmp.Or[explain.Outside](w.Outside, explain.Unseen{})
-	w.Workloads = cmp.Or[explain.Workloads](w.Workloads, explain.Unseen{})
+	w.Nodes, w.LANClient = cmp.Or[explain.NodeSource](w.Nodes, explain.NopSource{}),
+		cmp.Or[explain.LANClient](w.LANClient, explain.NopSource{})
+	w.Workloads = cmp.Or[explain.WorkloadSource](w.Workloads, explain.NopSource{})
 	return &Cluster{World: &w, plans: map[string]*route.Plan{}, podsOf: map[*model.Service]selection{},
 		endpoints: map[*model.Service]Endpoints{}}
 }
 
-// Selected returns the pods that a Service selects, as far as they are known.
-func (c *Cluster) Selected(s *model.Service) []model.Pod {
+// SelectedPods returns the pods that a Service selects, as far as they are known.
+func (c *Cluster) SelectedPods(s *model.Service) []model.Pod {
 	return c.selection(s).pods
 }
 
@@ -58,7 +58,7 @@ func (c *Cluster) selection(s *model.Service) selection {
 	if asked || c.Pods == nil || s == nil || s.Selector == "" {
 		return found
 	}
-	pods, known := c.Pods.Selected(s.Name.Namespace, s.Selector)
+	pods, known := c.Pods.SelectedPods(s.Name.Namespace, s.Selector)
 	found = selection{pods, make(map[string]*model.Pod, len(pods)), !known}
 	for i, p := range pods {
 		found.byName[p.Namespace+"/"+p.Name] = &pods[i]
@@ -75,43 +75,43 @@ func (c *Cluster) SelectedPod(s *model.Service, name string) *model.Pod {
 // maxCompared limits the searches for similar objects, which would cost `explain --all` all objects for each mistake.
 const maxCompared = 200_000
 
-// Compares counts the objects that such a search looks at.
-func (c *Cluster) Compares(objects int) { c.compared += objects }
+// ChargeSearchBudget counts the objects that such a search looks at.
+func (c *Cluster) ChargeSearchBudget(objects int) { c.compared += objects }
 
-// Exhausted reports whether further searches must be left out.
-func (c *Cluster) Exhausted() bool { return c.compared > maxCompared }
+// SearchBudgetExhausted reports whether further searches must be left out.
+func (c *Cluster) SearchBudgetExhausted() bool { return c.compared > maxCompared }
 
-// Announcements returns the plan that says which nodes announce each address.
-func (c *Cluster) Announcements() *announce.Plan {
+// AnnouncePlan returns the plan that says which nodes announce each address.
+func (c *Cluster) AnnouncePlan() *announce.Plan {
 	if c.announce == nil {
 		c.announce = announce.New(c.Snapshot)
 	}
 	return c.announce
 }
 
-// Routes returns the plan of a node's Ingress proxy.
-func (c *Cluster) Routes(node string) *route.Plan {
+// RoutePlan returns the plan of a node's Ingress proxy.
+func (c *Cluster) RoutePlan(node string) *route.Plan {
 	if c.plans[node] == nil {
-		n := c.Snapshot.NodeNamed(node)
-		if c.Foreign { // a controller in pods uses the backends of all nodes
+		n := c.Snapshot.NodeByName(node)
+		if c.APIOnly { // a controller in pods uses the backends of all nodes
 			n = &model.Node{}
 		}
-		c.plans[node] = route.New(c.Snapshot.On(n))
+		c.plans[node] = route.New(c.Snapshot.ForNode(n))
 	}
 	return c.plans[node]
 }
 
-// OfPods reports whether an address lies in a pod range.
-func (c *Cluster) OfPods(a netip.Addr) bool {
-	if c.Foreign { // some networks give pods addresses that are not in the ranges of the Node objects
-		if b := c.BackendAt(a); b != nil && b.Target != "" && c.index().nodes[a] == nil {
+// InPodRange reports whether an address lies in a pod range.
+func (c *Cluster) InPodRange(a netip.Addr) bool {
+	if c.APIOnly { // some networks give pods addresses that are not in the ranges of the Node objects
+		if b := c.BackendAt(a); b != nil && b.Pod != "" && c.index().nodes[a] == nil {
 			return true
 		}
 	}
-	return model.Within(c.PodCIDRs, a) || c.NodeOfPods(a) != nil
+	return model.PrefixesContain(c.PodCIDRs, a) || c.NodeByPodIP(a) != nil
 }
 
-// OutsideCluster reports whether an address belongs to neither a node nor a pod.
-func (c *Cluster) OutsideCluster(a netip.Addr) bool {
-	return !c.OfPods(a) && c.Snapshot.LocalNode(a) == nil
+// IsOutsideCluster reports whether an address belongs to neither a node nor a pod.
+func (c *Cluster) IsOutsideCluster(a netip.Addr) bool {
+	return !c.InPodRange(a) && c.Snapshot.NodeByAddr(a) == nil
 }

@@ -23,9 +23,11 @@ type diagnosis struct {
 	first     *model.Finding
 }
 
-// Diagnose advises what to change if a Service has no backend for the port of f, or for any port if f is nil. It
-// returns the most likely cause.
-func (c *Cluster) Diagnose(s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result) (d model.Finding) {
+// DiagnoseNoBackends advises what to change if a Service has no backend for the port of f, or for any port if f is nil.
+// It returns the most likely cause.
+func (c *Cluster) DiagnoseNoBackends(
+	s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result,
+) (d model.Finding) {
 	diagnosis{c, s, f, e, r, &d}.run()
 	d.Code, d.Cause = model.NoEndpoints, explain.ServiceRef(s.Name)
 	return d
@@ -50,8 +52,9 @@ func (d diagnosis) hint(cause, cure string) {
 
 func (d diagnosis) run() {
 	if d.s.GatewayUID != "" { // minato writes its endpoints
-		d.r.Advise("%s", d.Kubectl("`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready "+
-			"proxy", d.s.Name.Namespace))
+		d.r.Advise("%s", d.KubectlAdvice(
+			"`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready "+
+				"proxy", d.s.Name.Namespace))
 		return
 	}
 	all := slices.Collect(d.s.AllBackends())
@@ -68,7 +71,7 @@ func (d diagnosis) run() {
 	case len(matching) > 0 && d.s.Selector == "":
 		d.found("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
 	case len(matching) > 0:
-		d.troubles(d.Selected(d.s))
+		d.troubles(d.SelectedPods(d.s))
 		d.found("its pods are not ready", "; ", d.describePods())
 	case d.s.Selector == "":
 		d.withoutSelector()
@@ -114,7 +117,7 @@ func mismatches(f *model.Frontend) []mismatch {
 		{func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
 			func(*model.Backend, string) (_, _, _ string) {
 				return "its endpoints have another IP family, and nothing translates between the two", "; ",
-					"create an EndpointSlice with addressType " + explain.FamilyOf(f.Addr.Addr())
+					"create an EndpointSlice with addressType " + explain.FamilyName(f.Addr.Addr())
 			}},
 	}
 }
@@ -152,12 +155,12 @@ func (d diagnosis) withoutSelector() {
 		return
 	}
 	if d.Pods != nil {
-		labels := d.Pods.Slices(d.s.Name.Namespace)
+		labels := d.Pods.SliceOwners(d.s.Name.Namespace)
 		for _, name := range slices.Sorted(maps.Keys(labels)) {
 			label := labels[name]
 			exists := d.Snapshot.Service(model.ServiceName{Namespace: d.s.Name.Namespace, Name: label}) != nil
 			similar := strings.HasPrefix(name, d.s.Name.Name+"-") || name == d.s.Name.Name || label != "" &&
-				typo.Similar(label, d.s.Name.Name)
+				typo.IsSimilar(label, d.s.Name.Name)
 			switch {
 			case exists || !similar || len(d.r.Advice) >= explain.MaxAdvice:
 			case label == "":
@@ -191,7 +194,7 @@ func (d diagnosis) selector() {
 	var here []model.Pod
 	known := false
 	if d.Pods != nil {
-		here, known = d.Pods.Selected(d.s.Name.Namespace, d.s.Selector)
+		here, known = d.Pods.SelectedPods(d.s.Name.Namespace, d.s.Selector)
 	}
 	if !known {
 		d.found("no pod matches its selector", ": ",
@@ -205,25 +208,25 @@ func (d diagnosis) selector() {
 	if d.podless() {
 		return
 	}
-	if pods := d.Pods.Match(d.s.Selector); len(pods) > 0 {
+	if pods := d.Pods.PodsMatching(d.s.Selector); len(pods) > 0 {
 		d.hint(fmt.Sprintf("selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
-			"selects only pods of its own namespace", d.s.Selector, d.s.Name.Namespace, plural.Of(len(pods), "pod"),
+			"selects only pods of its own namespace", d.s.Selector, d.s.Name.Namespace, plural.Count(len(pods), "pod"),
 			pods[0].Namespace), "put the Service and its pods into the same namespace")
 		return
 	}
 	unmatched := fmt.Sprintf("selector %s matches no pod", d.s.Selector)
 	const cure = "start its pods, or change the selector to their labels"
-	if d.Exhausted() {
+	if d.SearchBudgetExhausted() {
 		d.hint(unmatched, cure)
 		return
 	}
-	pods := d.Pods.In(d.s.Name.Namespace)
-	d.Compares(len(pods))
+	pods := d.Pods.PodsInNamespace(d.s.Name.Namespace)
+	d.ChargeSearchBudget(len(pods))
 	near := nearMisses(d.s.Selector, pods)
 	if len(near) == 0 {
 		d.blame(unmatched+", and none has similar labels", cure)
 		d.r.Advise("selector %s matches no pod, and none is similar%s", d.s.Selector,
-			d.Kubectl(": `kubectl -n %s get pods --show-labels` lists them", d.s.Name.Namespace))
+			d.KubectlAdvice(": `kubectl -n %s get pods --show-labels` lists them", d.s.Name.Namespace))
 		return
 	}
 	d.found(unmatched+"; "+strings.Join(near, ", "), ": ", "change the selector, or the labels")
@@ -231,9 +234,9 @@ func (d diagnosis) selector() {
 
 // podless names a workload whose pods would match the selector, if it had any. It returns false if there is none.
 func (d diagnosis) podless() bool {
-	for _, p := range d.Workloads.Podless(d.s.Name.Namespace) {
+	for _, p := range d.Workloads.PlaceholderPods(d.s.Name.Namespace) {
 		if p.Matches(d.s.Selector) {
-			d.hint(fmt.Sprintf("selector %s is for %s, which has no pod: %s", d.s.Selector, p.Owner, p.Trouble),
+			d.hint(fmt.Sprintf("selector %s is for %s, which has no pod: %s", d.s.Selector, p.Owner, p.NotReadyReason),
 				"get "+p.Owner+" to run a pod")
 			return true
 		}
@@ -256,7 +259,7 @@ func (d diagnosis) notYet(pods []model.Pod) {
 		parts = append(parts, fmt.Sprintf("%d %s", phases[phase], phase))
 	}
 	d.found(fmt.Sprintf("selector %s matches %s (%s), of which none is an endpoint", d.s.Selector,
-		plural.Of(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.describePods())
+		plural.Count(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.describePods())
 }
 
 // nearMisses counts the pods that match all requirements of a selector except one, grouped by their label for that one.
@@ -276,7 +279,7 @@ func nearMisses(selector string, pods []model.Pod) []string {
 		if counts[k] == 1 {
 			verb = "has"
 		}
-		near = append(near, fmt.Sprintf("%s %s %s", plural.Of(counts[k], "pod"), verb, k))
+		near = append(near, fmt.Sprintf("%s %s %s", plural.Count(counts[k], "pod"), verb, k))
 	}
 	return near
 }
@@ -296,11 +299,11 @@ func instead(requirements []string, labels map[string]string) string {
 		}
 	}
 	k, v, _ := strings.Cut(missed, "=")
-	if have, ok := labels[k]; ok && (len(requirements) > 1 || typo.Similar(have, v)) {
+	if have, ok := labels[k]; ok && (len(requirements) > 1 || typo.IsSimilar(have, v)) {
 		return k + "=" + have
 	}
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
-		if labels[other] == v || typo.Similar(other, k) && typo.Similar(labels[other], v) {
+		if labels[other] == v || typo.IsSimilar(other, k) && typo.IsSimilar(labels[other], v) {
 			return other + "=" + labels[other]
 		}
 	}
@@ -314,7 +317,7 @@ func instead(requirements []string, labels map[string]string) string {
 // has, or if the containers are not known.
 func (d diagnosis) targetPort() bool {
 	p := portOf(d.s, d.f)
-	if len(d.Selected(d.s)) == 0 || p == nil || p.TargetPort == "" || explain.Number(p.TargetPort) != 0 {
+	if len(d.SelectedPods(d.s)) == 0 || p == nil || p.TargetPort == "" || explain.ParsePort(p.TargetPort) != 0 {
 		return false
 	}
 	ports := d.containerPorts()
@@ -322,7 +325,7 @@ func (d diagnosis) targetPort() bool {
 		return false
 	}
 	d.hint(fmt.Sprintf("targetPort %q is the name of no %s port of its pods' containers: they have %s", p.TargetPort,
-		strings.ToUpper(p.Protocol.String()), explain.ContainerPortList(ports)),
+		strings.ToUpper(p.Protocol.String()), explain.FormatContainerPorts(ports)),
 		fmt.Sprintf("set targetPort of Service %s to the name or the number of the container's port", d.s.Name))
 	return true
 }
@@ -342,7 +345,7 @@ func portOf(s *model.Service, f *model.Frontend) *model.Port {
 // containerPorts returns the distinct ports that the containers of a Service's pods declare.
 func (d diagnosis) containerPorts() []model.Port {
 	var all []model.Port
-	for _, p := range d.Selected(d.s) {
+	for _, p := range d.SelectedPods(d.s) {
 		for _, c := range p.Ports {
 			if !slices.Contains(all, c) {
 				all = append(all, c)

@@ -11,9 +11,9 @@ import (
 // Endpoints has the EndpointSlice of each endpoint of a Service.
 type Endpoints map[*model.Backend]string
 
-// EndpointsOf returns the endpoints of a Service. It notes EndpointSlices that cannot be used, and those that no
+// ServiceEndpoints returns the endpoints of a Service. It notes EndpointSlices that cannot be used, and those that no
 // controller keeps up to date.
-func (c *Cluster) EndpointsOf(s *model.Service, r *explain.Result) Endpoints {
+func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoints {
 	all := c.endpoints[s]
 	if all != nil {
 		return all
@@ -25,8 +25,8 @@ func (c *Cluster) EndpointsOf(s *model.Service, r *explain.Result) Endpoints {
 		for i := range sl.Backends {
 			all[&sl.Backends[i]] = sl.Name
 		}
-		if why := unmaintained(s, sl); why != "" && s.Name != c.Front && s.GatewayUID == "" &&
-			c.Snapshot.ClassBehind(s.Name) == "" { // minato maintains these
+		if why := unmaintained(s, sl); why != "" && s.Name != c.ProxyService && s.GatewayUID == "" &&
+			c.Snapshot.ClassOfService(s.Name) == "" { // minato maintains these
 			r.Notef("EndpointSlice %s %s", sl.Name, why)
 		}
 	}
@@ -41,7 +41,7 @@ func unmaintained(s *model.Service, sl *model.BackendSlice) string {
 	case by == model.SelectorController && !follows:
 		return "was left when the Service lost its selector: no controller updates it any more, so delete it or keep it up " +
 			"to date by hand"
-	case by == model.SelectorController, by == model.FromEndpoints, by == model.MirroringController && !follows:
+	case by == model.SelectorController, by == model.ManagedByEndpointsReader, by == model.MirroringController && !follows:
 		return ""
 	case by == model.MirroringController:
 		return "was copied from an Endpoints object before the Service had a selector: no controller updates it any more, " +
@@ -54,14 +54,14 @@ func unmaintained(s *model.Service, sl *model.BackendSlice) string {
 	return ""
 }
 
-// Choice describes an endpoint that is reached at an address.
-func (e Endpoints) Choice(a netip.AddrPort, b *model.Backend) explain.Choice {
-	return explain.Choice{Addr: a, Pod: b.Target, Node: b.NodeName, Condition: b.Condition(), Slice: e[b],
+// DescribeBackend describes an endpoint that is reached at an address.
+func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.Backend {
+	return explain.Backend{Addr: a, Pod: b.Pod, Node: b.NodeName, Condition: b.Condition(), Slice: e[b],
 		Verdict: explain.Delivered}
 }
 
-// LeftOut describes an endpoint that is not used.
-func (e Endpoints) LeftOut(l model.LeftOut) explain.LeftOut {
-	return explain.LeftOut{Addr: l.Backend.Addr, Pod: l.Backend.Target, Node: l.Backend.NodeName, Slice: e[l.Backend],
+// DescribeExcluded describes an endpoint that is not used.
+func (e Endpoints) DescribeExcluded(l model.ExcludedBackend) explain.ExcludedBackend {
+	return explain.ExcludedBackend{Addr: l.Backend.Addr, Pod: l.Backend.Pod, Node: l.Backend.NodeName, Slice: e[l.Backend],
 		Reason: l.Reason.String()}
 }

@@ -21,29 +21,29 @@ type Gateways struct {
 // Gateways returns the search for Gateways.
 func (c *Cluster) Gateways() Gateways { return Gateways{c, &c.Snapshot.GatewayAPI} }
 
-// Own reports whether minato serves a Gateway, so that the calculation is that of its proxies.
-func (a Gateways) Own(g *model.Gateway) bool { return g.Controller == model.GatewayController }
+// IsManaged reports whether minato serves a Gateway, so that the calculation is that of its proxies.
+func (a Gateways) IsManaged(g *model.Gateway) bool { return g.Controller == model.GatewayController }
 
-// Reported returns the status that a controller has written, as far as it is worth quoting; never nil.
-func (a Gateways) Reported(o model.ObjectRef) *model.Reported {
-	if r, _ := a.All.Reported.Get(o); r != nil && !a.Planned {
+// ReportedStatus returns the status that a controller has written, as far as it is worth quoting; never nil.
+func (a Gateways) ReportedStatus(o model.ObjectRef) *model.ReportedStatus {
+	if r, _ := a.All.Reported.Get(o); r != nil && !a.FromManifests {
 		return r
 	}
-	return &model.Reported{}
+	return &model.ReportedStatus{}
 }
 
 // Addresses returns the addresses and host names of a Gateway.
 func (a Gateways) Addresses(g *model.Gateway) []string {
-	all := slices.Clone(a.Reported(g.Ref).Addresses)
-	if s := a.Snapshot.Service(model.FrontOf(g.Ref.ObjectName)); s != nil && len(all) == 0 {
-		all = append(all, model.Strings(FrontAddrs(s))...)
+	all := slices.Clone(a.ReportedStatus(g.Ref).Addresses)
+	if s := a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName)); s != nil && len(all) == 0 {
+		all = append(all, model.Strings(ProxyServiceAddrs(s))...)
 	}
 	return all
 }
 
-// FrontAddrs returns the addresses that a Service gives to its Gateway.
-func FrontAddrs(s *model.Service) []netip.Addr {
-	if s.IsInternalFront() {
+// ProxyServiceAddrs returns the addresses that a Service gives to its Gateway.
+func ProxyServiceAddrs(s *model.Service) []netip.Addr {
+	if s.IsInternalGatewayService() {
 		return s.ClusterIPs
 	}
 	return s.LoadBalancerAddrs
@@ -56,24 +56,24 @@ func GatewayAddresses(s *model.Snapshot, g *model.Gateway) []string {
 
 // fronts reports whether a Service leads to the proxies of a Gateway.
 func (a Gateways) fronts(s *model.Service, g *model.Gateway) bool {
-	if s.Name == model.FrontOf(g.Ref.ObjectName) || a.Own(g) {
-		return s.Name == model.FrontOf(g.Ref.ObjectName)
+	if s.Name == model.GatewayService(g.Ref.ObjectName) || a.IsManaged(g) {
+		return s.Name == model.GatewayService(g.Ref.ObjectName)
 	}
-	return slices.ContainsFunc(a.Reported(g.Ref).Addresses, func(text string) bool {
+	return slices.ContainsFunc(a.ReportedStatus(g.Ref).Addresses, func(text string) bool {
 		addr, _ := netip.ParseAddr(text)
 		return slices.Contains(s.LoadBalancerAddrs, addr) || slices.Contains(s.ClusterIPs, addr) ||
-			slices.Contains(s.LoadBalancerHosts, text) || text == a.NameOf(s.Name)
+			slices.Contains(s.LoadBalancerHosts, text) || text == a.ServiceFQDN(s.Name)
 	})
 }
 
-// Front returns the Service in front of a Gateway; nil if none is known.
-func (a Gateways) Front(g *model.Gateway) *model.Service {
-	if a.Own(g) {
-		return a.Snapshot.Service(model.FrontOf(g.Ref.ObjectName))
+// ProxyService returns the Service in front of a Gateway; nil if none is known.
+func (a Gateways) ProxyService(g *model.Gateway) *model.Service {
+	if a.IsManaged(g) {
+		return a.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	}
 	var found *model.Service
 	for s := range a.Snapshot.Services() {
-		listens := func(p model.Port) bool { return len(ListenersAt(g, p.Port, p.Protocol)) > 0 }
+		listens := func(p model.Port) bool { return len(ListenersOnPort(g, p.Port, p.Protocol)) > 0 }
 		if a.fronts(s, g) && (found == nil || slices.ContainsFunc(s.Ports, listens)) {
 			found = s
 		}
@@ -91,18 +91,18 @@ func (a Gateways) where(is func(*model.Gateway) bool) (all []*model.Gateway) {
 	return all
 }
 
-// Behind returns the Gateways that a Service leads to. Some implementations have one Service for all.
-func (a Gateways) Behind(s *model.Service) []*model.Gateway {
+// ByProxyService returns the Gateways that a Service leads to. Some implementations have one Service for all.
+func (a Gateways) ByProxyService(s *model.Service) []*model.Gateway {
 	return a.where(func(g *model.Gateway) bool { return a.fronts(s, g) })
 }
 
-// At returns the Gateways that have an address or a host name.
-func (a Gateways) At(address string) []*model.Gateway {
+// ByAddress returns the Gateways that have an address or a host name.
+func (a Gateways) ByAddress(address string) []*model.Gateway {
 	return a.where(func(g *model.Gateway) bool { return slices.Contains(a.Addresses(g), address) })
 }
 
-// ListenersAt returns the listeners of a port: the valid ones first, and then by how specific their hostnames are.
-func ListenersAt(g *model.Gateway, port uint16, p model.Protocol) []*model.Listener {
+// ListenersOnPort returns the listeners of a port: the valid ones first, and then by how specific their hostnames are.
+func ListenersOnPort(g *model.Gateway, port uint16, p model.Protocol) []*model.Listener {
 	all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 		func(l *model.Listener) bool { return l.Port != port || l.Protocol.Transport() != p })
 	slices.SortStableFunc(all, func(a, b *model.Listener) int {
@@ -111,15 +111,15 @@ func ListenersAt(g *model.Gateway, port uint16, p model.Protocol) []*model.Liste
 	return all
 }
 
-// ListenerFor returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
+// FindListener returns the listener that gets the connections for a host, or else an invalid one that was meant to; nil
 // if there is none.
-func (a Gateways) ListenerFor(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
+func (a Gateways) FindListener(g *model.Gateway, port uint16, p model.Protocol, host string) *model.Listener {
 	if p == model.TCP {
-		if l := a.Routes("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
-			return l.Of
+		if l := a.RoutePlan("").GatewayPort(g.Ref.ObjectName, port).Listener(host); l != nil {
+			return l.Spec
 		}
 	}
-	for _, l := range ListenersAt(g, port, p) {
+	for _, l := range ListenersOnPort(g, port, p) {
 		if model.HostnameCovers(l.Hostname, host) {
 			return l
 		}
@@ -134,42 +134,42 @@ func HasHost(r *model.Route, host string) bool {
 
 // How well a Gateway fits a destination, the best last.
 const (
-	FitsNot      = iota
-	FitsAnyHost  // it has a route for every host at the port
-	FitsName     // a listener or a route that asks for it has the host
-	fitsListener // the same, and it has a listener for the port
-	FitsRoute    // a route is attached there for the host
-	fitsRule     // a rule of that route matches
+	MatchNone     = iota
+	MatchAnyHost  // it has a route for every host at the port
+	MatchHostname // a listener or a route that asks for it has the host
+	fitsListener  // the same, and it has a listener for the port
+	MatchRoute    // a route is attached there for the host
+	fitsRule      // a rule of that route matches
 )
 
-// Fit says how well a Gateway fits a destination; see FitsNot.
-func (a Gateways) Fit(g *model.Gateway, to explain.Destination) (fit int) {
+// MatchScore says how well a Gateway fits a destination; see MatchNone.
+func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (fit int) {
 	host := to.Host()
-	l := a.ListenerFor(g, explain.Number(to.Port), to.Protocol, host)
+	l := a.FindListener(g, explain.ParsePort(to.Port), to.Protocol, host)
 	named := slices.ContainsFunc(g.AllListeners(),
 		func(l *model.Listener) bool { return l.Hostname != "" && model.HostnameCovers(l.Hostname, host) })
 	attached := false
-	for _, r := range a.RoutesOf(g.Ref.ObjectName) {
+	for _, r := range a.ChildRoutes(g.Ref.ObjectName) {
 		named = named || HasHost(r, host)
-		attached = attached || l != nil && route.AttachedTo(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host))
+		attached = attached || l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host))
 	}
 	switch {
 	case !named && attached:
-		return FitsAnyHost
+		return MatchAnyHost
 	case !named:
-		return FitsNot
+		return MatchNone
 	case l == nil:
-		return FitsName
+		return MatchHostname
 	case !attached:
 		return fitsListener
-	case to.URL != nil && l.Valid && a.Routes("").ExplainGateway(g, l, to.URL, to.GRPC()).Rule != nil:
+	case to.URL != nil && l.Valid && a.RoutePlan("").ExplainGateway(g, l, to.URL, to.IsGRPC()).Rule != nil:
 		return fitsRule
 	}
-	return FitsRoute
+	return MatchRoute
 }
 
-// RoutesOf returns the routes that ask for a Gateway, or for one of its ListenerSets.
-func (a Gateways) RoutesOf(g model.ObjectName) []*model.Route {
+// ChildRoutes returns the routes that ask for a Gateway, or for one of its ListenerSets.
+func (a Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
 	if a.children == nil {
 		a.children = map[model.ObjectName][]*model.Route{}
 		for r := range a.All.Routes.Values() {
@@ -183,15 +183,15 @@ func (a Gateways) RoutesOf(g model.ObjectName) []*model.Route {
 	return a.children[g]
 }
 
-// Ranked returns those of some Gateways that fit at least so well, the best first.
-func (a Gateways) Ranked(some []*model.Gateway, to explain.Destination, least int) []*model.Gateway {
+// RankByMatch returns those of some Gateways that fit at least so well, the best first.
+func (a Gateways) RankByMatch(some []*model.Gateway, to explain.Destination, least int) []*model.Gateway {
 	fits := map[*model.Gateway]int{}
 	for _, g := range some {
-		fits[g] = a.Fit(g, to)
+		fits[g] = a.MatchScore(g, to)
 	}
 	some = slices.DeleteFunc(slices.Clone(some), func(g *model.Gateway) bool { return fits[g] < least })
 	slices.SortStableFunc(some, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
-		return cmp.Or(cmp.Compare(fits[h], fits[g]), model.CompareBool(g.Internal(), h.Internal()))
+		return cmp.Or(cmp.Compare(fits[h], fits[g]), model.CompareBool(g.IsInternal(), h.IsInternal()))
 	})
 	return some
 }
@@ -201,14 +201,14 @@ func (a Gateways) ByHost(to explain.Destination, least int) []*model.Gateway {
 	if to.Name == "" || a.All.Gateways.Len() == 0 {
 		return nil
 	}
-	return a.Ranked(slices.Collect(a.All.Gateways.Values()), to, least)
+	return a.RankByMatch(slices.Collect(a.All.Gateways.Values()), to, least)
 }
 
 // Hostnames returns the hostnames of all routes, with a hint for each one that resembles a host.
 func (a Gateways) Hostnames(host string) (all, hints []string) {
 	for r := range a.All.Routes.Values() {
 		for _, h := range r.Hostnames {
-			if all = append(all, h); typo.Similar(h, host) || h == "*."+host {
+			if all = append(all, h); typo.IsSimilar(h, host) || h == "*."+host {
 				hints = append(hints, fmt.Sprintf("%s has the similar hostname %s", r.Ref, h))
 			}
 		}
@@ -217,31 +217,31 @@ func (a Gateways) Hostnames(host string) (all, hints []string) {
 	return slices.Compact(all), hints[:min(len(hints), explain.MaxAdvice)]
 }
 
-// Addressless says why a Gateway has no address; empty if it has one, or if that is not known.
-func (a Gateways) Addressless(g *model.Gateway) (why string, advice []string) {
-	if len(a.Addresses(g)) > 0 || a.Planned || a.Assumed[g.Ref].MadeUp {
+// DiagnoseMissingAddress says why a Gateway has no address; empty if it has one, or if that is not known.
+func (a Gateways) DiagnoseMissingAddress(g *model.Gateway) (why string, advice []string) {
+	if len(a.Addresses(g)) > 0 || a.FromManifests || a.Assumptions[g.Ref].Synthesized {
 		return "", nil
 	}
-	if s := a.Front(g); s != nil {
-		return a.Balancers().Pending(s)
+	if s := a.ProxyService(g); s != nil {
+		return a.LoadBalancers().DiagnosePending(s)
 	}
-	if c, ok := a.Reported(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != pending {
+	if c, ok := a.ReportedStatus(g.Ref).Conditions.Get(model.Programmed); ok && !c.True && c.Reason != pending {
 		return "its controller reports " + c.String(), nil
 	}
 	return "no controller has given it one", []string{fmt.Sprintf("check that the controller %s runs",
 		cmp.Or(g.Controller, "of class "+g.Class))}
 }
 
-// ListenerList lists the listeners of a Gateway.
-func ListenerList(g *model.Gateway) string {
+// FormatListeners lists the listeners of a Gateway.
+func FormatListeners(g *model.Gateway) string {
 	var all []string
 	for _, l := range g.AllListeners() {
-		all = append(all, route.ListenerText(l))
+		all = append(all, route.DescribeListener(l))
 	}
-	return explain.SomeOf(all)
+	return explain.SummarizeList(all)
 }
 
-// AskOther says how to ask about a Gateway that this process does not serve.
-func AskOther(g *model.Gateway) string {
+// UnmanagedGatewayAdvice says how to ask about a Gateway that this process does not serve.
+func UnmanagedGatewayAdvice(g *model.Gateway) string {
 	return fmt.Sprintf("its class %s belongs to %s: add --kubeconfig to follow its routes", g.Class, g.Controller)
 }

@@ -23,30 +23,31 @@ type Ingresses struct{ *Cluster }
 // Ingresses returns the causes for Ingresses.
 func (c *Cluster) Ingresses() Ingresses { return Ingresses{c} }
 
-// ByAnnotation is the port of a backend that AWS's controller takes from an annotation instead of a Service.
-const ByAnnotation = "use-annotation"
+// UseAnnotationPort is the port of a backend that AWS's controller takes from an annotation instead of a Service.
+const UseAnnotationPort = "use-annotation"
 
-// Unclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its address into
-// the status, but some do so only with a flag.
-func (in Ingresses) Unclaimed(i *model.Ingress) (why string, advice []string, certain bool) {
-	if in.Planned || len(i.Addrs)+len(i.Hostnames) > 0 || !in.Foreign && i.Served {
+// DiagnoseUnclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its
+// address into the status, but some do so only with a flag.
+func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []string, certain bool) {
+	if in.FromManifests || len(i.Addrs)+len(i.Hostnames) > 0 || !in.APIOnly && i.Served {
 		return "", nil, false
 	}
-	if !in.Foreign {
+	if !in.APIOnly {
 		return fmt.Sprintf("minato does not serve its class %q, and no other controller has given it an address", i.Class),
 			i.Findings.Texts(), true
 	}
 	advice = in.Workloads.Warnings("Ingress", i.Name)
-	names := strings.Join(slices.Sorted(maps.Keys(in.Classes)), " or ")
-	class, exists := in.Classes[i.Class]
+	names := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
+	class, exists := in.IngressClasses[i.Class]
 	byDefault := false
-	for _, c := range in.Classes {
+	for _, c := range in.IngressClasses {
 		byDefault = byDefault || c.Default
 	}
 	switch {
-	case in.Classes == nil || len(advice) > 0 && (exists || in.Front.Name == ""): // minato warns of missing classes too
+	// minato warns of missing classes too
+	case in.IngressClasses == nil || len(advice) > 0 && (exists || in.ProxyService.Name == ""):
 		return "no controller has given it an address", advice, false
-	case len(in.Classes) == 0:
+	case len(in.IngressClasses) == 0:
 		return "the cluster has no IngressClass, and no controller has given it an address",
 			[]string{"install an Ingress controller: Kubernetes has none of its own"}, true
 	case i.Class == "" && !byDefault:
@@ -60,10 +61,10 @@ func (in Ingresses) Unclaimed(i *model.Ingress) (why string, advice []string, ce
 		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
 }
 
-// OfOneClass returns the snapshot with the Ingresses of the controller that a URL leads to. Each controller of another
-// cluster knows only its own, and one that has written an address is more likely to be meant.
-func (in Ingresses) OfOneClass(to explain.Destination) *model.Snapshot {
-	if !in.Foreign || to.URL == nil {
+// SingleClassSnapshot returns the snapshot with the Ingresses of the controller that a URL leads to. Each controller of
+// another cluster knows only its own, and one that has written an address is more likely to be meant.
+func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot {
+	if !in.APIOnly || to.URL == nil {
 		return in.Snapshot
 	}
 	meant := to.Ingress
@@ -76,7 +77,7 @@ func (in Ingresses) OfOneClass(to explain.Destination) *model.Snapshot {
 	if meant == nil || meant.Class == "" {
 		return in.Snapshot
 	}
-	s := in.Snapshot.With(func(e *model.Edit) {
+	s := in.Snapshot.Edit(func(e *model.Editor) {
 		for i := range in.Snapshot.Ingresses() {
 			// With an address, it may be for another path at a controller of its own.
 			served := to.Ingress == nil && len(i.Addrs)+len(i.Hostnames) > 0
@@ -89,21 +90,21 @@ func (in Ingresses) OfOneClass(to explain.Destination) *model.Snapshot {
 	return s
 }
 
-// MissingBackend advises on a Service that an Ingress names, and that does not exist. port has the number or
+// MissingBackendAdvice advises on a Service that an Ingress names, and that does not exist. port has the number or
 // the name of its port.
-func (in Ingresses) MissingBackend(name model.ServiceName, port model.Port) (advice []string) {
-	if namespace := in.NamespaceWith(name.Name); namespace != "" {
+func (in Ingresses) MissingBackendAdvice(name model.ServiceName, port model.Port) (advice []string) {
+	if namespace := in.FindServiceNamespace(name.Name); namespace != "" {
 		return []string{fmt.Sprintf("Service %s is in namespace %s, but an Ingress can use only Services of its own "+
 			"namespace: move the Ingress", name.Name, namespace)}
 	}
-	if similar := in.SimilarBackend(name, port); similar != "" {
+	if similar := in.SimilarBackendAdvice(name, port); similar != "" {
 		return []string{similar}
 	}
 	return nil
 }
 
-// NamespaceWith returns the first namespace that has a Service of a name; empty if there is none.
-func (c *Cluster) NamespaceWith(service string) string {
+// FindServiceNamespace returns the first namespace that has a Service of a name; empty if there is none.
+func (c *Cluster) FindServiceNamespace(service string) string {
 	for namespace := range c.Snapshot.Namespaces() {
 		if c.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: service}) != nil {
 			return namespace
@@ -112,14 +113,14 @@ func (c *Cluster) NamespaceWith(service string) string {
 	return ""
 }
 
-// SimilarBackend advises on the Services that may be meant in place of a missing one; empty if there is none.
-func (in Ingresses) SimilarBackend(name model.ServiceName, port model.Port) string {
+// SimilarBackendAdvice advises on the Services that may be meant in place of a missing one; empty if there is none.
+func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
 	var longer, withPort []string
 	isMeant := func(p model.Port) bool { return p.Port == port.Port || port.Name != "" && p.Name == port.Name }
-	for s := range in.Snapshot.ServicesIn(name.Namespace) {
-		if typo.Similar(s.Name.Name, name.Name) {
+	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {
+		if typo.IsSimilar(s.Name.Name, name.Name) {
 			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
-		} else if typo.Extends(s.Name.Name, name.Name) || typo.Extends(name.Name, s.Name.Name) {
+		} else if typo.ContainsWords(s.Name.Name, name.Name) || typo.ContainsWords(name.Name, s.Name.Name) {
 			if longer = append(longer, s.Name.Name); slices.ContainsFunc(s.Ports, isMeant) {
 				withPort = append(withPort, s.Name.Name)
 			}
@@ -131,22 +132,23 @@ func (in Ingresses) SimilarBackend(name model.ServiceName, port model.Port) stri
 	if len(longer) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("name Service %s as the backend, or create Service %s", explain.FirstOf(longer, " or "), name.Name)
+	return fmt.Sprintf("name Service %s as the backend, or create Service %s",
+		explain.JoinFirst(longer, " or "), name.Name)
 }
 
-// AsksPassthrough reports whether an Ingress has the annotation ssl-passthrough, even if that has no effect.
-func AsksPassthrough(i *model.Ingress) bool {
-	if i.Passthrough || i.Written == nil {
+// HasPassthroughAnnotation reports whether an Ingress has the annotation ssl-passthrough, even if that has no effect.
+func HasPassthroughAnnotation(i *model.Ingress) bool {
+	if i.Passthrough || i.Raw == nil {
 		return i.Passthrough
 	}
-	on, _ := strconv.ParseBool(i.Written.Annotations["nginx.ingress.kubernetes.io/ssl-passthrough"])
+	on, _ := strconv.ParseBool(i.Raw.Annotations["nginx.ingress.kubernetes.io/ssl-passthrough"])
 	return on
 }
 
 // passthroughCure says how a client gets TLS to the backend of an Ingress that asks for that; empty for other ones.
 func passthroughCure(i *model.Ingress) string {
 	switch {
-	case i == nil || !AsksPassthrough(i):
+	case i == nil || !HasPassthroughAnnotation(i):
 		return ""
 	case i.Passthrough:
 		return "ask with https://, because Ingress " + i.Name.String() + " passes only TLS through"
@@ -160,14 +162,14 @@ func passthroughCure(i *model.Ingress) string {
 var controllerLabels = map[string]string{"ingress-nginx": "=ingress-nginx", "nginx.org": "=nginx-ingress",
 	"traefik": "=traefik", "haproxy": "haproxy", "minato": "=minato-ingress"}
 
-// Fronts reports whether a Service is the one in front of the controller of an Ingress.
-func (in Ingresses) Fronts(s *model.Service, i *model.Ingress) bool {
+// IsControllerService reports whether a Service is the one in front of the controller of an Ingress.
+func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool {
 	web := func(p model.Port) bool { return p.Port == 80 }
 	if s.Selector == "" || !slices.ContainsFunc(s.Ports, web) {
 		return false
 	}
 	for part, label := range controllerLabels {
-		if strings.Contains(in.Classes[i.Class].Controller, part) && s.Type != model.TypeClusterIP &&
+		if strings.Contains(in.IngressClasses[i.Class].Controller, part) && s.Type != model.TypeClusterIP &&
 			strings.Contains(s.Selector, label) {
 			return true
 		}
@@ -181,24 +183,24 @@ func SharesAddress(s *model.Service, i *model.Ingress) bool {
 		slices.ContainsFunc(s.LoadBalancerHosts, func(h string) bool { return slices.Contains(i.Hostnames, h) })
 }
 
-// IsFront reports whether the requests that a Service gets are routed by Ingresses.
-func (in Ingresses) IsFront(s *model.Service) bool {
-	if s.Name == in.Front || in.Snapshot.ClassBehind(s.Name) != "" {
+// IsProxyService reports whether the requests that a Service gets are routed by Ingresses.
+func (in Ingresses) IsProxyService(s *model.Service) bool {
+	if s.Name == in.ProxyService || in.Snapshot.ClassOfService(s.Name) != "" {
 		return true
 	}
 	for i := range in.Snapshot.Ingresses() {
-		if in.Foreign && in.Fronts(s, i) {
+		if in.APIOnly && in.IsControllerService(s, i) {
 			return true
 		}
 	}
 	return false
 }
 
-// UnreadFor lists the objects that an Ingress needs, and that a view from outside has not read.
-func (in Ingresses) UnreadFor(i *model.Ingress) (all model.Findings) {
-	a := cmp.Or(i.Policy().Access, new(model.Access))
-	if in.Foreign && (len(i.Policy().TLS.Secrets()) > 0 || a.Basic != nil ||
-		a.External != nil && a.External.HeaderMap.Name != "") {
+// UnreadDependencies lists the objects that an Ingress needs, and that a view from outside has not read.
+func (in Ingresses) UnreadDependencies(i *model.Ingress) (all model.Findings) {
+	a := cmp.Or(i.Policy().Access, new(model.AccessControl))
+	if in.APIOnly && (len(i.Policy().TLS.Secrets()) > 0 || a.Basic != nil ||
+		a.External != nil && a.External.HeadersConfigMap.Name != "") {
 		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}
@@ -207,7 +209,7 @@ func (in Ingresses) UnreadFor(i *model.Ingress) (all model.Findings) {
 			all.Add(f)
 		}
 	}
-	if _, known := in.Classes[i.Class]; in.Planned && !known && i.Adopted && i.Class != "" {
+	if _, known := in.IngressClasses[i.Class]; in.FromManifests && !known && i.TakenOver && i.Class != "" {
 		all.Add(model.UncheckedObject.Findingf("whether a controller serves class %q, which is not in the files", i.Class))
 	}
 	return all
@@ -215,38 +217,39 @@ func (in Ingresses) UnreadFor(i *model.Ingress) (all model.Findings) {
 
 // AuthFailure says so if every request needs a server of auth-url that the cluster lacks; empty otherwise.
 func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
-	if in.Foreign || p.Access == nil || p.Access.External == nil || p.Access.Any {
+	if in.APIOnly || p.Access == nil || p.Access.External == nil || p.Access.SatisfyAny {
 		return ""
 	}
 	e := p.Access.External
-	name, _, err := route.ParseServer(map[bool]string{false: "http://", true: "https://"}[e.HTTPS] + e.Host)
-	if l := in.Routes("").Locate(name, model.TCP, in.Zone.Domain, false); err != nil || !l.Service ||
-		len(l.Addrs) > 0 || l.Outside.Host != "" {
+	name, _, err := route.ParseServerURL(map[bool]string{false: "http://", true: "https://"}[e.HTTPS] + e.Host)
+	if l := in.RoutePlan("").Resolve(name, model.TCP, in.Zone.Domain, false); err != nil || !l.IsService ||
+		len(l.Addrs) > 0 || l.External.Host != "" {
 		return ""
 	}
 	return fmt.Sprintf("the server of auth-url has no ready endpoint; `minato explain %s` says why", name)
 }
 
-// ClassesWith returns the addresses at which Ingresses have rules for the host of a URL: "" for the shared one, and
-// then the classes with their own.
-func (in Ingresses) ClassesWith(to explain.Destination) (all []string) {
-	plan := in.Routes("")
+// ClassesServingHost returns the addresses at which Ingresses have rules for the host of a URL: "" for the shared one,
+// and then the classes with their own.
+func (in Ingresses) ClassesServingHost(to explain.Destination) (all []string) {
+	plan := in.RoutePlan("")
 	for _, class := range append([]string{""}, plan.Classes()...) {
-		if to.URL != nil && plan.At(class).Port(route.IngressPort(to.TLS())).Serves(table.Hostname(to.URL.Hostname())) {
+		if to.URL != nil && plan.ClassView(class).Port(route.IngressPort(to.UsesTLS())).ServesHost(
+			table.NormalizeHost(to.URL.Hostname())) {
 			all = append(all, class)
 		}
 	}
 	return all
 }
 
-// Unrouted says why no rule takes a request. The cause is empty if the outcome says all that is known.
-func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) (d model.Finding) {
+// DiagnoseUnrouted says why no rule takes a request. The cause is empty if the outcome says all that is known.
+func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *url.URL) (d model.Finding) {
 	var hosts, paths []string
-	name := table.Hostname(u.Host)
+	name := table.NormalizeHost(u.Host)
 	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
 	if used == nil {
 		for _, h := range plan.Hosts() {
-			if hosts = append(hosts, h.Name); typo.Similar(h.Name, name) {
+			if hosts = append(hosts, h.Name); typo.IsSimilar(h.Name, name) {
 				return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
 			}
 		}
@@ -260,18 +263,18 @@ func (in Ingresses) Unrouted(plan *route.Plan, e route.Explanation, u *url.URL) 
 				return len(slices.DeleteFunc(strings.Split(host, "."), func(l string) bool { return !slices.Contains(labels, l) }))
 			}
 			slices.SortStableFunc(hosts, func(a, b string) int { return shared(b) - shared(a) })
-			d.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.FirstOf(hosts, ", "), d.Fix)
+			d.Fix = fmt.Sprintf("ask for a host that has rules (%s), or %s", explain.JoinFirst(hosts, ", "), d.Fix)
 		}
 		return d
 	}
 	for _, r := range used.AllRules() {
-		if r.Written != "" && !slices.Contains(paths, r.Type.String()+" "+r.Written) {
-			paths = append(paths, r.Type.String()+" "+r.Written)
+		if r.OriginalPath != "" && !slices.Contains(paths, r.Type.String()+" "+r.OriginalPath) {
+			paths = append(paths, r.Type.String()+" "+r.OriginalPath)
 		}
 	}
 	if len(paths) > 0 && e.NotFound {
 		d.Text = fmt.Sprintf("no rule matches the path %s; host %s has only %s", u.EscapedPath(), name,
-			explain.FirstOf(paths, ", "))
+			explain.JoinFirst(paths, ", "))
 		d.Fix = "add a rule with `pathType: Prefix` that covers the path, or ask for one that has a rule"
 		if slices.ContainsFunc(used.AllRules(), func(r *table.Rule) bool { return len(r.Rewrite) > 0 }) {
 			d.Text += ", with a rewrite, so the program's own links and redirects lack the prefix"

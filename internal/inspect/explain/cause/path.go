@@ -6,9 +6,9 @@ import (
 	"minato/internal/model"
 )
 
-// LiteralPattern says so if a path looks like a pattern, but is compared character by character; the cause is empty
-// otherwise. start is the part before the pattern.
-func LiteralPattern(of model.ObjectRef, path string, t model.PathType) (d model.Finding, start string) {
+// DiagnoseLiteralPattern says so if a path looks like a pattern, but is compared character by character; the cause is
+// empty otherwise. start is the part before the pattern.
+func DiagnoseLiteralPattern(of model.ObjectRef, path string, t model.PathType) (d model.Finding, start string) {
 	at := strings.IndexAny(path, "*(")
 	if at < 0 || t == model.PathRegex || !strings.ContainsAny(path, "*|+") {
 		return d, ""

@@ -11,53 +11,55 @@ import (
 // pending is the reason of the conditions that the API gives to a new object.
 const pending = "Pending"
 
-// Quoted returns a condition, and says so if it is about an older version of its object.
-func Quoted(c model.Condition, generation int64) string {
+// FormatCondition returns a condition, and says so if it is about an older version of its object.
+func FormatCondition(c model.Condition, generation int64) string {
 	text := c.String()
 	if c.Message == "" {
 		text = text[:len(text)-len(": ")]
 	}
-	if !Current(c, generation) {
+	if !IsCurrent(c, generation) {
 		text += fmt.Sprintf(" [for generation %d, not the current %d]", c.Generation, generation)
 	}
 	return text
 }
 
-// Current reports whether a condition is about the present generation of its object.
-func Current(c model.Condition, generation int64) bool {
+// IsCurrent reports whether a condition is about the present generation of its object.
+func IsCurrent(c model.Condition, generation int64) bool {
 	return c.Generation == 0 || c.Generation >= generation
 }
 
-// Refusal returns the current condition of a type if it is false.
-func Refusal(all model.Conditions, kind string, generation int64) (c model.Condition, refused bool) {
+// FindFalseCondition returns the current condition of a type if it is false.
+func FindFalseCondition(all model.Conditions, kind string, generation int64) (c model.Condition, refused bool) {
 	c, ok := all.Get(kind)
-	return c, ok && !c.True && c.Reason != pending && Current(c, generation)
+	return c, ok && !c.True && c.Reason != pending && IsCurrent(c, generation)
 }
 
-// Quotes reports whether the status of a Gateway and of its routes can say more than the calculation.
-func (a Conditions) Quotes(g *model.Gateway) bool { return a.Foreign && !a.Planned && g != nil }
+// UsesReportedStatus reports whether the status of a Gateway and of its routes can say more than the calculation.
+func (a Conditions) UsesReportedStatus(g *model.Gateway) bool {
+	return a.APIOnly && !a.FromManifests && g != nil
+}
 
-// ParentReported returns the conditions that a route has for one of its parents.
-func (a Conditions) ParentReported(r *model.Route, p model.RouteParent) (all model.Conditions) {
+// ParentConditions returns the conditions that a route has for one of its parents.
+func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (all model.Conditions) {
 	g := a.All.Gateway(p.Gateway)
-	for _, entry := range a.Reported(r.Ref).Parents {
+	for _, entry := range a.ReportedStatus(r.Ref).Parents {
 		ofClass := g == nil || g.Controller == "" || g.Controller == entry.Controller
 		// The section of a made-up Gateway is not the one that the route has in the API.
-		same := entry.Ref == p.Ref || entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumed[p.Ref.ObjectRef].MadeUp
-		if same && ofClass && !all.Is(model.Accepted) {
+		same := entry.Ref == p.Ref || entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized
+		if same && ofClass && !all.IsTrue(model.Accepted) {
 			all = entry.Conditions
 		}
 	}
 	return all
 }
 
-// ListenerReported returns the conditions of a listener, and the generation of its owner.
-func (a Conditions) ListenerReported(g *model.Gateway, l *model.Listener) (all model.Conditions, generation int64) {
+// ListenerConditions returns the conditions of a listener, and the generation of its owner.
+func (a Conditions) ListenerConditions(g *model.Gateway, l *model.Listener) (all model.Conditions, generation int64) {
 	generation = g.Generation
-	if i := slices.IndexFunc(g.Sets, func(s *model.ListenerSet) bool { return s.Ref == l.Ref.Owner }); i >= 0 {
-		generation = g.Sets[i].Generation
+	if i := slices.IndexFunc(g.ListenerSets, func(s *model.ListenerSet) bool { return s.Ref == l.Ref.Owner }); i >= 0 {
+		generation = g.ListenerSets[i].Generation
 	}
-	for _, entry := range a.Reported(l.Ref.Owner).Listeners {
+	for _, entry := range a.ReportedStatus(l.Ref.Owner).Listeners {
 		if entry.Name == l.Ref.Name {
 			all = entry.Conditions
 		}
@@ -65,50 +67,51 @@ func (a Conditions) ListenerReported(g *model.Gateway, l *model.Listener) (all m
 	return all, generation
 }
 
-// CorrectParameters is the cure for a Gateway or a class whose parameters cannot be used.
-const CorrectParameters = "create or correct the ConfigMap with the parameters"
+// InvalidParametersFix is the cure for a Gateway or a class whose parameters cannot be used.
+const InvalidParametersFix = "create or correct the ConfigMap with the parameters"
 
-// Unaccepted says why a Gateway may not be served; empty if it seems to be.
-func (a Conditions) Unaccepted(g *model.Gateway) (why string, advice []string, certain bool) {
-	if why, advice = a.Classless(g); why != "" {
+// DiagnoseGatewayStatus says why a Gateway may not be served; empty if it seems to be.
+func (a Conditions) DiagnoseGatewayStatus(g *model.Gateway) (why string, advice []string, certain bool) {
+	if why, advice = a.DiagnoseMissingClass(g); why != "" {
 		return why, advice, true
 	}
 	if c, ok := g.Conditions.Get(model.Accepted); ok && !c.True && c.Reason != "ListenersNotValid" {
 		if c.Reason == "InvalidParameters" && g.Parameters != nil {
-			advice = []string{CorrectParameters}
+			advice = []string{InvalidParametersFix}
 		}
-		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, a.Own(g)
+		return fmt.Sprintf("%s is not accepted: %s (%s)", g.Ref, c.Message, c.Reason), advice, a.IsManaged(g)
 	}
-	if !a.Quotes(g) || a.Assumed[g.Ref].MadeUp {
+	if !a.UsesReportedStatus(g) || a.Assumptions[g.Ref].Synthesized {
 		return "", nil, false
 	}
-	all := a.Reported(g.Ref).Conditions
-	if c, refused := Refusal(all, model.Accepted, g.Generation); refused {
+	all := a.ReportedStatus(g.Ref).Conditions
+	if c, refused := FindFalseCondition(all, model.Accepted, g.Generation); refused {
 		// Some controllers say so as soon as one listener is invalid, and serve the others.
-		return fmt.Sprintf("the controller of %s reports %s", g.Ref, Quoted(c, 0)), nil, c.Reason != "ListenersNotValid"
+		return fmt.Sprintf("the controller of %s reports %s", g.Ref,
+			FormatCondition(c, 0)), nil, c.Reason != "ListenersNotValid"
 	}
-	if !all.Is(model.Accepted) && !all.Is(model.Programmed) {
+	if !all.IsTrue(model.Accepted) && !all.IsTrue(model.Programmed) {
 		return fmt.Sprintf("no controller has accepted %s", g.Ref), []string{fmt.Sprintf("check that the controller %s runs",
 			cmp.Or(g.Controller, "of class "+g.Class))}, false
 	}
-	if c, refused := Refusal(all, model.Programmed, g.Generation); refused {
-		return fmt.Sprintf("the controller of %s reports %s", g.Ref, Quoted(c, 0)), nil, false
+	if c, refused := FindFalseCondition(all, model.Programmed, g.Generation); refused {
+		return fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0)), nil, false
 	}
 	return "", nil, false
 }
 
-// Unreported says why the status of an attached route speaks against it; empty if it does not.
-func (a Conditions) Unreported(r *model.Route, p model.RouteParent) (why string, certain bool) {
-	if !a.Quotes(a.All.Gateway(p.Gateway)) {
+// DiagnoseRouteStatus says why the status of an attached route speaks against it; empty if it does not.
+func (a Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (why string, certain bool) {
+	if !a.UsesReportedStatus(a.All.Gateway(p.Gateway)) {
 		return "", false
 	}
-	all := a.ParentReported(r, p)
+	all := a.ParentConditions(r, p)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
-		if c, refused := Refusal(all, kind, r.Generation); refused {
-			return "its controller reports " + Quoted(c, 0), kind == model.Accepted
+		if c, refused := FindFalseCondition(all, kind, r.Generation); refused {
+			return "its controller reports " + FormatCondition(c, 0), kind == model.Accepted
 		}
 	}
-	if c, ok := all.Get(model.Accepted); !ok || !c.True || !Current(c, r.Generation) {
+	if c, ok := all.Get(model.Accepted); !ok || !c.True || !IsCurrent(c, r.Generation) {
 		return "no controller has accepted its current version at " + p.Ref.String(), false
 	}
 	return "", false

@@ -10,20 +10,20 @@ import (
 	"minato/internal/route/table"
 )
 
-// SignInLoop says so if a rule sends clients to a page for signing in, whose own rule sends them to that page again.
-// That is no certain failure, since the server of auth-url may let everybody see the page.
-func SignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d model.Finding) {
+// DiagnoseSignInLoop says so if a rule sends clients to a page for signing in, whose own rule sends them to that page
+// again. That is no certain failure, since the server of auth-url may let everybody see the page.
+func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d model.Finding) {
 	page := signInPage(rule, asked)
 	if page == nil {
 		return d
 	}
 	e := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
-	if e.Answered || e.Host == "" && page.Hostname() != asked.Hostname() {
+	if e.DirectResponse || e.Host == "" && page.Hostname() != asked.Hostname() {
 		return d
 	}
 	if next := signInPage(e.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {
 		d = model.RedirectLoop.Findingf("auth-signin leads to %s, which auth-url of %s protects too, so the proxy redirects "+
-			"that page to itself", explain.Short(page.String()), e.Rule.Source)
+			"that page to itself", explain.ShortenURL(page.String()), e.Rule.Source)
 		d.Fix = "serve the sign-in page by an Ingress of its own, without auth-url and auth-signin"
 	}
 	return d
@@ -37,9 +37,9 @@ func signInPage(rule *table.Rule, asked *url.URL) *url.URL {
 	}
 	values := strings.NewReplacer("${host}", asked.Hostname(), "${http_host}", asked.Host, "${best_http_host}", asked.Host,
 		"${scheme}", asked.Scheme, "${pass_access_scheme}", asked.Scheme)
-	page, _, _ := strings.Cut(values.Replace(rule.Policy.Access.External.SignIn.String()), "?")
+	page, _, _ := strings.Cut(values.Replace(rule.Policy.Access.External.SignInURL.String()), "?")
 	if strings.Contains(page, "${") {
 		return nil
 	}
-	return explain.Redirected(asked, page)
+	return explain.ResolveRedirect(asked, page)
 }

@@ -22,52 +22,52 @@ type Traefik struct{ *Cluster }
 // Traefik returns the causes for IngressRoutes.
 func (c *Cluster) Traefik() Traefik { return Traefik{c} }
 
-// Pods returns the ready pods of Traefik as "namespace/name", as far as they are known.
-func (t Traefik) Pods() (names []string) {
-	if t.World.Pods == nil || t.Only != nil {
+// ReadyPods returns the ready pods of Traefik as "namespace/name", as far as they are known.
+func (t Traefik) ReadyPods() (names []string) {
+	if t.World.Pods == nil || t.VisibleNamespaces != nil {
 		return nil
 	}
-	for _, p := range t.World.Pods.Match(model.TraefikSelector) {
-		if p.Trouble == "" && !p.Ended() {
+	for _, p := range t.World.Pods.PodsMatching(model.TraefikSelector) {
+		if p.NotReadyReason == "" && !p.IsTerminated() {
 			names = append(names, p.Namespace+"/"+p.Name)
 		}
 	}
 	return names
 }
 
-// Absent reports whether nothing is known to serve the routes. Only with `minato up` is that certain.
-func (t Traefik) Absent() bool { return t.Instance && len(t.Pods()) == 0 }
+// IsAbsent reports whether nothing is known to serve the routes. Only with `minato up` is that certain.
+func (t Traefik) IsAbsent() bool { return t.IsInstance && len(t.ReadyPods()) == 0 }
 
-// NoEffect words that nothing serves a route.
-func NoEffect(route model.ObjectRef) string {
+// UnservedRouteReason words that nothing serves a route.
+func UnservedRouteReason(route model.ObjectRef) string {
 	return fmt.Sprintf("%s has no effect: minato does not serve its kind, and no Traefik runs in this cluster", route)
 }
 
-// Candidate is a route that may take a request.
-type Candidate struct {
+// TraefikCandidate is a route that may take a request.
+type TraefikCandidate struct {
 	*model.TraefikRoute
-	Matches netpol.Answer
-	Why     string // that is unknown
+	Matches       netpol.Tristate
+	UnknownReason string // that is unknown
 }
 
 // Candidates returns the routes that may match a URL, in the order in which Traefik tries them. Of two equal rules in
 // one object, the later one counts.
-func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
-	q := traefikRequest{host: table.Hostname(u.Host), path: traefikPath(u.EscapedPath())}
-	for _, r := range slices.Backward(t.Vendors.Routes) {
-		c := Candidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
+func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
+	q := traefikRequest{host: table.NormalizeHost(u.Host), path: traefikPath(u.EscapedPath())}
+	for _, r := range slices.Backward(t.ThirdParty.Routes) {
+		c := TraefikCandidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
 		if r.Ref.Kind != model.KindIngressRoute {
-			c.Matches = min(netpol.Unknown, netpol.Is(t.takesConnection(r, u, q.host)))
-			c.Why = "it may take the connection before HTTP"
+			c.Matches = min(netpol.Unknown, netpol.FromBool(t.takesConnection(r, u, q.host)))
+			c.UnknownReason = "it may take the connection before HTTP"
 		}
 		if entry := atEntryPoint(r, u); entry < c.Matches {
-			c.Matches, c.Why = entry, "the ports of its entry points are not known"
+			c.Matches, c.UnknownReason = entry, "the ports of its entry points are not known"
 		}
 		if c.Matches != netpol.No {
 			all = append(all, c)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b Candidate) int {
+	slices.SortStableFunc(all, func(a, b TraefikCandidate) int {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
 	return all
@@ -77,13 +77,13 @@ func (t Traefik) Candidates(u *url.URL) (all []Candidate) {
 // entry point of its own, and with TLS, it comes after the routes that name the host.
 func (t Traefik) takesConnection(r *model.TraefikRoute, u *url.URL, host string) bool {
 	if slices.Contains(hostsOf(r.Match), "*") && atEntryPoint(r, u) == netpol.Yes {
-		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesFor(host)) == 0)
+		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesByHost(host)) == 0)
 	}
-	return explain.UsesTLS(u) && NamesHost(r.Match, host)
+	return explain.UsesTLS(u) && MatcherHasHost(r.Match, host)
 }
 
 // atEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
-func atEntryPoint(r *model.TraefikRoute, u *url.URL) (a netpol.Answer) {
+func atEntryPoint(r *model.TraefikRoute, u *url.URL) (a netpol.Tristate) {
 	own, port := "web", "80"
 	if explain.UsesTLS(u) {
 		own, port = "websecure", "443"
@@ -97,7 +97,7 @@ func atEntryPoint(r *model.TraefikRoute, u *url.URL) (a netpol.Answer) {
 			a = netpol.Unknown
 		}
 	}
-	return max(a, netpol.Is(len(r.EntryPoints) == 0))
+	return max(a, netpol.FromBool(len(r.EntryPoints) == 0))
 }
 
 // traefikPath decodes and cleans a path as Traefik 3 does. Reserved characters stay escaped.
@@ -119,7 +119,7 @@ var escape = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
 
 type traefikRequest struct{ host, path string }
 
-func (q traefikRequest) matches(m model.Matcher) netpol.Answer {
+func (q traefikRequest) matches(m model.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
 		return netpol.Yes - q.matches(m.Parts[0])
@@ -138,15 +138,15 @@ func (q traefikRequest) matches(m model.Matcher) netpol.Answer {
 
 // has applies a function to one value. An expression only rules a request out: Traefik 2 reads it in another way, and
 // has templates in braces.
-func (q traefikRequest) has(function, value string) netpol.Answer {
+func (q traefikRequest) has(function, value string) netpol.Tristate {
 	switch {
 	case template.MatchString(value), value == "*":
 	case function == "host":
-		return netpol.Is(isHost(value, q.host))
+		return netpol.FromBool(isHost(value, q.host))
 	case function == "path":
-		return netpol.Is(q.path == value)
+		return netpol.FromBool(q.path == value)
 	case function == "pathprefix":
-		return netpol.Is(strings.HasPrefix(q.path, value))
+		return netpol.FromBool(strings.HasPrefix(q.path, value))
 	case function == "hostregexp", function == "pathregexp":
 		text := map[string]string{"hostregexp": q.host, "pathregexp": q.path}[function]
 		if matched, err := regexp.MatchString(value, text); err == nil && !matched {
@@ -165,7 +165,7 @@ func isHost(value, host string) bool {
 }
 
 // hostsOf returns the hosts that a rule asks for by name.
-func hostsOf(m model.Matcher) (all []string) {
+func hostsOf(m model.TraefikMatcher) (all []string) {
 	if m.Name == "host" || m.Name == "hostsni" {
 		return m.Args
 	}
@@ -177,22 +177,22 @@ func hostsOf(m model.Matcher) (all []string) {
 	return all
 }
 
-// NamesHost reports whether a rule asks for a host by name.
-func NamesHost(m model.Matcher, host string) bool {
+// MatcherHasHost reports whether a rule asks for a host by name.
+func MatcherHasHost(m model.TraefikMatcher, host string) bool {
 	return slices.ContainsFunc(hostsOf(m), func(value string) bool { return isHost(value, host) })
 }
 
-// RoutesFor returns the routes that name a host.
-func (t Traefik) RoutesFor(host string) []*model.TraefikRoute {
-	return slices.DeleteFunc(slices.Clone(t.Vendors.Routes),
-		func(r *model.TraefikRoute) bool { return !NamesHost(r.Match, host) })
+// RoutesByHost returns the routes that name a host.
+func (t Traefik) RoutesByHost(host string) []*model.TraefikRoute {
+	return slices.DeleteFunc(slices.Clone(t.ThirdParty.Routes),
+		func(r *model.TraefikRoute) bool { return !MatcherHasHost(r.Match, host) })
 }
 
-// Similar returns a host of some route that may be meant; empty if there is none.
-func (t Traefik) Similar(host string) string {
-	for _, r := range t.Vendors.Routes {
+// SimilarHost returns a host of some route that may be meant; empty if there is none.
+func (t Traefik) SimilarHost(host string) string {
+	for _, r := range t.ThirdParty.Routes {
 		for _, other := range hostsOf(r.Match) {
-			if typo.Similar(other, host) {
+			if typo.IsSimilar(other, host) {
 				return other
 			}
 		}
@@ -200,20 +200,22 @@ func (t Traefik) Similar(host string) string {
 	return ""
 }
 
-// Port returns the port of a backend. It is nil if there is a problem, and for a Service that is an ExternalName or
-// that the account may not read.
-func (t Traefik) Port(r *model.TraefikRoute, b model.TraefikBackend) (port *model.Port, problem model.VendorProblem) {
-	s, problem := t.Snapshot.Service(b.Service), model.VendorProblem{In: b.In, Field: b.Field + ".name"}
+// BackendPort returns the port of a backend. It is nil if there is a problem, and for a Service that is an ExternalName
+// or that the account may not read.
+func (t Traefik) BackendPort(
+	r *model.TraefikRoute, b model.TraefikBackend,
+) (port *model.Port, problem model.ThirdPartyProblem) {
+	s, problem := t.Snapshot.Service(b.Service), model.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
 	switch {
-	case !t.Visible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
+	case !t.IsNamespaceVisible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
 		return nil, problem
 	case s == nil:
-		fix := cmp.Or(t.Ingresses().SimilarBackend(b.Service, model.Port{Port: b.Port, Name: b.PortName}),
-			fmt.Sprintf("create Service %s, or name another one in %s", b.Service, b.In))
-		if namespace := t.NamespaceWith(b.Service.Name); namespace != "" {
-			fix = fmt.Sprintf("Service %s is in namespace %s: move %s there", b.Service.Name, namespace, b.In)
+		fix := cmp.Or(t.Ingresses().SimilarBackendAdvice(b.Service, model.Port{Port: b.Port, Name: b.PortName}),
+			fmt.Sprintf("create Service %s, or name another one in %s", b.Service, b.Object))
+		if namespace := t.FindServiceNamespace(b.Service.Name); namespace != "" {
+			fix = fmt.Sprintf("Service %s is in namespace %s: move %s there", b.Service.Name, namespace, b.Object)
 		}
-		problem.Finding = model.BackendMissing.With("there is no Service "+b.Service.String(), fix)
+		problem.Finding = model.BackendMissing.Finding("there is no Service "+b.Service.String(), fix)
 	default:
 		for i, p := range s.Ports {
 			if p.Port == b.Port || b.PortName != "" && p.Name == b.PortName {
@@ -227,8 +229,8 @@ func (t Traefik) Port(r *model.TraefikRoute, b model.TraefikBackend) (port *mode
 		}
 		written := cmp.Or(b.PortName, fmt.Sprint(b.Port))
 		problem.Field, problem.Finding = b.Field+".port", model.BackendPortMissing.Findingf("Service %s has no port %s",
-			b.Service, written).Fixf("in %s, name a port of the Service, not of its pods: %s", b.In, explain.PortList(s))
-		if explain.Number(b.PortName) != 0 {
+			b.Service, written).Fixf("in %s, name a port of the Service, not of its pods: %s", b.Object, explain.FormatPorts(s))
+		if explain.ParsePort(b.PortName) != 0 {
 			problem.Fix = "remove the quotes, which make a name of the number"
 		}
 	}
@@ -237,10 +239,10 @@ func (t Traefik) Port(r *model.TraefikRoute, b model.TraefikBackend) (port *mode
 }
 
 // Problems returns all reasons for which Traefik skips a route for HTTP, or a backend of another one.
-func (t Traefik) Problems(r *model.TraefikRoute) []model.VendorProblem {
+func (t Traefik) Problems(r *model.TraefikRoute) []model.ThirdPartyProblem {
 	all := slices.Clone(r.Problems)
 	for _, b := range r.Backends {
-		if _, problem := t.Port(r, b); problem.Text != "" {
+		if _, problem := t.BackendPort(r, b); problem.Text != "" {
 			all = append(all, problem)
 		}
 	}

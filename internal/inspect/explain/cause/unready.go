@@ -13,12 +13,12 @@ import (
 func (d diagnosis) troubles(pods []model.Pod) {
 	seen := map[string]bool{"": true}
 	for _, p := range pods {
-		if seen[p.Trouble] || len(seen) > explain.MaxAdvice {
+		if seen[p.NotReadyReason] || len(seen) > explain.MaxAdvice {
 			continue
 		}
-		seen[p.Trouble] = true
+		seen[p.NotReadyReason] = true
 		var symptoms []string
-		cause, cure := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.Trouble), ""
+		cause, cure := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason), ""
 		if !d.Brief && len(seen) == 2 {
 			symptoms = d.Workloads.Symptoms(&p)
 			if probe := d.probeMistake(&p); probe.Text != "" {
@@ -27,15 +27,15 @@ func (d diagnosis) troubles(pods []model.Pod) {
 		}
 		switch {
 		case cure != "":
-		case p.Crashed != "":
-			cure = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.Crashed)
-		case p.Unpassed.Path != "":
+		case p.CrashedContainer != "":
+			cure = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.CrashedContainer)
+		case p.FailingProbe.Path != "":
 			cure = "give the probe a path, a scheme and a port at which the program answers with a status below 400; if " +
 				"it has them, read the pod's log"
 		default:
 			cure = d.describePods()
 		}
-		d.blame(cause+model.Prefixed("; ", cmp.Or(symptoms...)), cure)
+		d.blame(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), cure)
 		d.r.Advice = append(append(d.r.Advice, cause), symptoms...)
 	}
 }
@@ -43,20 +43,20 @@ func (d diagnosis) troubles(pods []model.Pod) {
 // probeMistake compares the probe that a pod does not pass with the sockets of the pod. The cause is empty if they
 // agree, or cannot be read.
 func (c *Cluster) probeMistake(p *model.Pod) model.Finding {
-	if p.Unpassed.Port == 0 {
+	if p.FailingProbe.Port == 0 {
 		return model.Finding{}
 	}
-	program := c.ProgramAt(p, netip.AddrPortFrom(p.Addr, p.Unpassed.Port), model.TCP)
-	d := model.Finding{Text: program.Absent}
+	program := c.InspectPodPort(p, netip.AddrPortFrom(p.Addr, p.FailingProbe.Port), model.TCP)
+	d := model.Finding{Text: program.RefusalReason}
 	switch ports := program.otherPorts(); {
-	case program.Local:
+	case program.LoopbackOnly:
 		d.Fix = listenEverywhere
 	case len(ports) == 1:
 		d.Fix = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
-			p.Unpassed.Port)
+			p.FailingProbe.Port)
 	case len(ports) > 1:
 		d.Fix = "change the port of the probe to one at which the program listens"
-	case p.Crashed == "":
+	case p.CrashedContainer == "":
 		d.Fix = fmt.Sprintf("run `kubectl -n %s logs %s` to see why the program does not listen", p.Namespace, p.Name)
 	}
 	return d

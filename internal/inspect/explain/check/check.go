@@ -18,28 +18,28 @@ type checker struct {
 	*cause.Cluster
 	report   Report
 	broken   map[model.ServiceName]string // why a Service has no backend at all
-	reported map[model.VendorProblem]bool
+	reported map[model.ThirdPartyProblem]bool
 	listed   map[string]bool // the lines of report.NotChecked
 	fronts   map[string]bool // whether a namespace has the Service of an Ingress controller
 
-	policies *policy.Facts // nil if pods are not known
+	policies *policy.Evaluator // nil if pods are not known
 }
 
 // Run looks at every Service, Ingress, Gateway and route of a namespace; "" stands for all. It has no client in mind,
 // and the work for each object does not grow with the number of the others.
 func Run(w explain.World, namespace string) Report {
-	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Finding{}},
+	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Entry{}},
 		broken: map[model.ServiceName]string{},
-		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[model.VendorProblem]bool{}}
+		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[model.ThirdPartyProblem]bool{}}
 	if c.Brief = true; c.Pods != nil {
-		c.policies = policy.NewFacts(c.Cluster)
+		c.policies = policy.NewEvaluator(c.Cluster)
 		c.networkPolicies(namespace)
 		c.vendorPolicies(namespace)
 	}
 	c.skipCopiedAnnotations()
 	all, services := w.Snapshot.Services(), newServiceCheck(c)
 	if namespace != "" {
-		all = w.Snapshot.ServicesIn(namespace)
+		all = w.Snapshot.ServicesInNamespace(namespace)
 	}
 	for s := range all {
 		c.report.Services++
@@ -53,24 +53,24 @@ func Run(w explain.World, namespace string) Report {
 	}
 	gatewayCheck{c}.gatewayAPI(namespace)
 	c.traefikRoutes(namespace)
-	if _, seen := c.Nodes.SeesSockets(); !seen && c.report.Services > 0 {
+	if _, seen := c.Nodes.CanReadSockets(); !seen && c.report.Services > 0 {
 		c.unchecked("whether programs listen at the ports that pods declare")
 	}
-	if !w.Planned && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.Only == nil {
+	if !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace) && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
 	}
-	slices.SortStableFunc(c.report.Findings, func(a, b Finding) int { return cmp.Compare(c.rank(a), c.rank(b)) })
+	slices.SortStableFunc(c.report.Findings, func(a, b Entry) int { return cmp.Compare(c.rank(a), c.rank(b)) })
 	return c.report
 }
 
 // found adds a finding. The pointer is valid until the next one is added.
 func (c *checker) found(code model.Code, severity Severity, kind string, name model.ObjectName, field, reason string,
-	advice ...string) *Finding {
+	advice ...string) *Entry {
 	all := &c.report.Findings
 	if severity == Note {
 		all = &c.report.Notes
 	}
-	*all = append(*all, Finding{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
+	*all = append(*all, Entry{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
 		Field: field, Reason: model.FormatText("%s", redact.Text(reason)), Advice: redact.Texts(advice)})
 	if kind == "Service" {
 		(*all)[len(*all)-1].Cause = explain.ServiceRef(name)
@@ -87,11 +87,11 @@ func (c *checker) unchecked(all ...string) {
 }
 
 // rank orders findings by severity, and then by the number of clients that they are likely to affect.
-func (c *checker) rank(f Finding) (rank int) {
+func (c *checker) rank(f Entry) (rank int) {
 	switch s := c.Snapshot.Service(model.ServiceName{Namespace: f.Namespace, Name: f.Name}); {
 	case f.Kind != "Service" || s == nil:
 		rank = 2
-	case s.Name == c.DNS:
+	case s.Name == c.DNSService:
 	case s.Type == model.TypeLoadBalancer || s.Type == model.TypeNodePort:
 		rank = 1
 	default:

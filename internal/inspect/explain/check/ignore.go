@@ -13,7 +13,7 @@ import (
 // IgnoreAnnotated sets aside the findings whose objects accept them. annotation returns an object's
 // model.IgnoreAnnotation. The pod and the ConfigMap of a call can accept its finding too.
 func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
-	r.ignore(func(f Finding) bool {
+	r.ignore(func(f Entry) bool {
 		written := annotation(f.Object())
 		if c := f.Call; c != nil {
 			written += "," + annotation(model.ObjectRef{Kind: "Pod", ObjectName: c.Pod})
@@ -43,14 +43,14 @@ func ParseException(text string) (Exception, error) {
 
 func (e Exception) String() string { return strings.TrimSuffix(e.code+"="+e.where, "=") }
 
-func (e Exception) covers(f Finding) bool {
+func (e Exception) covers(f Entry) bool {
 	return strings.EqualFold(e.code, string(f.Code)) && (e.where == "" || e.where == f.Namespace+"/"+f.Name ||
 		strings.HasPrefix(f.File+"/", path.Clean(e.where)+"/"))
 }
 
 // Ignore sets aside the findings that the exceptions cover. It records those that cover none: they may be misspelled.
 func (r *Report) Ignore(exceptions []Exception) {
-	r.ignore(func(f Finding) bool {
+	r.ignore(func(f Entry) bool {
 		return slices.ContainsFunc(exceptions, func(e Exception) bool { return e.covers(f) })
 	})
 	for _, e := range exceptions {
@@ -60,9 +60,9 @@ func (r *Report) Ignore(exceptions []Exception) {
 	}
 }
 
-func (r *Report) ignore(accepted func(Finding) bool) {
-	for _, list := range []*[]Finding{&r.Invalid, &r.Findings, &r.Notes} {
-		*list = slices.DeleteFunc(*list, func(f Finding) bool {
+func (r *Report) ignore(accepted func(Entry) bool) {
+	for _, list := range []*[]Entry{&r.Invalid, &r.Findings, &r.Notes} {
+		*list = slices.DeleteFunc(*list, func(f Entry) bool {
 			if !accepted(f) {
 				return false
 			}

@@ -16,14 +16,16 @@ func (c *checker) outage(at model.ObjectRef, field string, o policy.Outage) {
 	if o.Code == "" {
 		return
 	}
-	if other, ok := c.policies.MayAllow(at.Namespace); ok && o.Code.Row().ChangedBy&model.MorePolicies != 0 {
+	if other, ok := c.policies.FindUnevaluatedPolicy(at.Namespace); ok &&
+		o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		c.unchecked(fmt.Sprintf("%s: %s: %s may allow it", at, o.Text, other))
 		return
 	}
-	if !c.Enforced {
+	if !c.PoliciesEnforced {
 		o.Text += " (in a cluster that enforces NetworkPolicies; this one does not)"
 	}
-	c.found(o.Code, severityOf(o.Certain && c.Enforced && c.Engine != nil), at.Kind, at.ObjectName, field, o.Text,
+	c.found(o.Code, severityOf(o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil),
+		at.Kind, at.ObjectName, field, o.Text,
 		o.Fix).Cause = cmp.Or(o.Cause, at)
 }
 
@@ -32,21 +34,21 @@ func (c *checker) closedPort(s *model.Service, index int) {
 	if c.policies == nil {
 		return
 	}
-	p := c.policies.Port(s, s.Ports[index])
+	p := c.policies.ServicePort(s, s.Ports[index])
 	c.outage(model.ObjectRef{Kind: "Service", ObjectName: s.Name}, fmt.Sprintf("spec.ports[%d]", index),
-		cmp.Or(p.ClosedToAPI(), p.ClosedToAll(), p.ClosedToOutside(false), p.ClosedToPresent()))
+		cmp.Or(p.DeniesAPIServer(), p.DeniesAll(), p.DeniesExternalClients(false), p.DeniesExistingPods()))
 }
 
 // closedBackend reports a backend that NetworkPolicies close to an Ingress or a route. own says that minato serves it.
 func (c *checker) closedBackend(by model.ObjectRef, field string, name model.ServiceName, port *model.Port, own bool) {
-	if c.policies == nil || port == nil || c.Engine != nil && !own {
+	if c.policies == nil || port == nil || c.PolicyEngine != nil && !own {
 		return
 	}
-	switch p := c.policies.Port(c.Snapshot.Service(name), *port); {
+	switch p := c.policies.ServicePort(c.Snapshot.Service(name), *port); {
 	case own && (by.Kind == model.KindTCPRoute || by.Kind == model.KindUDPRoute):
-		c.outage(by, field, p.ClosedToOutside(true))
-	case c.Enforced:
-		c.outage(by, field, p.ClosedToProxy(func() bool { return c.mayHaveProxy(by, name.Namespace) }))
+		c.outage(by, field, p.DeniesExternalClients(true))
+	case c.PoliciesEnforced:
+		c.outage(by, field, p.DeniesProxy(func() bool { return c.mayHaveProxy(by, name.Namespace) }))
 	}
 }
 
@@ -54,14 +56,15 @@ func (c *checker) closedBackend(by model.ObjectRef, field string, name model.Ser
 func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(by); ok && slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
-		return g == nil || p.Gateway.Namespace == namespace && !c.Gateways().Own(g)
+		return g == nil || p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g)
 	}) {
 		return true
 	}
 	if _, known := c.fronts[namespace]; !known {
 		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(model.TraefikSelector) }
-		c.fronts[namespace] = slices.ContainsFunc(c.Pods.In(namespace), traefik) || strings.Contains(namespace, "traefik") ||
-			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesIn(namespace)), c.Ingresses().IsFront)
+		c.fronts[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
+			strings.Contains(namespace, "traefik") ||
+			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesInNamespace(namespace)), c.Ingresses().IsProxyService)
 	}
 	return c.fronts[namespace]
 }
@@ -69,21 +72,21 @@ func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 // networkPolicies checks the policies of a namespace; "" stands for all.
 func (c *checker) networkPolicies(namespace string) {
 	all := []string{namespace}
-	if namespace == "" && c.Only != nil {
-		all = c.Only
+	if namespace == "" && c.VisibleNamespaces != nil {
+		all = c.VisibleNamespaces
 	} else if namespace == "" {
 		used := map[string]bool{}
 		for _, p := range c.Pods.NetworkPolicies("") {
 			used[p.Namespace] = true
 		}
-		for namespace := range c.Vendors.Policies {
+		for namespace := range c.ThirdParty.Policies {
 			used[namespace] = true
 		}
 		delete(used, "")
 		all = slices.Sorted(maps.Keys(used))
 	}
 	for _, namespace := range all {
-		for _, m := range c.policies.Mistakes(namespace) {
+		for _, m := range c.policies.Misconfigurations(namespace) {
 			if m.Code == "" {
 				c.unchecked(m.Text)
 			}

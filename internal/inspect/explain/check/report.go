@@ -27,8 +27,8 @@ func severityOf(certain bool) Severity {
 	return Doubtful
 }
 
-// Finding is one thing that is wrong with a Service, an Ingress, or an object of the Gateway API.
-type Finding struct {
+// Entry is one thing that is wrong with a Service, an Ingress, or an object of the Gateway API.
+type Entry struct {
 	Severity  Severity   `json:"severity"`
 	Code      model.Code `json:"code"`
 	Kind      string     `json:"kind"`
@@ -63,10 +63,10 @@ type Call struct {
 	Code      model.Code      `json:"code,omitempty"`
 	Cause     string          `json:"cause,omitempty"` // of the failure, or else the doubt
 
-	Pod     model.ObjectName `json:"-"` // that stands for the workload
-	At      model.Setting    `json:"-"`
-	Address string           `json:"-"` // To, as explain.Query has it
-	Port    uint16           `json:"-"` // of To; 0 if it is not known
+	Pod        model.ObjectName `json:"-"` // that stands for the workload
+	SettingRef model.Setting    `json:"-"`
+	Address    string           `json:"-"` // To, as explain.Query has it
+	Port       uint16           `json:"-"` // of To; 0 if it is not known
 }
 
 // Workload returns the object that makes the call.
@@ -75,11 +75,11 @@ func (c *Call) Workload() model.ObjectRef {
 }
 
 // Object returns the object that the finding is about.
-func (f Finding) Object() model.ObjectRef {
+func (f Entry) Object() model.ObjectRef {
 	return model.ObjectRef{Kind: f.Kind, ObjectName: model.ObjectName{Namespace: f.Namespace, Name: f.Name}}
 }
 
-func (f Finding) String() string {
+func (f Entry) String() string {
 	object := strings.TrimSpace(f.Kind + " " + strings.TrimPrefix(f.Namespace+"/"+f.Name, "/"))
 	return strings.Join(slices.DeleteFunc([]string{f.Position, object, f.Reason}, func(s string) bool { return s == "" }),
 		": ")
@@ -87,53 +87,55 @@ func (f Finding) String() string {
 
 // Report is the answer of `minato explain --all`.
 type Report struct {
-	Namespace  string    `json:"namespace,omitempty"` // empty: all were checked
-	Services   int       `json:"services"`            // how many were checked
-	Ingresses  int       `json:"ingresses"`
-	Gateways   int       `json:"gateways,omitempty"`
-	Routes     int       `json:"routes,omitempty"`
-	Findings   []Finding `json:"findings"` // the worst first
-	Notes      []Finding `json:"notes,omitempty"`
-	NotChecked []string  `json:"notChecked,omitempty"`
-	Errors     []string  `json:"errors,omitempty"`  // about objects that could not be read
-	Invalid    []Finding `json:"invalid,omitempty"` // those of the Errors that are about manifests
+	Namespace  string   `json:"namespace,omitempty"` // empty: all were checked
+	Services   int      `json:"services"`            // how many were checked
+	Ingresses  int      `json:"ingresses"`
+	Gateways   int      `json:"gateways,omitempty"`
+	Routes     int      `json:"routes,omitempty"`
+	Findings   []Entry  `json:"findings"` // the worst first
+	Notes      []Entry  `json:"notes,omitempty"`
+	NotChecked []string `json:"notChecked,omitempty"`
+	Errors     []string `json:"errors,omitempty"`  // about objects that could not be read
+	Invalid    []Entry  `json:"invalid,omitempty"` // those of the Errors that are about manifests
 
 	Calls []*Call `json:"calls,omitempty"`
 
-	Ignored          []Finding `json:"ignored,omitempty"` // they leave the exit code alone
-	UnusedExceptions []string  `json:"unusedIgnores,omitempty"`
+	Ignored          []Entry  `json:"ignored,omitempty"` // they leave the exit code alone
+	UnusedExceptions []string `json:"unusedIgnores,omitempty"`
 
 	// The rest is only for manifests.
-	Roots       []string `json:"roots,omitempty"`
-	InPart      int      `json:"checkedInPart,omitempty"` // how many objects depend on something that is not in the files
-	NotRendered int      `json:"notRendered,omitempty"`   // how many charts, remote bases and other sources were left out
+	Roots []string `json:"roots,omitempty"`
+	// how many objects depend on something that is not in the files
+	PartlyChecked int `json:"checkedInPart,omitempty"`
+	// how many charts, remote bases and other sources were left out
+	NotRendered int `json:"notRendered,omitempty"`
 }
 
 // AllErrors returns the Errors as findings. One that is not about a manifest has only a Reason.
-func (r Report) AllErrors() []Finding {
+func (r Report) AllErrors() []Entry {
 	all, listed := slices.Clone(r.Invalid), map[string]bool{}
 	for _, f := range all {
 		listed[f.String()] = true
 	}
 	for _, text := range r.Errors {
 		if !listed[text] {
-			all = append(all, Finding{Severity: Invalid, Reason: text})
+			all = append(all, Entry{Severity: Invalid, Reason: text})
 		}
 	}
 	return all
 }
 
-// Include adds the report of a root, whose name may be empty. The same finding at the same line of another root only
+// Merge adds the report of a root, whose name may be empty. The same finding at the same line of another root only
 // gets this root too.
-func (r *Report) Include(other Report, root string) {
+func (r *Report) Merge(other Report, root string) {
 	var roots []string
 	if root != "" {
 		roots = []string{root}
 	}
-	merge := func(all *[]Finding, more []Finding) {
+	merge := func(all *[]Entry, more []Entry) {
 		earlier := len(*all)
 		for _, f := range more {
-			i := slices.IndexFunc((*all)[:earlier], func(e Finding) bool {
+			i := slices.IndexFunc((*all)[:earlier], func(e Entry) bool {
 				return e.Position == f.Position && e.Code == f.Code && e.Field == f.Field && e.Severity == f.Severity &&
 					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || e.Call != nil && e.Call.To == f.Call.To)
 			})
@@ -148,7 +150,7 @@ func (r *Report) Include(other Report, root string) {
 	merge(&r.Findings, other.Findings)
 	merge(&r.Notes, other.Notes)
 	merge(&r.Ignored, other.Ignored)
-	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return cmp.Compare(a.Severity, b.Severity) })
+	slices.SortStableFunc(r.Findings, func(a, b Entry) int { return cmp.Compare(a.Severity, b.Severity) })
 	r.Errors = append(r.Errors, other.Errors...)
 	listed := map[Call]bool{}
 	for _, c := range r.Calls {
@@ -163,7 +165,7 @@ func (r *Report) Include(other Report, root string) {
 	}
 	r.Services, r.Ingresses = r.Services+other.Services, r.Ingresses+other.Ingresses
 	r.Gateways, r.Routes = r.Gateways+other.Gateways, r.Routes+other.Routes
-	r.InPart, r.NotRendered = r.InPart+other.InPart, r.NotRendered+other.NotRendered
+	r.PartlyChecked, r.NotRendered = r.PartlyChecked+other.PartlyChecked, r.NotRendered+other.NotRendered
 }
 
 // ExitCode returns the exit code of `minato explain --all`. A setting may be unused, so the findings about calls count
@@ -174,7 +176,7 @@ func (r Report) ExitCode(strict bool) int {
 		return 1
 	case r.Count(Broken) > 0:
 		return 3
-	case slices.ContainsFunc(r.Findings, func(f Finding) bool { return strict || f.Setting == "" }):
+	case slices.ContainsFunc(r.Findings, func(f Entry) bool { return strict || f.Setting == "" }):
 		return explain.ExitUncertain
 	}
 	return 0
@@ -201,6 +203,6 @@ func (r *Report) DropRepeatedCalls() {
 			blocked[f.Cause.Namespace] = true
 		}
 	}
-	repeats := func(f Finding) bool { return f.Code == model.PolicyBlocksDNS && f.Call != nil && blocked[f.Namespace] }
+	repeats := func(f Entry) bool { return f.Code == model.PolicyBlocksDNS && f.Call != nil && blocked[f.Namespace] }
 	r.Findings, r.Notes = slices.DeleteFunc(r.Findings, repeats), slices.DeleteFunc(r.Notes, repeats)
 }

@@ -13,11 +13,11 @@ import (
 
 // traefikRoutes checks those of a namespace; "" stands for all.
 func (c *checker) traefikRoutes(namespace string) {
-	if kinds := c.Vendors.UnreadRoutes; len(kinds) > 0 {
-		c.unchecked("Traefik's routes, because this account may not list " + explain.FirstOf(kinds, ", "))
+	if kinds := c.ThirdParty.UnreadRoutes; len(kinds) > 0 {
+		c.unchecked("Traefik's routes, because this account may not list " + explain.JoinFirst(kinds, ", "))
 	}
-	absent := len(c.Vendors.Routes) > 0 && c.Traefik().Absent()
-	for _, r := range c.Vendors.Routes {
+	absent := len(c.ThirdParty.Routes) > 0 && c.Traefik().IsAbsent()
+	for _, r := range c.ThirdParty.Routes {
 		if namespace != "" && r.Ref.Namespace != namespace {
 			continue
 		}
@@ -27,7 +27,7 @@ func (c *checker) traefikRoutes(namespace string) {
 		if !absent {
 			c.traefikRoute(r)
 		} else if r.Index == 0 {
-			c.found(model.SettingIgnored, Note, r.Ref.Kind, r.Ref.ObjectName, "", cause.NoEffect(r.Ref))
+			c.found(model.SettingIgnored, Note, r.Ref.Kind, r.Ref.ObjectName, "", cause.UnservedRouteReason(r.Ref))
 		}
 	}
 }
@@ -37,24 +37,28 @@ func (c *checker) traefikRoute(r *model.TraefikRoute) {
 		c.problem(p, Broken)
 	}
 	for _, b := range r.Backends {
-		switch port, _ := c.Traefik().Port(r, b); {
+		switch port, _ := c.Traefik().BackendPort(r, b); {
 		case port == nil || b.Share == 0:
-		case c.broken[b.Service] != "" && !c.Planned: // in manifests, one mistake should have one finding
-			c.problem(model.VendorProblem{In: b.In, Field: b.Field + ".name", Finding: model.BackendNotReady.Findingf(
-				"its backend is Service %s, and %s", b.Service, c.broken[b.Service])}, Broken)
+		case c.broken[b.Service] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
+			c.problem(model.ThirdPartyProblem{
+				Object: b.Object,
+				Field:  b.Field + ".name",
+				Finding: model.BackendNotReady.Findingf(
+					"its backend is Service %s, and %s", b.Service, c.broken[b.Service]),
+			}, Broken)
 		default:
-			c.closedBackend(b.In, b.Field+".name", b.Service, port, false)
+			c.closedBackend(b.Object, b.Field+".name", b.Service, port, false)
 		}
 	}
 }
 
 // problem adds a finding once, although several routes may use the object that has it.
-func (c *checker) problem(p model.VendorProblem, s Severity) {
+func (c *checker) problem(p model.ThirdPartyProblem, s Severity) {
 	if c.reported[p] {
 		return
 	}
 	c.reported[p] = true
-	f := c.found(p.Code, s, p.In.Kind, p.In.ObjectName, p.Field, p.Text)
+	f := c.found(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
 	if f.Cause = p.Cause; p.Fix != "" {
 		f.Advice = []string{p.Fix}
 	}
@@ -63,25 +67,25 @@ func (c *checker) problem(p model.VendorProblem, s Severity) {
 // vendorPolicies reports the policies of other APIs that have no effect, or whose effect is not known.
 func (c *checker) vendorPolicies(namespace string) {
 	concerns := func(o model.ObjectRef) bool { return namespace == "" || o.Namespace == "" || o.Namespace == namespace }
-	if kinds := c.Vendors.UnreadPolicies; len(kinds) > 0 && !c.Instance {
+	if kinds := c.ThirdParty.UnreadPolicies; len(kinds) > 0 && !c.IsInstance {
 		c.unchecked("other policy APIs, which this account may not list: " + strings.Join(kinds, ", "))
 	}
-	for _, p := range c.Vendors.Problems {
+	for _, p := range c.ThirdParty.Problems {
 		switch {
-		case !concerns(p.In) || c.Instance:
+		case !concerns(p.Object) || c.IsInstance:
 		case p.Code == model.UncheckedPolicy:
 			c.unchecked(p.Text)
 		default:
 			c.problem(p, Doubtful)
 		}
 	}
-	for _, in := range slices.Sorted(maps.Keys(c.Vendors.Policies)) {
-		for _, p := range c.Vendors.Policies[in] {
+	for _, in := range slices.Sorted(maps.Keys(c.ThirdParty.Policies)) {
+		for _, p := range c.ThirdParty.Policies[in] {
 			switch {
 			case !concerns(p.Ref()):
-			case c.Instance:
-				c.problem(model.VendorProblem{In: p.Ref(), Finding: policy.NoEffect(p)}, Note)
-			case len(p.Unread) > 0:
+			case c.IsInstance:
+				c.problem(model.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
+			case len(p.UnsupportedRules) > 0:
 				c.unchecked(p.Ref().String() + ": minato does not evaluate all of its rules")
 			}
 		}

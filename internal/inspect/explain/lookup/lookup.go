@@ -36,13 +36,14 @@ func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr 
 	return addr, headless, l.hidden
 }
 
-// InCluster reports whether a client gets an address for a name from its hosts file or from the cluster's DNS itself.
-func InCluster(c *cause.Cluster, from explain.Origin, name string) bool {
+// ResolvesInCluster reports whether a client gets an address for a name from its hosts file or from the cluster's DNS
+// itself.
+func ResolvesInCluster(c *cause.Cluster, from explain.Origin, name string) bool {
 	l, res := lookup{Cluster: c, from: from, r: new(explain.Result)}, resolverOf(c.World, from)
 	addrs, _ := hosts(c.World, from, name)
 	return len(addrs) > 0 || res.cluster && slices.ContainsFunc(res.searched(name), func(full string) bool {
 		a := l.query(full)
-		return !a.Outside && len(a.Addrs) > 0
+		return !a.NeedsUpstream && len(a.Addrs) > 0
 	})
 }
 
@@ -50,9 +51,12 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	found := &explain.Lookup{Name: strings.TrimSuffix(l.to.Name, ".")}
 	l.r.Lookup = found
 	if addrs, why := hosts(l.World, l.from, l.to.Name); len(addrs) > 0 {
-		found.Steps, found.Addrs, found.Chosen = []explain.Step{{Name: found.Name, Answer: explain.Few(addrs)}}, addrs,
-			l.Pick(l.from, addrs)
-		found.By = "the hosts file (" + why + ")"
+		found.Steps, found.Addrs, found.Chosen = []explain.LookupStep{{
+			Name:   found.Name,
+			Answer: explain.SummarizeAddrs(addrs),
+		}}, addrs,
+			l.PickAddr(l.from, addrs)
+		found.AnsweredBy = "the hosts file (" + why + ")"
 		return found.Chosen, nil
 	}
 	res := resolverOf(l.World, l.from)
@@ -62,22 +66,23 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	if found.Resolver = res.String(); l.noServer() {
 		return addr, nil
 	}
-	if domain := l.Zone.DomainOf(found.Name); domain != l.domain {
-		if a := l.query(found.Name); l.NamespaceOf(found.Name) != "" || !a.Outside && a.By == "" && a.Rewritten == "" {
+	if domain := l.Zone.MatchDomain(found.Name); domain != l.domain {
+		if a := l.query(found.Name); l.NamespaceFromFQDN(found.Name) != "" ||
+			!a.NeedsUpstream && a.AnsweredBy == "" && a.RewrittenName == "" {
 			l.domain = domain
 		}
 	}
 	for _, name := range res.searched(l.to.Name) {
 		a := l.query(name)
 		var err error
-		if a.Outside && l.cannotAsk(cmp.Or(a.CNAME, a.Rewritten, name), a) {
+		if a.NeedsUpstream && l.cannotAsk(cmp.Or(a.CNAME, a.RewrittenName, name), a) {
 			return addr, nil
-		} else if a.Outside {
-			a.Addrs, err = l.ask(cmp.Or(a.CNAME, a.Rewritten, name))
+		} else if a.NeedsUpstream {
+			a.Addrs, err = l.ask(cmp.Or(a.CNAME, a.RewrittenName, name))
 		}
-		found.Steps = append(found.Steps, explain.Step{Name: name, Answer: l.answer(name, a, err)})
-		found.CNAME, found.By = a.CNAME, directiveOf(a)
-		s := l.Named(cmp.Or(a.Rewritten, name))
+		found.Steps = append(found.Steps, explain.LookupStep{Name: name, Answer: l.answer(name, a, err)})
+		found.CNAME, found.AnsweredBy = a.CNAME, directiveOf(a)
+		s := l.ServiceByFQDN(cmp.Or(a.RewrittenName, name))
 		if len(a.Addrs) == 0 && l.stoppedByCorefile(name, a) {
 			return addr, nil
 		}
@@ -85,16 +90,16 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 			l.r.Service = s.Name.String()
 		}
 		if found.Addrs = a.Addrs; len(a.Addrs) > 0 {
-			found.Chosen = l.Pick(l.from, a.Addrs)
-			if a.Outside && a.CNAME == "" && a.Rewritten == "" && name != found.Name {
+			found.Chosen = l.PickAddr(l.from, a.Addrs)
+			if a.NeedsUpstream && a.CNAME == "" && a.RewrittenName == "" && name != found.Name {
 				l.doubtSearchPath(name)
 			}
-			if s != nil && s.Headless && a.By == "" {
+			if s != nil && s.Headless && a.AnsweredBy == "" {
 				return addr, s
 			}
 			return found.Chosen, nil
 		}
-		if !a.Outside || a.CNAME == "" && name != found.Name {
+		if !a.NeedsUpstream || a.CNAME == "" && name != found.Name {
 			continue
 		}
 		if addr := l.ingressAddr(cmp.Or(a.CNAME, name)); addr.IsValid() {
@@ -115,9 +120,9 @@ func (l *lookup) doubtSearchPath(answered string) {
 		return
 	}
 	if own, _ := l.ask(found.Name); len(own) > 0 && !slices.Contains(own, found.Chosen) {
-		l.r.Suspect(model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
+		l.r.AddDoubt(model.NameOutside.Findingf("the search path turns %s into %s, which has the address %s in place of %s",
 			found.Name,
-			answered, found.Chosen, explain.Few(own)).Fixf("remove %s from the search path of the pod or its node, "+
+			answered, found.Chosen, explain.SummarizeAddrs(own)).Fixf("remove %s from the search path of the pod or its node, "+
 			"set ndots to 1, or end the name with a dot", strings.TrimPrefix(answered, found.Name+".")))
 	}
 }
@@ -125,8 +130,8 @@ func (l *lookup) doubtSearchPath(answered string) {
 // ask resolves a name through the upstream servers. After one failure it does not ask again, since each timeout may
 // take seconds.
 func (l *lookup) ask(name string) (addrs []netip.Addr, err error) {
-	if l.Resolve != nil && l.unanswering == nil {
-		addrs, l.unanswering = l.Resolve(name)
+	if l.ResolveUpstream != nil && l.unanswering == nil {
+		addrs, l.unanswering = l.ResolveUpstream(name)
 		if len(addrs) > 0 {
 			l.askedHere(name)
 		}
@@ -137,24 +142,24 @@ func (l *lookup) ask(name string) (addrs []netip.Addr, err error) {
 // answer describes the answer for a name.
 func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	alias := ""
-	if a.Rewritten != "" {
-		alias, name = "rewritten to "+a.Rewritten+", ", a.Rewritten
+	if a.RewrittenName != "" {
+		alias, name = "rewritten to "+a.RewrittenName+", ", a.RewrittenName
 	}
 	if a.CNAME != "" {
 		alias += "alias of " + a.CNAME + ", "
 	}
 	switch {
-	case len(a.Addrs) > 0 && a.By != "":
-		return alias + explain.Few(a.Addrs) + ", by " + a.By + " in the Corefile"
+	case len(a.Addrs) > 0 && a.AnsweredBy != "":
+		return alias + explain.SummarizeAddrs(a.Addrs) + ", by " + a.AnsweredBy + " in the Corefile"
 	case len(a.Addrs) > 0:
-		return alias + explain.Few(a.Addrs)
-	case a.By == "forward":
+		return alias + explain.SummarizeAddrs(a.Addrs)
+	case a.AnsweredBy == "forward":
 		return alias + "no address: no forward in the Corefile takes the name"
-	case a.By != "":
-		return alias + "no address, by " + a.By + " in the Corefile"
-	case a.Outside && err != nil:
+	case a.AnsweredBy != "":
+		return alias + "no address, by " + a.AnsweredBy + " in the Corefile"
+	case a.NeedsUpstream && err != nil:
 		return alias + "no answer from the upstream servers"
-	case a.Outside:
+	case a.NeedsUpstream:
 		return alias + "no address from the upstream servers"
 	}
 	code := "NXDOMAIN"
@@ -164,10 +169,10 @@ func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	if l.Brief {
 		return code
 	}
-	if why, ok := dns.Explain(l.Snapshot, l.Zone, name); ok && l.Visible(l.NamespaceOf(name)) {
+	if why, ok := dns.Explain(l.Snapshot, l.Zone, name); ok && l.IsNamespaceVisible(l.NamespaceFromFQDN(name)) {
 		code += ": " + why.Text
 	}
-	if a.Rewritten != "" {
+	if a.RewrittenName != "" {
 		return alias + code
 	}
 	return code
@@ -185,17 +190,17 @@ func (l *lookup) alias(cname string, err error) {
 	}
 	switch {
 	case err != nil:
-		l.r.NoName(model.AliasBroken, "it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
+		l.r.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers do not answer: %v", cname, err)
 	case len(labels) == 1:
-		l.r.NoName(model.AliasBroken,
+		l.r.FailLookup(model.AliasBroken,
 			"it is an alias of %q, which is looked up as it stands: an alias has no search path, and no "+
 				"external server knows a name without a dot", cname)
 	default:
-		l.r.NoName(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
+		l.r.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
 	}
 	if inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]}); inside != nil &&
 		len(labels) <= 2 {
-		l.r.Advise("if Service %s is meant, its full name is %s", inside.Name, l.NameOf(inside.Name))
+		l.r.Advise("if Service %s is meant, its full name is %s", inside.Name, l.ServiceFQDN(inside.Name))
 		return
 	}
 	l.r.Advise("set externalName to the full name of an existing machine")
@@ -206,12 +211,12 @@ func (l *lookup) alias(cname string, err error) {
 func (l *lookup) elsewhere(res resolver) netip.Addr {
 	found := l.r.Lookup
 	for _, name := range res.searched(l.to.Name) {
-		if !strings.Contains(name, ".") || strings.HasSuffix("."+name, "."+l.Zone.Domain) || name == model.MachineName {
+		if !strings.Contains(name, ".") || strings.HasSuffix("."+name, "."+l.Zone.Domain) || name == model.HostDNSName {
 			continue
 		}
 		if found.Addrs, _ = l.ask(name); len(found.Addrs) > 0 {
-			found.Steps = []explain.Step{{Name: name, Answer: explain.Few(found.Addrs)}}
-			found.Chosen = l.Pick(l.from, found.Addrs)
+			found.Steps = []explain.LookupStep{{Name: name, Answer: explain.SummarizeAddrs(found.Addrs)}}
+			found.Chosen = l.PickAddr(l.from, found.Addrs)
 			if name != found.Name {
 				l.doubtSearchPath(name)
 			}
@@ -243,36 +248,38 @@ func (l *lookup) notOurs(res resolver) {
 	case res.why != "":
 		who = "this pod (" + res.why + ")"
 	}
-	s := Meant(l.World, l.to)
+	s := IntendedService(l.World, l.to)
 	if s == nil {
-		l.r.NoName(model.NameOutside, "%s does not ask the cluster's DNS, and no other server knows the names of Services",
+		l.r.FailLookup(model.NameOutside,
+			"%s does not ask the cluster's DNS, and no other server knows the names of Services",
 			who)
 	} else {
-		l.r.NoName(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
+		l.r.FailLookup(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
 			l.r.Lookup.Name, who)
 	}
 	switch l.r.Advise("%s", res.advice); {
 	case s != nil:
 		l.r.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
-			l.from.Flag())
+			l.from.FlagValue())
 	case strings.Contains(l.to.Name+".", ".svc."):
 		l.r.Code = model.DNSUnused
 	case l.asksNobody():
-		l.r.Unsure(model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists", l.r.Lookup.Name).
+		l.r.RecordUnknown(model.Unchecked.Findingf("only the client's own DNS servers know whether %s exists",
+			l.r.Lookup.Name).
 			Fixf("ask the cluster with --context"))
 	}
 }
 
-// Meant returns the Service that a name stands for in an ordinary pod of the question's namespace, or that it lies
-// below; nil if there is none.
-func Meant(w *explain.World, to explain.Destination) *model.Service {
+// IntendedService returns the Service that a name stands for in an ordinary pod of the question's namespace, or that it
+// lies below; nil if there is none.
+func IntendedService(w *explain.World, to explain.Destination) *model.Service {
 	usual := resolver{search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
 		ndots: defaultNdots}
 	for _, name := range usual.searched(to.Name) {
 		_, parent, _ := strings.Cut(name, ".")
-		if s := w.Named(parent); s != nil && s.Headless {
+		if s := w.ServiceByFQDN(parent); s != nil && s.Headless {
 			return s
-		} else if s := w.Named(name); s != nil {
+		} else if s := w.ServiceByFQDN(name); s != nil {
 			return s
 		}
 	}
@@ -284,7 +291,7 @@ func Meant(w *explain.World, to explain.Destination) *model.Service {
 func (l *lookup) isOutside(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	return i >= 0 && name[i:] != ".svc" && !strings.HasSuffix(name, "."+l.domain) &&
-		!l.Snapshot.HasNamespace(name[i+1:]) && (strings.Count(name, ".") > 1 || explain.IsTopLevel(name[i+1:]))
+		!l.Snapshot.HasNamespace(name[i+1:]) && (strings.Count(name, ".") > 1 || explain.IsTopLevelDomain(name[i+1:]))
 }
 
 // ingressAddr returns the address of the Ingresses if one of them has a rule for the URL's host, and an invalid address
@@ -295,7 +302,7 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	}
 	to, url := l.to, *l.to.URL
 	url.Host, to.URL = host, &url
-	classes := l.Ingresses().ClassesWith(to)
+	classes := l.Ingresses().ClassesServingHost(to)
 	if len(classes) == 0 {
 		return netip.Addr{}
 	}
@@ -308,24 +315,26 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 
 // noHost ends a request from outside to a URL whose host has no Ingress.
 func (l *lookup) noHost() {
-	plan := l.Routes("")
-	e := plan.Explain(l.to.Name, l.to.URL.EscapedPath(), l.to.TLS())
-	l.r.NoName(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress has a rule for it", l.to.Name)
+	plan := l.RoutePlan("")
+	e := plan.Explain(l.to.Name, l.to.URL.EscapedPath(), l.to.UsesTLS())
+	l.r.FailLookup(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress has a rule for it",
+		l.to.Name)
 	l.r.Advice = append(l.r.Advice, e.Advice...)
 	var hosts []string
 	all := plan.Hosts()
 	for _, class := range plan.Classes() {
-		all = append(all, plan.At(class).Hosts()...)
+		all = append(all, plan.ClassView(class).Hosts()...)
 	}
 	for _, h := range all {
-		if typo.Similar(h.Name, l.to.Name) {
+		if typo.IsSimilar(h.Name, l.to.Name) {
 			l.r.Advise("did you mean %s://%s%s?", l.to.URL.Scheme, h.Name, l.to.URL.EscapedPath())
 		}
 		hosts = append(hosts, cmp.Or(h.Name, "(any)"))
 	}
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
-		l.r.NoName(model.RouteMissing, "DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
+		l.r.FailLookup(model.RouteMissing,
+			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
 			l.to.Name)
 	}
 	if l.r.Advice = append(l.r.Advice, hints...); len(l.r.Advice) > 0 {
@@ -335,7 +344,7 @@ func (l *lookup) noHost() {
 		l.r.Advise("Ingresses have rules for %s", strings.Join(hosts, ", "))
 	}
 	if len(hostnames) > 0 {
-		l.r.Advise("routes have the hostnames %s", explain.SomeOf(hostnames))
+		l.r.Advise("routes have the hostnames %s", explain.SummarizeList(hostnames))
 	}
 }
 
@@ -348,12 +357,13 @@ func (l *lookup) frontAddr(class string) netip.Addr {
 		}
 	}
 	for i := range l.Snapshot.Ingresses() {
-		published := i.Controller != nil && len(i.Controller.Flags.PublishAddresses) > 0 // it may be outside the cluster
-		if i.Served && i.OwnAddress == class && len(i.Addrs) > 0 && !published {
+		// it may be outside the cluster
+		published := i.TakenOverConfig != nil && len(i.TakenOverConfig.Flags.PublishAddresses) > 0
+		if i.Served && i.DedicatedClass == class && len(i.Addrs) > 0 && !published {
 			return i.Addrs[0]
 		}
 	}
-	if n := l.SomeNode(); n != nil {
+	if n := l.DefaultNode(); n != nil {
 		return n.Addr(false)
 	}
 	return netip.Addr{}

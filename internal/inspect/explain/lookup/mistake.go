@@ -16,26 +16,26 @@ type mistake struct{ *lookup }
 
 // explain says why no step gave an address, for the name that the user most likely meant. It returns the Service of
 // that name if it is headless, because then the reason is in its endpoints.
-func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
+func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 	meant := l.meant(steps)
 	defer l.blameService(meant)
 	if l.misspelled() {
 		return nil
 	}
 	// Without the list of namespaces, the end of a name outside the cluster looks like a namespace.
-	namespace := l.NamespaceOf(meant)
-	if !l.Visible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
-		l.hidden = explain.Hidden(namespace)
+	namespace := l.NamespaceFromFQDN(meant)
+	if !l.IsNamespaceVisible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
+		l.hidden = explain.HiddenNamespaceError(namespace)
 		return nil
 	}
 	if l.Brief && !l.affordsSearch(namespace) {
-		l.r.NoName(model.NameMissing, "%s does not resolve", l.r.Lookup.Name)
+		l.r.FailLookup(model.NameMissing, "%s does not resolve", l.r.Lookup.Name)
 		return nil
 	}
 	if l.podName(meant) || l.belowMissingService() {
 		return nil
 	}
-	if s := l.Named(meant); s != nil && s.Headless {
+	if s := l.ServiceByFQDN(meant); s != nil && s.Headless {
 		return s
 	}
 	why, ok := dns.Explain(l.Snapshot, l.Zone, meant)
@@ -43,13 +43,13 @@ func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
 		l.unknown(l.r.Lookup.Name)
 		return nil
 	}
-	l.r.NoName(model.NameMistaken, "%s", why.Text)
-	if s := l.Named(meant); s != nil && s.Type == model.TypeExternalName {
+	l.r.FailLookup(model.NameMistaken, "%s", why.Text)
+	if s := l.ServiceByFQDN(meant); s != nil && s.Type == model.TypeExternalName {
 		l.r.Code = model.AliasBroken
-	} else if len(why.Like) > 0 && !slices.ContainsFunc(why.Like, l.fits) { // as sonarr and radarr, which are unrelated
+	} else if len(why.SimilarServices) > 0 && !slices.ContainsFunc(why.SimilarServices, l.fits) { // as sonarr and radarr, which are unrelated
 		l.r.Code = model.NameMissing
 	}
-	l.r.Object, l.r.Advice = explain.ServiceRef(why.Missing), append(l.r.Advice, why.Advice...)
+	l.r.Object, l.r.Advice = explain.ServiceRef(why.MissingService), append(l.r.Advice, why.Advice...)
 	if host, _, _ := strings.Cut(meant, "."); len(l.r.Advice) == 0 && l.Pods != nil {
 		if p, ok := l.Pods.Pod(l.to.Namespace, host); ok {
 			l.r.Advise("%s is the name of a pod in namespace %s, and only Services have names in DNS", host, p.Namespace)
@@ -58,8 +58,8 @@ func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
 	}
 	if len(l.r.Advice) == 0 {
 		l.r.Advise("%sfrom another namespace, use SERVICE.NAMESPACE",
-			l.Kubectl("`kubectl get services -A` lists all Services; "))
-		if l.r.Code == model.NameMistaken && why.Missing.Name != "" {
+			l.KubectlAdvice("`kubectl get services -A` lists all Services; "))
+		if l.r.Code == model.NameMistaken && why.MissingService.Name != "" {
 			l.r.Code = model.NameMissing
 		}
 		l.blameName(namespace, meant)
@@ -69,7 +69,7 @@ func (l mistake) explain(steps []explain.Step) (headless *model.Service) {
 
 // fits reports whether the client could use a Service at the port that it asks for.
 func (l mistake) fits(s *model.Service) bool {
-	port := explain.Number(l.to.Port)
+	port := explain.ParsePort(l.to.Port)
 	return port == 0 || len(s.Ports) == 0 ||
 		slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == port })
 }
@@ -86,10 +86,11 @@ func (l mistake) blameService(meant string) {
 
 // affordsSearch counts the objects that the search for a similar name will look at.
 func (l mistake) affordsSearch(namespace string) bool {
-	if l.Exhausted() {
+	if l.SearchBudgetExhausted() {
 		return false
 	}
-	l.Compares(len(slices.Collect(l.Snapshot.ServicesIn(namespace))) + len(slices.Collect(l.Snapshot.Namespaces()))/10)
+	l.ChargeSearchBudget(len(slices.Collect(l.Snapshot.ServicesInNamespace(namespace))) +
+		len(slices.Collect(l.Snapshot.Namespaces()))/10)
 	return true
 }
 
@@ -97,11 +98,11 @@ func (l mistake) affordsSearch(namespace string) bool {
 func (l mistake) blameName(namespace, meant string) {
 	meant, _, _ = strings.Cut(meant, ".")
 	var names, longer []string
-	for s := range l.Snapshot.ServicesIn(namespace) {
+	for s := range l.Snapshot.ServicesInNamespace(namespace) {
 		name := s.Name.Name
 		names = append(names, name)
-		hasPort := explain.Number(l.to.Port) != 0 && l.fits(s)
-		if name != meant && (typo.Extends(name, meant) || hasPort && typo.Extends(meant, name)) {
+		hasPort := explain.ParsePort(l.to.Port) != 0 && l.fits(s)
+		if name != meant && (typo.ContainsWords(name, meant) || hasPort && typo.ContainsWords(meant, name)) {
 			if longer = append(longer, name); hasPort && l.r.Code == model.NameMissing {
 				l.r.Code = model.NameMistaken
 			}
@@ -109,10 +110,10 @@ func (l mistake) blameName(namespace, meant string) {
 	}
 	if len(longer) > 0 {
 		closest := slices.MinFunc(longer, func(a, b string) int { return len(a) - len(b) })
-		l.r.Blame(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
+		l.r.SetRootCause(model.Finding{Fix: fmt.Sprintf("did you mean Service %s/%s?", namespace, closest)})
 	} else if len(names) > 0 {
-		l.r.Blame(model.Finding{Fix: fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
-			explain.FirstOf(names, ", "))})
+		l.r.SetRootCause(model.Finding{Fix: fmt.Sprintf("create the Service, or use one that namespace %s has: %s", namespace,
+			explain.JoinFirst(names, ", "))})
 	}
 }
 
@@ -123,7 +124,7 @@ func (l mistake) belowMissingService() bool {
 	_, subdomain, _ := strings.Cut(name, ".")
 	return strings.Count(name, ".") == 1 && l.from.Namespace != "" && !l.Snapshot.HasNamespace(subdomain) &&
 		l.Pods != nil &&
-		slices.ContainsFunc(l.Pods.In(l.from.Namespace), func(p model.Pod) bool {
+		slices.ContainsFunc(l.Pods.PodsInNamespace(l.from.Namespace), func(p model.Pod) bool {
 			return p.Hostname+"."+p.Subdomain == name
 		}) && l.podName(name+"."+l.from.Namespace+".svc."+l.domain)
 }
@@ -132,15 +133,15 @@ func (l mistake) belowMissingService() bool {
 func (l mistake) unknown(name string) {
 	l.askedHere(name)
 	if l.unanswering != nil {
-		l.r.NoName(model.DNSUnavailable, "the upstream servers do not answer for %s: %v", name, l.unanswering)
-		if !l.Foreign {
+		l.r.FailLookup(model.DNSUnavailable, "the upstream servers do not answer for %s: %v", name, l.unanswering)
+		if !l.APIOnly {
 			l.r.Advise("check the nameservers in this machine's /etc/resolv.conf, because the cluster's DNS uses them")
 		}
 		return
 	}
-	l.r.NoName(model.NameOutside, "neither the cluster's DNS nor the upstream servers know %s", name)
+	l.r.FailLookup(model.NameOutside, "neither the cluster's DNS nor the upstream servers know %s", name)
 	if l.to.URL != nil { // an Ingress that nobody serves may have the host
-		l.r.Advice = append(l.r.Advice, l.Routes("").Explain(name, "/", l.to.TLS()).Advice...)
+		l.r.Advice = append(l.r.Advice, l.RoutePlan("").Explain(name, "/", l.to.UsesTLS()).Advice...)
 	}
 	l.r.Advise("check the spelling; names in the cluster are SERVICE.NAMESPACE")
 }
@@ -148,7 +149,7 @@ func (l mistake) unknown(name string) {
 // meant returns the fully qualified name that the user most likely meant. One label is a Service in the origin's
 // namespace. Two labels are a Service and its namespace, unless the second label is a Service in the origin's
 // namespace: then the first is one of its endpoints.
-func (l mistake) meant(steps []explain.Step) string {
+func (l mistake) meant(steps []explain.LookupStep) string {
 	asked := strings.TrimSuffix(l.to.Name, ".")
 	labels := strings.Split(asked, ".")
 	names := make([]string, len(steps))
@@ -179,16 +180,19 @@ func (l mistake) isService(name string) bool {
 // misspelled explains a name that works after a usual correction. It returns false for other names.
 func (l mistake) misspelled() bool {
 	name, svc := l.r.Lookup.Name, ".svc."+l.domain
-	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) && l.Named(name+"."+p.Namespace+svc) == nil {
-		l.r.NoName(model.NameMistaken, "%s is a container of the client's own pod, and containers have no names in DNS", name)
+	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) &&
+		l.ServiceByFQDN(name+"."+p.Namespace+svc) == nil {
+		l.r.FailLookup(model.NameMistaken, "%s is a container of the client's own pod, and containers have no names in DNS",
+			name)
 		l.r.Advise("connect to localhost: the containers of a pod share its network")
 		return true
 	}
-	if n := l.Snapshot.NodeNamed(name); n != nil && !l.Planned && l.Named(name+"."+l.from.Namespace+svc) == nil {
-		l.r.NoName(model.NameMistaken, "%s is the name of a node, and the cluster's DNS does not know the names of nodes",
+	if n := l.Snapshot.NodeByName(name); n != nil && !l.FromManifests &&
+		l.ServiceByFQDN(name+"."+l.from.Namespace+svc) == nil {
+		l.r.FailLookup(model.NameMistaken, "%s is the name of a node, and the cluster's DNS does not know the names of nodes",
 			name)
 		l.r.Advise("connect to the node's address%s; a pod gets that of its own node from the field status.hostIP",
-			model.Prefixed(" ", explain.Few(n.Addrs)))
+			model.PrefixIfNotEmpty(" ", explain.SummarizeAddrs(n.Addrs)))
 		return true
 	}
 	var short, why string
@@ -201,10 +205,10 @@ func (l mistake) misspelled() bool {
 	} else {
 		return false
 	}
-	if l.Named(short+svc) == nil && len(l.query(short+svc).Addrs) == 0 {
-		return l.Visible(l.NamespaceOf(short+svc)) && l.podName(short+svc)
+	if l.ServiceByFQDN(short+svc) == nil && len(l.query(short+svc).Addrs) == 0 {
+		return l.IsNamespaceVisible(l.NamespaceFromFQDN(short+svc)) && l.podName(short+svc)
 	}
-	l.r.NoName(model.NameMistaken, "%s", why)
+	l.r.FailLookup(model.NameMistaken, "%s", why)
 	l.r.Advise("ask for %s", short+svc)
 	return true
 }
@@ -218,18 +222,18 @@ func (l mistake) podName(name string) bool {
 		return false
 	}
 	namespace, host := labels[len(labels)-1], labels[0]
-	if len(labels) == 2 && l.Named(name) != nil || !l.Snapshot.HasNamespace(namespace) {
+	if len(labels) == 2 && l.ServiceByFQDN(name) != nil || !l.Snapshot.HasNamespace(namespace) {
 		return false
 	}
-	pods := l.Pods.In(namespace)
-	l.Compares(len(pods))
+	pods := l.Pods.PodsInNamespace(namespace)
+	l.ChargeSearchBudget(len(pods))
 	for _, p := range pods {
 		_, workload, _ := strings.Cut(p.Owner, " ")
 		switch {
 		case p.Name == host || p.Hostname == host:
 			return l.nameOfPod(p, host, labels[1:len(labels)-1])
 		case workload == host && len(labels) == 2:
-			l.r.NoName(model.NameMistaken, "%s is the name of a %s, and only Services have names in DNS", host,
+			l.r.FailLookup(model.NameMistaken, "%s is the name of a %s, and only Services have names in DNS", host,
 				strings.Fields(p.Owner)[0])
 			l.adviseServices(p)
 			return true
@@ -248,12 +252,13 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	works := s != nil && p.Hostname != "" && s.Selector != "" && p.Matches(s.Selector)
 	switch {
 	case len(below) == 0 && host != p.Name:
-		l.r.NoName(model.NameMistaken, "%s is the hostname of pod %s, and a pod has a name in DNS only below a Service",
+		l.r.FailLookup(model.NameMistaken, "%s is the hostname of pod %s, and a pod has a name in DNS only below a Service",
 			host, p.Name)
 	case len(below) == 0:
-		l.r.NoName(model.NameMistaken, "%s is the name of a pod, and a pod has a name in DNS only below a Service", p.Name)
+		l.r.FailLookup(model.NameMistaken, "%s is the name of a pod, and a pod has a name in DNS only below a Service",
+			p.Name)
 	case p.Hostname == "" || p.Subdomain == "":
-		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because it lacks a hostname or a subdomain",
+		l.r.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because it lacks a hostname or a subdomain",
 			p.Name,
 			below[0])
 		if stateful {
@@ -261,29 +266,30 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 		}
 		l.r.Advise("use a StatefulSet with `serviceName: %s`, or set hostname and `subdomain: %[1]s` in the pod", below[0])
 	case p.Subdomain != below[0]:
-		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because %s is %q", p.Name, below[0], field,
+		l.r.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because %s is %q", p.Name, below[0], field,
 			p.Subdomain)
 		if !works {
 			l.r.Advise("change %s to %q, which needs new pods, or create a headless Service %s for them", field, below[0],
 				p.Subdomain)
 		}
 	case s == nil:
-		l.r.NoName(model.NameMistaken, "%s is %q, but there is no Service %s/%[2]s", field, p.Subdomain, p.Namespace)
+		l.r.FailLookup(model.NameMistaken, "%s is %q, but there is no Service %s/%[2]s", field, p.Subdomain, p.Namespace)
 		l.r.Advise("create it, with `clusterIP: None` and a selector for the pods")
 	case !works && s.Selector != "":
-		l.r.NoName(model.NameMistaken, "pod %s has no name below Service %s, because selector %s does not match it", p.Name,
+		l.r.FailLookup(model.NameMistaken, "pod %s has no name below Service %s, because selector %s does not match it",
+			p.Name,
 			s.Name, s.Selector)
 		l.r.Advise("change the selector, or the labels of the pod")
-	case p.Trouble != "" && !s.PublishNotReady:
-		l.r.NoName(model.NoEndpoints, "pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name,
-			p.Trouble)
+	case p.NotReadyReason != "" && !s.PublishNotReady:
+		l.r.FailLookup(model.NoEndpoints, "pod %s has no name below Service %s while it is not ready: %s", p.Name, s.Name,
+			p.NotReadyReason)
 		l.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pod is ready")
 		return true
 	default:
 		return false
 	}
 	if works {
-		l.r.Advise("ask for %s.%s", p.Hostname, l.NameOf(s.Name))
+		l.r.Advise("ask for %s.%s", p.Hostname, l.ServiceFQDN(s.Name))
 	} else if len(below) == 0 {
 		if l.adviseServices(p); p.Subdomain == "" {
 			l.r.Advise("for the name HOSTNAME.SUBDOMAIN, set `hostname` and `subdomain` in the pod, and create a " +
@@ -296,14 +302,14 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 // adviseServices names the Services through which a pod can be reached.
 func (l mistake) adviseServices(p model.Pod) {
 	before := len(l.r.Advice)
-	for s := range l.Snapshot.ServicesIn(p.Namespace) {
+	for s := range l.Snapshot.ServicesInNamespace(p.Namespace) {
 		switch {
 		case s.Selector == "" || !p.Matches(s.Selector) || len(l.r.Advice) >= explain.MaxAdvice:
 		case s.Headless && p.Subdomain == "" && p.Owner == "":
 			l.r.Advise("set `hostname: %s` and `subdomain: %s` in the pod, and ask for %[1]s.%[3]s", p.Name, s.Name.Name,
-				l.NameOf(s.Name))
+				l.ServiceFQDN(s.Name))
 		default:
-			l.r.Advise("Service %s selects it: ask for %s", s.Name, l.NameOf(s.Name))
+			l.r.Advise("Service %s selects it: ask for %s", s.Name, l.ServiceFQDN(s.Name))
 		}
 	}
 	if len(l.r.Advice) == before {
@@ -312,7 +318,7 @@ func (l mistake) adviseServices(p model.Pod) {
 			object = "deployment " + name
 		}
 		port := "PORT"
-		if explain.Number(l.to.Port) != 0 {
+		if explain.ParsePort(l.to.Port) != 0 {
 			port = l.to.Port
 		}
 		if l.to.Protocol != model.TCP {

@@ -25,9 +25,9 @@ type resolver struct {
 }
 
 func (r resolver) String() string {
-	s := cmp.Or(model.Prefixed("search ", strings.Join(r.search, " ")), "no search path")
+	s := cmp.Or(model.PrefixIfNotEmpty("search ", strings.Join(r.search, " ")), "no search path")
 	if r.ndots != defaultNdots {
-		s += ", names with fewer than " + plural.Of(r.ndots, "dot")
+		s += ", names with fewer than " + plural.Count(r.ndots, "dot")
 	}
 	if r.why != "" {
 		s += " (" + r.why + ")"
@@ -38,8 +38,8 @@ func (r resolver) String() string {
 // usualServer matches the addresses that installers give to the cluster's DNS. Manifests do not have the real one.
 var usualServer = regexp.MustCompile(`^(10|100|172)\.\d+\.0\.(2|3|10)$|^fd.*::(a|10)$`)
 
-// AsksCluster reports whether an origin sends its queries to the cluster's DNS.
-func AsksCluster(w *explain.World, o explain.Origin) bool { return resolverOf(w, o).cluster }
+// UsesClusterDNS reports whether an origin sends its queries to the cluster's DNS.
+func UsesClusterDNS(w *explain.World, o explain.Origin) bool { return resolverOf(w, o).cluster }
 
 // resolverOf follows the kubelet's rules for a pod's resolv.conf (pkg/kubelet/network/dns). Nodes and machines outside
 // the cluster do not use the cluster's DNS.
@@ -57,22 +57,22 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 	case policy == "None":
 		r = resolver{ndots: 1, why: "dnsPolicy None: dnsConfig alone counts",
 			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers"}
-		if s := w.Snapshot.Service(w.DNS); s != nil {
+		if s := w.Snapshot.Service(w.DNSService); s != nil {
 			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)
-				return slices.Contains(s.ClusterIPs, a) || w.Planned && usualServer.MatchString(text) ||
-					w.Foreign && a.IsLinkLocalUnicast() // NodeLocal DNSCache
+				return slices.Contains(s.ClusterIPs, a) || w.FromManifests && usualServer.MatchString(text) ||
+					w.APIOnly && a.IsLinkLocalUnicast() // NodeLocal DNSCache
 			})
 		}
 	case policy == "Default":
-		r = resolver{ndots: 1, search: w.NodeSearch, why: "dnsPolicy Default: as the node",
+		r = resolver{ndots: 1, search: w.NodeSearchPath, why: "dnsPolicy Default: as the node",
 			advice: "set dnsPolicy: ClusterFirst"}
 	case pod.HostNetwork && policy != "ClusterFirstWithHostNet":
-		r = resolver{ndots: 1, search: w.NodeSearch, why: "hostNetwork, and dnsPolicy " + policy + ": as the node",
+		r = resolver{ndots: 1, search: w.NodeSearchPath, why: "hostNetwork, and dnsPolicy " + policy + ": as the node",
 			advice: "set dnsPolicy: ClusterFirstWithHostNet"}
 	default:
 		r.search = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
-			w.NodeSearch...)
+			w.NodeSearchPath...)
 	}
 	r.search = appendNew(r.search, pod.Searches)
 	if pod.Ndots != nil {
@@ -120,7 +120,7 @@ func hosts(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr,
 		return nil, ""
 	}
 	own := cmp.Or(p.Hostname, p.Name)
-	if full := own + "." + w.NameOf(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
+	if full := own + "." + w.ServiceFQDN(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
 		(name == own || name == full && p.Subdomain != "") {
 		return []netip.Addr{p.Addr}, "the pod's own name"
 	}

@@ -13,8 +13,8 @@ import (
 
 // fix collects the changes that let the denied flows of one client through, and those of no other client.
 type fix struct {
-	*Facts
-	allowance netpol.Allowance
+	*Evaluator
+	allowance netpol.PolicyBuilder
 	local     string // the Service that has to keep the addresses of its clients
 	none      string // why there is no such change, and what to do instead
 }
@@ -27,22 +27,22 @@ func (x *fix) add(w flow, j judgement) {
 	views := j.needed
 	switch peer, _ := j.peer(new(netpol.Connection)); {
 	case x.cilium() && peer.Pod == nil:
-		x.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d", j.direction, j.direction.Preposition(),
+		x.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d", j.direction, j.direction.PeerField(),
 			ciliumPeer(peer, j.direction), j.port)
 	case j.direction == netpol.Ingress:
 		views = x.sources(w, j)
-	case peer.Assumed == netpol.Public || peer.Name != "" && !peer.Addrs.IsSingleIP():
+	case peer.AssumedRange == netpol.Public || peer.Name != "" && !peer.Addrs.IsSingleIP():
 		x.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", j.port, peer.name)
 	}
 	for _, v := range views {
 		c := v.connection(w.protocol)
 		denied := netpol.Decide(j.policies, j.direction, c)
-		if pod, port := x.entrances().At(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol); pod != nil {
-			c.To, c.Port = netpol.End{Pod: pod}, port // unlike today's nodes, this outlasts `minato node add`
+		if pod, port := x.entrances().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol); pod != nil {
+			c.To, c.Port = netpol.Endpoint{Pod: pod}, port // unlike today's nodes, this outlasts `minato node add`
 		}
 		others, labels := x.strangers(v, j, w.protocol)
 		switch twin := x.allowance.Add(j.direction, c, denied, labels...); {
-		case v.from.pod != nil && !v.from.Pod.Labels.Last():
+		case v.from.pod != nil && !v.from.Pod.Labels.HasStableLabel():
 			x.refuse("give %s a label: without one, a rule for it would also hold for other pods", v.from.name)
 		case v.from.Pod != nil && !v.from.Pod.Labels.Complete && !v.from.anyPod:
 			x.refuse("add a rule for the labels of %s, which are not known here", v.from.name)
@@ -131,15 +131,15 @@ func keepAddresses(service string) string {
 
 // masquerading returns a Service through which other clients reach a port of a pod from the address of a node, or nil.
 // Other pod networks than minato's also masquerade the pods that connect to a Service with the policy Local.
-func (f *Facts) masquerading(to party, port uint16, protocol model.Protocol) *model.Service {
+func (f *Evaluator) masquerading(to party, port uint16, protocol model.Protocol) *model.Service {
 	at := netip.AddrPortFrom(to.Addrs.Addr(), port)
 	if f.doors == nil {
 		f.doors = map[door]*model.Service{}
 		for s := range f.world.Snapshot.Services() {
 			for _, p := range s.Ports {
 				if f.world.MasqueradesAll() || isExternal(s) &&
-					(f.world.Engine == nil || s.ExternalTrafficPolicy != model.Local || s.HasShares(p.Name)) {
-					for b := range s.Reachable(p.Name, p.Protocol) {
+					(f.world.PolicyEngine == nil || s.ExternalTrafficPolicy != model.Local || s.HasShares(p.Name)) {
+					for b := range s.ReachableBackends(p.Name, p.Protocol) {
 						f.doors[door{b.Addr, p.Protocol}] = s
 					}
 				}
@@ -147,8 +147,8 @@ func (f *Facts) masquerading(to party, port uint16, protocol model.Protocol) *mo
 		}
 	}
 	for _, pod := range f.podsIn(to.Pod.Namespace) { // a policy for this pod selects its like too
-		s := f.doors[door{netip.AddrPortFrom(pod.AddrOf(at.Addr().Is6()), port), protocol}]
-		if s != nil && to.Pod.Labels.Select(pod.Labels) {
+		s := f.doors[door{netip.AddrPortFrom(pod.AddrOfFamily(at.Addr().Is6()), port), protocol}]
+		if s != nil && to.Pod.Labels.MaySelect(pod.Labels) {
 			return s
 		}
 	}
@@ -163,20 +163,21 @@ type door struct {
 
 func isExternal(s *model.Service) bool {
 	return s.Type == model.TypeLoadBalancer ||
-		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind.External() })
+		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind.IsExternal() })
 }
 
 // write adds the fix to a report. It returns what the user has to do; empty if nothing was denied.
 func (x *fix) write(r *explain.PolicyReport) (advice string) {
-	if r.NoFix = x.none; x.none != "" {
+	if r.NoFixReason = x.none; x.none != "" {
 		return x.none
 	}
-	switch r.Allow, r.Allowing, r.Local = x.allowance.YAML(), x.allowance.Policies(), x.local; {
-	case r.Local != "" && r.Allow != "":
-		return keepAddresses(r.Local) + ", and apply the YAML below"
-	case r.Local != "":
-		return keepAddresses(r.Local)
-	case r.Allow != "":
+	switch r.SuggestedYAML, r.SuggestedPolicies, r.NeedsLocalPolicy = x.allowance.YAML(),
+		x.allowance.Policies(), x.local; {
+	case r.NeedsLocalPolicy != "" && r.SuggestedYAML != "":
+		return keepAddresses(r.NeedsLocalPolicy) + ", and apply the YAML below"
+	case r.NeedsLocalPolicy != "":
+		return keepAddresses(r.NeedsLocalPolicy)
+	case r.SuggestedYAML != "":
 		return "apply the YAML below"
 	}
 	return ""

@@ -29,23 +29,23 @@ type flow struct {
 }
 
 // flowTo returns the flow to a backend of a result.
-func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Choice, protocol model.Protocol) flow {
+func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, protocol model.Protocol) flow {
 	w := flow{from: p.inFamily(from, b.Addr.Addr().Is6()), to: p.server(b), port: b.Addr.Port(), protocol: protocol}
 	w.toAPI, w.nodePort = r.Service == "default/kubernetes", r.Kind == model.NodePort.String()
-	if p.Planned && w.toAPI {
-		w.to = party{End: netpol.End{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
+	if p.FromManifests && w.toAPI {
+		w.to = party{Endpoint: netpol.Endpoint{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
 	}
-	if w.to.Entities.APIServer = netpol.Is(w.toAPI); r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
+	if w.to.Entities.APIServer = netpol.FromBool(w.toAPI); r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
 		w.to.Name = r.Lookup.Name
 	}
 	if r.Kind != "" && r.Kind != model.ClusterIP.String() {
-		w.external = p.Snapshot.Service(explain.ObjectName(r.Service))
+		w.external = p.Snapshot.Service(explain.ParseObjectName(r.Service))
 	}
 	if r.Node != "" && r.Addr != b.Addr {
 		if w.asked = r.Addr; !from.api { // its flows are judged from each of its places
-			w.via, w.masqueraded = r.Node, b.SourceWhy != explain.Unchanged
+			w.via, w.masqueraded = r.Node, b.SourceReason != explain.SourceUnchanged
 		}
-		if r.Spreads() {
+		if r.UsesDSR() {
 			w.via = b.Node
 		}
 	}
@@ -84,8 +84,8 @@ const matchesHostNetwork = "pods with hostNetwork count by their labels"
 
 // ingressViews returns what the engine on the backend's node sees. A node masquerades after it has filtered, so its own
 // pods are judged by the earlier source. There is no view if the source is the pod's own node, which is always allowed.
-func (f *Facts) ingressViews(w flow) (views []view) {
-	if f.world.Engine != nil {
+func (f *Evaluator) ingressViews(w flow) (views []view) {
+	if f.world.PolicyEngine != nil {
 		return f.ownIngressView(w)
 	}
 	ipv6 := w.to.Addrs.Addr().Is6()
@@ -104,7 +104,7 @@ func (f *Facts) ingressViews(w flow) (views []view) {
 		}
 	}
 	switch {
-	case f.cilium() && (!w.from.isNode() || w.from.node != w.to.node || f.world.Planned):
+	case f.cilium() && (!w.from.isNode() || w.from.node != w.to.node || f.world.FromManifests):
 		return []view{{from: w.from, to: w.to, port: w.port}}
 	case f.cilium():
 		return nil
@@ -114,15 +114,15 @@ func (f *Facts) ingressViews(w flow) (views []view) {
 	case w.detour() && w.from.Pod != nil:
 		add(f.nodeIn(w.from.node, ipv6), "")
 		add(w.from, "the pod network does not masquerade the connections of pods to other nodes")
-	case w.from.isNode() && w.from.node == w.to.node && !w.detour() && !f.world.Planned:
+	case w.from.isNode() && w.from.node == w.to.node && !w.detour() && !f.world.FromManifests:
 		return nil
 	case w.from.isNode() && !w.detour():
 		addNode(w.from)
 	default:
 		add(w.from, "")
-		if n := f.world.Snapshot.NodeNamed(w.via); n != nil && w.masqueraded && w.from.node == "" &&
+		if n := f.world.Snapshot.NodeByName(w.via); n != nil && w.masqueraded && w.from.node == "" &&
 			!w.nodePort {
-			add(party{End: netpol.End{Addrs: single(n.Addr(ipv6))}},
+			add(party{Endpoint: netpol.Endpoint{Addrs: single(n.Addr(ipv6))}},
 				"the connection enters at another node, which masquerades it")
 		}
 	}
@@ -155,13 +155,13 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 	}
 	j.view, j.policies = views[0], p.policiesOf(subject.Pod)
 	j.Decision = netpol.Decide(j.policies, d, j.connection(protocol))
-	if other, ok := netpol.Overruling(j.policies, d, j.connection(protocol), j.Allowed); ok {
+	if other, ok := netpol.OverridingPolicy(j.policies, d, j.connection(protocol), j.Allowed); ok {
 		j.overruling = other.Ref()
 	}
 	if j.Allowed == netpol.Unknown || len(j.Policies) == 0 {
 		return j
 	}
-	if p.Engine != nil || p.cilium() || p.Brief {
+	if p.PolicyEngine != nil || p.cilium() || p.Brief {
 		j.needed = views[:1]
 		return j
 	}
@@ -176,7 +176,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 			continue
 		}
 		j.needed = append(j.needed, v)
-		if why := netpol.KubeRouter(j.policies, d, c, p.podsIn); why != "" && allowed == j.Allowed {
+		if why := netpol.KubeRouterDeviation(j.policies, d, c, p.podsIn); why != "" && allowed == j.Allowed {
 			j.doubts = append(j.doubts, fmt.Sprintf("kube-router %s, unlike the specification: %s", opposite, why))
 		}
 	}
@@ -185,7 +185,7 @@ func (p *policyCheck) decide(d netpol.Direction, subject party, views []view, pr
 }
 
 // peer returns the party that the rules have to name, and its end of c.
-func (j judgement) peer(c *netpol.Connection) (party, *netpol.End) {
+func (j judgement) peer(c *netpol.Connection) (party, *netpol.Endpoint) {
 	if j.direction == netpol.Egress {
 		return j.to, &c.To
 	}
@@ -196,7 +196,7 @@ func (j judgement) peer(c *netpol.Connection) (party, *netpol.End) {
 func (j *judgement) doubtAddresses(protocol model.Protocol) {
 	c := j.connection(protocol)
 	peer, end := j.peer(&c)
-	end.Addrs, end.Assumed = netip.Prefix{}, netpol.Anywhere
+	end.Addrs, end.AssumedRange = netip.Prefix{}, netpol.Anywhere
 	switch {
 	case j.Allowed == netpol.No && j.direction == netpol.Egress && peer.isNode() && peer.node == j.from.node:
 		j.doubts = append(j.doubts, "some engines always let a pod reach its own node")
@@ -221,13 +221,13 @@ func (d *denial) diagnosis() model.Finding {
 	j := d.judgements[0]
 	var rules []string
 	for _, policy := range j.Policies {
-		rules = append(rules, netpol.Rules(policy, j.direction)...)
+		rules = append(rules, netpol.DescribeRules(policy, j.direction)...)
 	}
 	allowed := fmt.Sprintf("no rule allows any %s", j.direction)
 	if len(rules) > 0 {
-		allowed = fmt.Sprintf("%s is allowed only %s", j.direction, explain.FirstOf(rules, ", or "))
+		allowed = fmt.Sprintf("%s is allowed only %s", j.direction, explain.JoinFirst(rules, ", or "))
 	}
-	subject, _ := j.direction.Ends(j.connection(d.protocol))
+	subject, _ := j.direction.Endpoints(j.connection(d.protocol))
 	return model.Finding{Code: d.mistake.Code, Text: d.by + ": " + cmp.Or(d.mistake.Text, allowed),
 		Fix:   cmp.Or(d.mistake.Fix, fmt.Sprintf("allow this %s at port %d", j.direction, j.port)),
 		Cause: model.ObjectRef{Kind: "Pod", ObjectName: model.ObjectName{Namespace: subject.Pod.Namespace}}}
@@ -236,7 +236,7 @@ func (d *denial) diagnosis() model.Finding {
 // judge records the decisions about a flow. It returns nil unless one of them denies the connection.
 func (p *policyCheck) judge(step string, w flow) (d *denial) {
 	itself := w.from.Pod != nil && w.from.name == w.to.name && !w.detour()
-	if itself && (w.via == "" || p.Engine != nil) {
+	if itself && (w.via == "" || p.PolicyEngine != nil) {
 		return nil // the packets stay in the pod, or minato lets them return
 	}
 	both := []judgement{p.decide(netpol.Egress, w.from, p.egressViews(w), w.protocol),
@@ -254,7 +254,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 		}
 		hints, mistake := w.hints(j)
 		if c := j.connection(w.protocol); mistake.Text == "" {
-			subject, _ := j.direction.Ends(c)
+			subject, _ := j.direction.Endpoints(c)
 			mistake = p.unselected(j.direction, subject.Pod, func(one []model.NetworkPolicy) bool {
 				return netpol.Decide(one, j.direction, c).Allowed == netpol.Yes
 			})
@@ -270,7 +270,7 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 // doubtHostNetwork reports the policies that would block a flow if they applied to pods with hostNetwork.
 func (p *policyCheck) doubtHostNetwork(w flow) {
 	for i, end := range []party{w.from, w.to} {
-		if end.host == nil || !p.Enforced || p.Engine != nil || p.cilium() {
+		if end.host == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.cilium() {
 			continue
 		}
 		d, v := netpol.Egress, view{from: *end.host, to: w.to, port: w.port}
@@ -299,7 +299,7 @@ const notTheAPI = "no rule allows the address of the API server, which no podSel
 // hints recognizes policies that were written for the connection before its translation. A hint is the mistake only if
 // a rule would allow the connection without it.
 func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
-	decide := func(from, to netpol.End, port uint16) netpol.Answer {
+	decide := func(from, to netpol.Endpoint, port uint16) netpol.Tristate {
 		return netpol.Decide(j.policies, j.direction,
 			netpol.Connection{From: from, To: to, Port: port, Protocol: w.protocol}).Allowed
 	}
@@ -326,7 +326,7 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	case w.from.api:
 		return hints, model.Finding{Text: notTheAPI}
 	case j.direction != netpol.Egress:
-	case w.via != "" && decide(from, netpol.End{Addrs: single(w.asked.Addr())}, asked) == netpol.Yes:
+	case w.via != "" && decide(from, netpol.Endpoint{Addrs: single(w.asked.Addr())}, asked) == netpol.Yes:
 		found.Text = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
 			w.asked.Addr())
 	case w.toAPI && to.Pod == nil:
@@ -346,21 +346,21 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 		return
 	}
 	d := explain.PolicyDecision{Step: step, Direction: string(j.direction), From: j.from.name, Port: j.port,
-		Protocol: protocol.String(), Policies: policyNames(j.Policies), Named: named(j.Policies), Doubts: j.doubts,
-		Verdict: map[netpol.Answer]string{netpol.Yes: explain.PolicyAllowed, netpol.No: explain.PolicyDenied,
+		Protocol: protocol.String(), Policies: policyNames(j.Policies), PoliciesText: named(j.Policies), Doubts: j.doubts,
+		Verdict: map[netpol.Tristate]string{netpol.Yes: explain.PolicyAllowed, netpol.No: explain.PolicyDenied,
 			netpol.Unknown: explain.PolicyUnknown}[j.Allowed]}
 	key := fmt.Sprintf("%#v", d)
 	i, ok := p.index[key]
 	if !ok {
 		for _, policy := range j.Policies {
-			d.Rules = append(d.Rules, netpol.Rules(policy, j.direction)...)
+			d.Rules = append(d.Rules, netpol.DescribeRules(policy, j.direction)...)
 		}
 		i = len(p.report.Decisions)
 		p.index[key], p.report.Decisions = i, append(p.report.Decisions, d)
 	}
 	if to := &p.report.Decisions[i].To; len(*to) == 0 || (*to)[len(*to)-1] != j.to.name {
 		*to = append(*to, j.to.name)
-		p.report.Decisions[i].Packets += p.deniedPackets(j, protocol)
+		p.report.Decisions[i].DeniedPackets += p.deniedPackets(j, protocol)
 	}
 }
 
@@ -381,8 +381,8 @@ func named(policies []model.NetworkPolicy) string {
 	case len(names) == 1:
 		return policies[0].Ref().String()
 	case slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool { return p.Kind != "" }):
-		return "the policies " + explain.FirstOf(names, ", ")
+		return "the policies " + explain.JoinFirst(names, ", ")
 	default:
-		return "NetworkPolicies " + explain.FirstOf(names, ", ")
+		return "NetworkPolicies " + explain.JoinFirst(names, ", ")
 	}
 }

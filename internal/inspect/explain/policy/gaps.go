@@ -12,7 +12,7 @@ import (
 
 // settle is the fix for a gap about policies.
 func (p *policyCheck) settle() string {
-	if p.Planned {
+	if p.FromManifests {
 		return "try the real connection on the cluster, with --context and --probe"
 	}
 	return "try the real connection with --probe"
@@ -49,7 +49,7 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 	var names []string
 	if client.Pod != nil {
 		// Port 1 stands for all, because the client needs DNS too, and the proxy's pods have ports of their own.
-		c := netpol.Connection{From: client.End, To: netpol.End{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
+		c := netpol.Connection{From: client.Endpoint, To: netpol.Endpoint{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
 		if d := netpol.Decide(p.policiesOf(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
 			names = append(names, named(d.Policies))
 		}
@@ -59,20 +59,20 @@ func (p *policyCheck) doubtWayToProxy(client party) {
 			}
 		}
 	}
-	if guard := p.Vendors.GuardsEnvoy; guard.Name != "" && p.ofCilium(p.r) {
+	if guard := p.ThirdParty.EnvoyIngressPolicy; guard.Name != "" && p.ofCilium(p.r) {
 		names = append(names, guard.String())
 	}
 	if len(names) > 0 {
 		p.gap = cmp.Or(p.gap, model.UncheckedPolicy.Findingf("%s may block the connection from %s to %s", names[0],
-			client.name, p.r.Proxy()).Fixf("%s", p.settle()))
+			client.name, p.r.ProxyName()).Fixf("%s", p.settle()))
 	}
 }
 
 // mayDenySomePod reports whether a rule that is not evaluated may deny a peer that is a pod, at any port.
 func mayDenySomePod(p model.NetworkPolicy) bool {
-	pod := party{End: netpol.End{Pod: &netpol.Pod{}}}.end(party{})
-	matches := func(peer model.PolicyPeer) bool { return pod.Is(peer, p.Namespace) != netpol.No }
-	return slices.ContainsFunc(p.Unread, func(r model.UnreadRule) bool {
+	pod := party{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}}.end(party{})
+	matches := func(peer model.PolicyPeer) bool { return pod.MatchesPeer(peer, p.Namespace) != netpol.No }
+	return slices.ContainsFunc(p.UnsupportedRules, func(r model.UnsupportedRule) bool {
 		return r.Denies && (len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, matches))
 	})
 }
@@ -83,7 +83,8 @@ func (p *policyCheck) doubtDenial(d *denial) {
 		p.noteAssumption(j, d.protocol)
 	}
 	if !slices.ContainsFunc(d.judgements, func(j judgement) bool { return j.overruling.Name == "" }) {
-		p.r.Unsure(model.UncheckedPolicy.Findingf("%s may allow the connection, by a rule that minato does not evaluate",
+		p.r.RecordUnknown(model.UncheckedPolicy.Findingf(
+			"%s may allow the connection, by a rule that minato does not evaluate",
 			d.judgements[0].overruling).Fixf("%s", p.settle()))
 	}
 }
@@ -95,10 +96,10 @@ func (p *policyCheck) noteAssumption(j judgement, protocol model.Protocol) {
 	}
 	c := j.connection(protocol)
 	_, peer := j.peer(&c)
-	note := map[netpol.Range]string{
+	note := map[netpol.AddrClass]string{
 		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
-		netpol.Public:  "assuming that " + peer.Name + " has a public address"}[peer.Assumed]
-	peer.Assumed = netpol.Anywhere
+		netpol.Public:  "assuming that " + peer.Name + " has a public address"}[peer.AssumedRange]
+	peer.AssumedRange = netpol.Anywhere
 	if note != "" && netpol.Decide(j.policies, j.direction, c).Allowed != j.Allowed && !slices.Contains(p.r.Notes, note) {
 		p.r.Notef("%s", note)
 	}

@@ -31,7 +31,7 @@ func indexOf(all []model.NetworkPolicy) policyIndex {
 // neededLabels returns the labels that every pod has which a selector matches.
 func neededLabels(s model.Selector) (all [][2]string) {
 	for _, r := range s {
-		if len(r.Values) == 1 && !r.Not && r.Key != model.AccountLabel && r.Key != model.UnknownLabel {
+		if len(r.Values) == 1 && !r.Not && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel {
 			all = append(all, [2]string{r.Key, r.Values[0]})
 		}
 	}
@@ -39,7 +39,7 @@ func neededLabels(s model.Selector) (all [][2]string) {
 }
 
 // policiesOf returns at least those policies that select a pod, in their usual order.
-func (f *Facts) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
+func (f *Evaluator) policiesOf(pod *netpol.Pod) (some []model.NetworkPolicy) {
 	all := f.policies(pod.Namespace)
 	if len(all) == 0 || !pod.Labels.Complete {
 		return all

@@ -11,15 +11,16 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// Mistake is an Outage that a field of a NetworkPolicy causes. Without a Code, it only names something that is unknown.
-type Mistake struct {
+// Misconfiguration is an Outage that a field of a NetworkPolicy causes. Without a Code, it only names something that is
+// unknown.
+type Misconfiguration struct {
 	Outage
 	Policy model.ObjectRef
 	Field  string
 }
 
-// Mistakes looks at the policies of a namespace.
-func (f *Facts) Mistakes(namespace string) (all []Mistake) {
+// Misconfigurations looks at the policies of a namespace.
+func (f *Evaluator) Misconfigurations(namespace string) (all []Misconfiguration) {
 	for _, p := range f.policies(namespace) {
 		if p.Namespace != namespace {
 			continue
@@ -34,23 +35,26 @@ func (f *Facts) Mistakes(namespace string) (all []Mistake) {
 		}
 	}
 	for _, m := range f.withoutDNS(namespace) {
-		if !slices.ContainsFunc(all, func(o Mistake) bool { return o.Policy == m.Policy && o.Code == m.Code }) {
+		if !slices.ContainsFunc(all, func(o Misconfiguration) bool { return o.Policy == m.Policy && o.Code == m.Code }) {
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-func (f *Facts) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Mistake) {
+func (f *Evaluator) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Misconfiguration) {
 	rules, _ := d.Rules(p)
-	for _, g := range netpol.NameGuesses(p, d) {
+	for _, g := range netpol.MisnamedLabels(p, d) {
 		meant := f.somePod("", g.Namespace, "")
 		labels := meant.Pod.NamespaceLabels
 		selectsIt := func(peer model.PolicyPeer) bool { // charts often have both forms
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
-		m := Mistake{Policy: p.Ref(), Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.Preposition(),
-			g.Peer)}
+		m := Misconfiguration{
+			Policy: p.Ref(),
+			Field: fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, g.Rule, d.PeerField(),
+				g.Peer),
+		}
 		switch {
 		case labels.Known[g.Label] == g.Namespace || slices.ContainsFunc(rules[g.Rule].Peers, selectsIt):
 			continue
@@ -60,14 +64,14 @@ func (f *Facts) misnamed(p model.NetworkPolicy, d netpol.Direction) (all []Mista
 			m.Finding = lacksLabel(g)
 		default:
 			m.Text = fmt.Sprintf("whether a namespace has the label %s=%s, which a NetworkPolicy asks for: Kubernetes "+
-				"sets only %s", g.Label, g.Namespace, netpol.NameLabel)
+				"sets only %s", g.Label, g.Namespace, netpol.NamespaceNameLabel)
 		}
 		all = append(all, m)
 	}
 	return all
 }
 
-func (f *Facts) someNamespaceHas(g netpol.NameGuess) bool {
+func (f *Evaluator) someNamespaceHas(g netpol.MisnamedLabel) bool {
 	for name := range f.world.Snapshot.Namespaces() {
 		if f.labels(name).Known[g.Label] == g.Namespace {
 			return true
@@ -76,19 +80,19 @@ func (f *Facts) someNamespaceHas(g netpol.NameGuess) bool {
 	return false
 }
 
-func lacksLabel(g netpol.NameGuess) model.Finding {
+func lacksLabel(g netpol.MisnamedLabel) model.Finding {
 	return model.Finding{Code: model.NamespaceLabelMissing,
 		Text: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", g.Label, g.Namespace),
-		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NameLabel, g.Label)}
+		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NamespaceNameLabel, g.Label)}
 }
 
 // missingLabel names the label that alone keeps a rule from allowing a denied connection.
 func (j judgement) missingLabel(protocol model.Protocol) (d model.Finding) {
 	c := j.connection(protocol)
 	_, peer := j.peer(&c)
-	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Also...) {
+	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Aliases...) {
 		for _, p := range j.Policies {
-			for _, g := range netpol.NameGuesses(p, j.direction) {
+			for _, g := range netpol.MisnamedLabels(p, j.direction) {
 				if pod == nil || pod.Namespace != g.Namespace {
 					continue
 				}
@@ -130,7 +134,7 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 }
 
 // withoutDNS returns a Mistake for each workload that may connect to something with a name, but may not resolve it.
-func (f *Facts) withoutDNS(namespace string) (all []Mistake) {
+func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 	if !slices.ContainsFunc(f.policies(namespace), needsNames) {
 		return nil
 	}
@@ -143,7 +147,7 @@ func (f *Facts) withoutDNS(namespace string) (all []Mistake) {
 			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // that has its own finding
 		}
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) ||
-			f.world.Engine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
+			f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
 			continue
 		}
 		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
@@ -151,36 +155,37 @@ func (f *Facts) withoutDNS(namespace string) (all []Mistake) {
 				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), j.port),
 				"add this egress rule: "+f.dnsRule(j.Policies[i], j.port))
 			o.Cause = pod.Workload()
-			all = append(all, Mistake{o, j.Policies[i].Ref(), "spec.egress"})
+			all = append(all, Misconfiguration{o, j.Policies[i].Ref(), "spec.egress"})
 		}
 	}
 	return all
 }
 
 // dnsRule returns a rule for DNS in the form of a policy's API.
-func (f *Facts) dnsRule(p model.NetworkPolicy, port uint16) string {
+func (f *Evaluator) dnsRule(p model.NetworkPolicy, port uint16) string {
 	if p.Kind != "" {
 		return fmt.Sprintf("{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: %s, %s: %s}}], toPorts: [{ports: "+
-			"[{port: \"%d\", protocol: ANY}], rules: {dns: [{matchPattern: \"*\"}]}}]}", f.world.DNS.Namespace,
-			model.DNSLabel, model.DNSValue, port)
+			"[{port: \"%d\", protocol: ANY}], rules: {dns: [{matchPattern: \"*\"}]}}]}", f.world.DNSService.Namespace,
+			model.DNSLabel, model.DNSLabelValue, port)
 	}
 	return fmt.Sprintf("{to: [{namespaceSelector: {matchLabels: {%s: %s}}, podSelector: {matchLabels: {%s: %s}}}], "+
-		"ports: [{port: %d, protocol: UDP}, {port: %[5]d, protocol: TCP}]}", netpol.NameLabel, f.world.DNS.Namespace,
-		model.DNSLabel, model.DNSValue, port)
+		"ports: [{port: %d, protocol: UDP}, {port: %[5]d, protocol: TCP}]}", netpol.NamespaceNameLabel,
+		f.world.DNSService.Namespace,
+		model.DNSLabel, model.DNSLabelValue, port)
 }
 
 // dnsServers returns views without a client.
-func (f *Facts) dnsServers() (all []view) {
-	s := f.world.Snapshot.Service(f.world.DNS)
+func (f *Evaluator) dnsServers() (all []view) {
+	s := f.world.Snapshot.Service(f.world.DNSService)
 	switch {
-	case s == nil || len(s.ClusterIPs) == 0 || f.world.Planned:
-	case f.world.Engine != nil:
+	case s == nil || len(s.ClusterIPs) == 0 || f.world.FromManifests:
+	case f.world.PolicyEngine != nil:
 		return []view{{to: f.ownDNS(s.ClusterIPs[0]), port: 53}}
 	default:
 		f.preload(s)
 		for b := range s.AllBackends() {
 			if b.Protocol == model.UDP {
-				all = append(all, view{to: f.server(explain.Choice{Addr: b.Addr, Pod: b.Target, Node: b.NodeName}),
+				all = append(all, view{to: f.server(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
 					port: b.Addr.Port()})
 			}
 		}
@@ -197,7 +202,7 @@ func needsNames(p model.NetworkPolicy) bool {
 		other := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
 		return (!hasPort(r, 6443) || slices.ContainsFunc(r.Ports, other)) && (len(r.Peers) == 0 || hasPort(r, 53) ||
 			slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
-				return peer.Block.Bits() < 8 && (peer.Entity == "" || peer.Entity == model.EntityWorld ||
+				return peer.CIDR.Bits() < 8 && (peer.Entity == "" || peer.Entity == model.EntityWorld ||
 					peer.Entity == model.EntityAll || peer.Entity == model.EntityCluster)
 			}))
 	})
@@ -207,7 +212,7 @@ func needsNames(p model.NetworkPolicy) bool {
 func hasOtherDNS(p model.NetworkPolicy) bool {
 	return slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool {
 		return hasPort(r, 5353) || slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
-			return hasPort(r, 53) && netip.MustParsePrefix("169.254.0.0/16").Contains(peer.Block.Addr()) ||
+			return hasPort(r, 53) && netip.MustParsePrefix("169.254.0.0/16").Contains(peer.CIDR.Addr()) ||
 				len(peer.Pods) > 0 && peer.Pods.Matches(map[string]string{model.DNSLabel: "node-local-dns"}) && hasPort(r, 53) ||
 				peer.Namespaces != nil && len(*peer.Namespaces) == 1 && slices.Contains((*peer.Namespaces)[0].Values,
 					"openshift-dns")

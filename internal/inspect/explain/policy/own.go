@@ -12,40 +12,42 @@ import (
 )
 
 // standIn returns the pod for which the engine of `minato up` takes one of its servers.
-func (f *Facts) standIn(s netpol.StandIn) *netpol.Pod { return s.Pod(f.labels(s.Namespace).Known) }
+func (f *Evaluator) standIn(s netpol.VirtualPod) *netpol.Pod {
+	return s.Pod(f.labels(s.Namespace).Known)
+}
 
-func (f *Facts) ownDNS(a netip.Addr) party {
-	return party{End: netpol.End{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)}, name: "the cluster's DNS",
+func (f *Evaluator) ownDNS(a netip.Addr) party {
+	return party{Endpoint: netpol.Endpoint{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)}, name: "the cluster's DNS",
 		standIn: true}
 }
 
 // isOwnDNS reports whether the nodes of `minato up` answer at an address.
-func (f *Facts) isOwnDNS(a netip.Addr) bool {
-	s := f.world.Snapshot.Service(f.world.DNS)
-	return f.world.Engine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
+func (f *Evaluator) isOwnDNS(a netip.Addr) bool {
+	s := f.world.Snapshot.Service(f.world.DNSService)
+	return f.world.PolicyEngine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
 }
 
 // ownProxy returns the proxy of a node, which is empty if it is not known. inFamily completes its address.
-func (f *Facts) ownProxy(node string) party {
-	p := party{name: "the proxy" + model.Prefixed(" of ", node), node: node, standIn: true}
-	for i, s := range f.world.Engine.Proxy {
+func (f *Evaluator) ownProxy(node string) party {
+	p := party{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, standIn: true}
+	for i, s := range f.world.PolicyEngine.Proxy {
 		if i == 0 {
 			p.Pod = f.standIn(s)
 		} else {
-			p.Also = append(p.Also, f.standIn(s))
+			p.Aliases = append(p.Aliases, f.standIn(s))
 		}
 	}
 	return p
 }
 
 // isOwnProxy reports whether an origin is the address from which the proxy of a node connects to pods.
-func (f *Facts) isOwnProxy(o explain.Origin) bool {
+func (f *Evaluator) isOwnProxy(o explain.Origin) bool {
 	cidr, ok := f.podRange(o.Node, o.Addr.Is6())
-	return ok && f.world.Engine != nil && o.Addr == netpol.ProxyAddr(cidr)
+	return ok && f.world.PolicyEngine != nil && o.Addr == netpol.ProxySourceAddr(cidr)
 }
 
 // ownIngressView returns what the node of a backend sees. It returns nothing if that node has made the connection.
-func (f *Facts) ownIngressView(w flow) []view {
+func (f *Evaluator) ownIngressView(w flow) []view {
 	v := view{from: w.from, to: w.to, port: w.port}
 	switch {
 	case w.masqueraded && w.via != w.to.node:
@@ -66,12 +68,12 @@ func (j judgement) standInHint() string {
 		return ""
 	}
 	var pods []string
-	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Also...) {
+	for _, pod := range append([]*netpol.Pod{peer.Pod}, peer.Aliases...) {
 		pods = append(pods, fmt.Sprintf("a pod with %s in a namespace with %s", pod.Labels, pod.NamespaceLabels))
 	}
 	hint := fmt.Sprintf("for NetworkPolicies, %s is %s", strings.TrimSuffix(peer.name, " of "+peer.node),
 		strings.Join(slices.Compact(pods), ", and also "))
-	for _, pod := range peer.Also {
+	for _, pod := range peer.Aliases {
 		if missing := netpol.MissingLabels(j.Policies, j.direction, pod); missing != "" {
 			return fmt.Sprintf("%s; a rule would select it if namespace %s had the labels %s", hint, pod.Namespace, missing)
 		}
@@ -95,7 +97,7 @@ func (p *policyCheck) deniedPackets(j judgement, protocol model.Protocol) (n uin
 
 // noteClosed names the policies of the decisions that grant nothing.
 func (p *policyCheck) noteClosed() {
-	for _, name := range p.Engine.Closed {
+	for _, name := range p.PolicyEngine.Closed {
 		if slices.ContainsFunc(p.report.Decisions, func(d explain.PolicyDecision) bool {
 			return d.Verdict != explain.PolicyAllowed && slices.Contains(d.Policies, name)
 		}) {

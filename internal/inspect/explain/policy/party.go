@@ -17,13 +17,13 @@ import (
 
 // party is a client or a server, as NetworkPolicies know it.
 type party struct {
-	netpol.End
+	netpol.Endpoint
 	name string
 	node string     // empty outside the cluster
 	pod  *model.Pod // nil if it is no pod, or an unknown one
 	host *party     // for a pod with hostNetwork, which counts as its node: the same as an ordinary pod
 
-	standIn bool // see netpol.StandIn
+	standIn bool // see netpol.VirtualPod
 	api     bool // it is the API server
 	anybody bool // it stands for every client that its Pod does not rule out
 	anyPod  bool // the question is about all pods of its namespace
@@ -31,8 +31,8 @@ type party struct {
 
 func (p party) isNode() bool { return p.Pod == nil && p.node != "" }
 
-// Facts finds the parties and policies of one question. It asks the API at most once for each list.
-type Facts struct {
+// Evaluator finds the parties and policies of one question. It asks the API at most once for each list.
+type Evaluator struct {
 	world      *cause.Cluster
 	policies   func(namespace string) []model.NetworkPolicy
 	podsIn     func(namespace string) []model.Pod
@@ -43,13 +43,13 @@ type Facts struct {
 	preloaded  []*model.Service // whose pods are looked at first
 	// workloadsIn has the pods that policies can select, but only one of the replicas that have the same labels.
 	workloadsIn func(namespace string) []model.Pod
-	entrances   func() netpol.Entrances
+	entrances   func() netpol.ProxyListeners
 	doors       map[door]*model.Service // see masquerading; nil before its first call
 }
 
-// NewFacts needs a World with Pods.
-func NewFacts(w *cause.Cluster) *Facts {
-	f := &Facts{world: w, podsIn: remember(w.Pods.In), podsOn: remember(w.Pods.On)}
+// NewEvaluator needs a World with Pods.
+func NewEvaluator(w *cause.Cluster) *Evaluator {
+	f := &Evaluator{world: w, podsIn: remember(w.Pods.PodsInNamespace), podsOn: remember(w.Pods.PodsOnNode)}
 	f.policies = remember(func(namespace string) []model.NetworkPolicy {
 		if namespace == "" {
 			return nil
@@ -57,21 +57,22 @@ func NewFacts(w *cause.Cluster) *Facts {
 		all := slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
 			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
 		for i, p := range all {
-			if all[i] = f.entrances().Expand(p); w.Engine != nil && slices.Contains(w.Engine.Closed, p.Namespace+"/"+p.Name) {
-				all[i] = netpol.Closed(p)
+			if all[i] = f.entrances().Expand(p); w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.Closed,
+				p.Namespace+"/"+p.Name) {
+				all[i] = netpol.FailClosed(p)
 			}
 		}
 		return f.withVendors(all, namespace)
 	})
 	f.selectors = remember(func(namespace string) policyIndex { return indexOf(f.policies(namespace)) })
-	f.entrances = sync.OnceValue(func() netpol.Entrances {
-		return netpol.NewEntrances(cmp.Or(w.Engine, new(netpol.Engine)).Proxy,
+	f.entrances = sync.OnceValue(func() netpol.ProxyListeners {
+		return netpol.NewProxyListeners(cmp.Or(w.PolicyEngine, new(netpol.EngineState)).Proxy,
 			func(namespace string) map[string]string { return f.labels(namespace).Known })
 	})
 	f.workloadsIn = remember(func(namespace string) (all []model.Pod) {
 		seen := map[string]bool{}
 		for _, p := range f.podsIn(namespace) {
-			if key := fmt.Sprint(p.Workload(), p.Labels); !seen[key] && !p.HostNetwork && !p.Ended() {
+			if key := fmt.Sprint(p.Workload(), p.Labels); !seen[key] && !p.HostNetwork && !p.IsTerminated() {
 				seen[key], all = true, append(all, p)
 			}
 		}
@@ -86,11 +87,11 @@ func NewFacts(w *cause.Cluster) *Facts {
 	})
 	f.labels = remember(func(namespace string) netpol.Labels {
 		labels, known := w.Pods.NamespaceLabels(namespace)
-		l := netpol.Labels{Known: map[string]string{netpol.NameLabel: namespace}, Complete: known}
+		l := netpol.Labels{Known: map[string]string{netpol.NamespaceNameLabel: namespace}, Complete: known}
 		maps.Copy(l.Known, labels)
-		if w.Planned && len(l.Known) == 1 { // manifests rarely have their namespaces
-			l.Complete = known && w.Unread != nil &&
-				w.Unread(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: namespace}}) == ""
+		if w.FromManifests && len(l.Known) == 1 { // manifests rarely have their namespaces
+			l.Complete = known && w.UnreadReason != nil &&
+				w.UnreadReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: namespace}}) == ""
 		}
 		return l
 	})
@@ -121,30 +122,34 @@ func anyAddr(ipv6 bool) netip.Prefix {
 }
 
 // inside returns the address of a pod or node as a range. The addresses of a planned cluster say nothing.
-func (f *Facts) inside(a netip.Addr, ipv6 bool) netip.Prefix {
-	if f.world.Planned || !a.IsValid() {
+func (f *Evaluator) inside(a netip.Addr, ipv6 bool) netip.Prefix {
+	if f.world.FromManifests || !a.IsValid() {
 		return anyAddr(ipv6)
 	}
 	return single(a)
 }
 
 // podAddresses returns what is assumed about the address of a pod. The usual pod networks are private.
-func (f *Facts) podAddresses() netpol.Range {
-	if f.world.Planned {
+func (f *Evaluator) podAddresses() netpol.AddrClass {
+	if f.world.FromManifests {
 		return netpol.Private
 	}
 	return netpol.Anywhere
 }
 
 // somePod returns a pod of which only the namespace is known.
-func (f *Facts) somePod(name, namespace, node string) party {
+func (f *Evaluator) somePod(name, namespace, node string) party {
 	pod := &netpol.Pod{Namespace: namespace, NamespaceLabels: f.labels(namespace)}
-	return party{End: netpol.End{Pod: pod, Assumed: f.podAddresses()}, name: name, node: node}
+	return party{Endpoint: netpol.Endpoint{Pod: pod, AssumedRange: f.podAddresses()}, name: name, node: node}
 }
 
-func (f *Facts) ofPod(pod *model.Pod) party {
+func (f *Evaluator) ofPod(pod *model.Pod) party {
 	p := f.somePod("pod "+pod.Namespace+"/"+pod.Name, pod.Namespace, pod.Node)
-	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{Known: pod.Labels, Complete: true, Account: pod.Account},
+	p.pod, p.Pod.Labels, p.Pod.Ports = pod, netpol.Labels{
+		Known:          pod.Labels,
+		Complete:       true,
+		ServiceAccount: pod.ServiceAccount,
+	},
 		pod.Ports
 	if pod.HostNetwork {
 		return party{name: p.name + " (hostNetwork)", node: pod.Node, host: &p}
@@ -154,10 +159,10 @@ func (f *Facts) ofPod(pod *model.Pod) party {
 
 // preload makes podNamed look among the pods of some Services, which are fewer than those of their namespaces. An
 // entry may be nil.
-func (f *Facts) preload(services ...*model.Service) { f.preloaded = services }
+func (f *Evaluator) preload(services ...*model.Service) { f.preloaded = services }
 
 // podNamed returns the pod NAMESPACE/NAME. Without the right to read it, only its namespace is known.
-func (f *Facts) podNamed(name, node string) party {
+func (f *Evaluator) podNamed(name, node string) party {
 	for _, s := range f.preloaded {
 		if pod := f.world.SelectedPod(s, name); pod != nil {
 			return f.ofPod(pod)
@@ -170,17 +175,17 @@ func (f *Facts) podNamed(name, node string) party {
 	return f.somePod("pod "+name, namespace, node)
 }
 
-func (f *Facts) nodeAt(name string, a netip.Addr) party {
-	return party{End: netpol.End{Addrs: f.inside(a, a.Is6())}, name: "node " + name, node: name}
+func (f *Evaluator) nodeAt(name string, a netip.Addr) party {
+	return party{Endpoint: netpol.Endpoint{Addrs: f.inside(a, a.Is6())}, name: "node " + name, node: name}
 }
 
-func (f *Facts) nodeIn(name string, ipv6 bool) party {
+func (f *Evaluator) nodeIn(name string, ipv6 bool) party {
 	return f.inFamily(party{name: "node " + name, node: name}, ipv6)
 }
 
 // podRange returns a node's range of pod addresses in a family.
-func (f *Facts) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
-	if n := f.world.Snapshot.NodeNamed(node); n != nil && !f.world.Planned {
+func (f *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
+	if n := f.world.Snapshot.NodeByName(node); n != nil && !f.world.FromManifests {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
 				return cidr, true
@@ -191,7 +196,7 @@ func (f *Facts) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
 }
 
 // tunnel returns a node with the address of its end of a tunnel, and the pod network that gives it that address.
-func (f *Facts) tunnel(node string, ipv6 bool) (_ party, network string, ok bool) {
+func (f *Evaluator) tunnel(node string, ipv6 bool) (_ party, network string, ok bool) {
 	for _, a := range f.world.CalicoTunnels[node] {
 		if a.Is6() == ipv6 && !f.world.FlannelVXLAN[node] { // Canal has the annotations of both
 			return f.nodeAt(node, a), "Calico", true
@@ -202,12 +207,12 @@ func (f *Facts) tunnel(node string, ipv6 bool) (_ party, network string, ok bool
 }
 
 // client returns the origin of the question. inFamily completes its address.
-func (f *Facts) client(o explain.Origin) (p party) {
+func (f *Evaluator) client(o explain.Origin) (p party) {
 	switch {
 	case o.Pod != nil:
 		return f.ofPod(o.Pod)
-	case o.API:
-		return party{name: o.Who(), node: o.Name, api: true}
+	case o.APIServer:
+		return party{name: o.ClientName(), node: o.Name, api: true}
 	case f.isOwnProxy(o):
 		return f.ownProxy(o.Node)
 	case o.Kind == explain.FromNode:
@@ -227,14 +232,14 @@ func (f *Facts) client(o explain.Origin) (p party) {
 }
 
 // inFamily gives a client its address of a family, or the range in which that address lies.
-func (f *Facts) inFamily(p party, ipv6 bool) party {
-	n := f.world.Snapshot.NodeNamed(p.node)
+func (f *Evaluator) inFamily(p party, ipv6 bool) party {
+	n := f.world.Snapshot.NodeByName(p.node)
 	cidr, hasRange := f.podRange(p.node, ipv6)
 	switch {
 	case p.standIn && hasRange:
-		p.Addrs = single(netpol.ProxyAddr(cidr))
+		p.Addrs = single(netpol.ProxySourceAddr(cidr))
 	case p.pod != nil:
-		p.Addrs = f.inside(p.pod.AddrOf(ipv6), ipv6)
+		p.Addrs = f.inside(p.pod.AddrOfFamily(ipv6), ipv6)
 	case p.isNode() && n != nil:
 		p.Addrs = f.inside(n.Addr(ipv6), ipv6)
 	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6:
@@ -250,13 +255,13 @@ func (f *Facts) inFamily(p party, ipv6 bool) party {
 }
 
 // server returns the pod, node or machine that has the address of a backend.
-func (f *Facts) server(b explain.Choice) party {
+func (f *Evaluator) server(b explain.Backend) party {
 	a := b.Addr.Addr()
 	if f.isOwnDNS(a) {
 		return f.ownDNS(a)
 	}
 	p := party{name: a.String()}
-	if n := f.world.Snapshot.LocalNode(a); b.Pod != "" {
+	if n := f.world.Snapshot.NodeByAddr(a); b.Pod != "" {
 		p = f.podNamed(b.Pod, b.Node)
 	} else if n != nil {
 		p = f.nodeAt(n.Name, a)
@@ -274,8 +279,8 @@ func (f *Facts) server(b explain.Choice) party {
 }
 
 // podAt finds the pod of an endpoint that names none.
-func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
-	if n := f.world.NodeOfPods(a); n != nil {
+func (f *Evaluator) podAt(a netip.Addr, node string) *model.Pod {
+	if n := f.world.NodeByPodIP(a); n != nil {
 		node = n.Name
 	}
 	if node == "" {
@@ -283,7 +288,7 @@ func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
 	}
 	pods := f.podsOn(node)
 	for i := range pods {
-		if pods[i].AddrOf(a.Is6()) == a {
+		if pods[i].AddrOfFamily(a.Is6()) == a {
 			return &pods[i]
 		}
 	}
@@ -291,7 +296,7 @@ func (f *Facts) podAt(a netip.Addr, node string) *model.Pod {
 }
 
 // usualDNS stands for the DNS pods of a cluster that is not known. They are taken to be those of kubeadm.
-func (f *Facts) usualDNS() party {
+func (f *Evaluator) usualDNS() party {
 	p := f.somePod("the DNS pods", model.DNSService.Namespace, "")
 	p.Pod.Labels, p.Pod.Ports = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}, netpol.DNSPod().Ports
 	p.Addrs = anyAddr(false)
@@ -299,10 +304,10 @@ func (f *Facts) usualDNS() party {
 }
 
 // ingressProxies returns the Ingress proxies that may pass a request on. There is at least one.
-func (f *Facts) ingressProxies(r *explain.Result) []party {
+func (f *Evaluator) ingressProxies(r *explain.Result) []party {
 	all := f.proxyHosts(r)
 	for i, p := range all {
-		if f.world.Engine != nil && p.isNode() && p.host == nil {
+		if f.world.PolicyEngine != nil && p.isNode() && p.host == nil {
 			all[i] = f.ownProxy(p.node)
 		}
 	}
@@ -310,7 +315,7 @@ func (f *Facts) ingressProxies(r *explain.Result) []party {
 }
 
 // proxyHosts returns the pods or nodes in which these proxies run.
-func (f *Facts) proxyHosts(r *explain.Result) (all []party) {
+func (f *Evaluator) proxyHosts(r *explain.Result) (all []party) {
 	for _, b := range r.Backends {
 		if b.Verdict == explain.Delivered {
 			all = append(all, f.server(b))
@@ -324,14 +329,14 @@ func (f *Facts) proxyHosts(r *explain.Result) (all []party) {
 	switch {
 	case len(all) > 0:
 		return all
-	case r.Node != "" && (!f.world.Foreign || f.world.Engine != nil):
+	case r.Node != "" && (!f.world.APIOnly || f.world.PolicyEngine != nil):
 		return []party{{name: "node " + r.Node, node: r.Node}}
 	case f.ofCilium(r):
-		return []party{{name: "Cilium's Envoy", End: netpol.End{Entities: netpol.Entities{Ingress: netpol.Yes}}}}
+		return []party{{name: "Cilium's Envoy", Endpoint: netpol.Endpoint{Entities: netpol.Entities{Ingress: netpol.Yes}}}}
 	case r.Gateway != nil:
-		return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
+		return []party{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the proxy of the Gateway"}}
 	}
-	return []party{{End: netpol.End{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
+	return []party{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
 }
 
 // meshes reports the service meshes at the ends of the connection. Their proxies choose backends and apply rules of

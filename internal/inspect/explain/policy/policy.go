@@ -18,12 +18,12 @@ import (
 // policyCheck applies NetworkPolicies to a finished trace.
 type policyCheck struct {
 	*cause.Cluster
-	*Facts
+	*Evaluator
 	r        *explain.Result
 	protocol model.Protocol
 	port     uint16        // of the destination; 0 if it has none
 	gap      model.Finding // why a connection that is delivered may be denied
-	follow   Follow
+	follow   TraceFunc
 	report   explain.PolicyReport
 	index    map[string]int // of report.Decisions, by everything except their servers
 	fix      fix
@@ -33,21 +33,21 @@ type policyCheck struct {
 	supposed bool // a note has introduced the cluster that enforces NetworkPolicies
 }
 
-// Follow explains another connection of the same client.
-type Follow func(netip.AddrPort, model.Protocol) (*explain.Result, error)
+// TraceFunc explains another connection of the same client.
+type TraceFunc func(netip.AddrPort, model.Protocol) (*explain.Result, error)
 
 // Apply applies the NetworkPolicies to the queries for DNS, to the connection, and to the hop from the Ingress proxy.
 // The verdict changes only if the cluster enforces them. The backends are pods of services, whose entries may be nil.
-func Apply(f *Facts, r *explain.Result, to explain.Destination, services []*model.Service, follow Follow) {
-	p := policyCheck{Cluster: f.world, Facts: f, r: r, protocol: to.Protocol, port: explain.Number(to.Port),
+func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*model.Service, follow TraceFunc) {
+	p := policyCheck{Cluster: f.world, Evaluator: f, r: r, protocol: to.Protocol, port: explain.ParsePort(to.Port),
 		follow: follow, index: map[string]int{}}
-	p.fix.Facts = f
+	p.fix.Evaluator = f
 	p.denials = sync.OnceValue(func() []netpol.Denial {
 		all, _ := p.Denials()
 		return all
 	})
 	client, reached := p.client(r.From), r.Verdict == explain.Delivered || r.HTTP != nil
-	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.Outside != "") && l.Resolver != "" {
+	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.ExternalName != "") && l.Resolver != "" {
 		p.queries(client)
 	}
 	if p.preload(services...); reached {
@@ -59,8 +59,8 @@ func Apply(f *Facts, r *explain.Result, to explain.Destination, services []*mode
 			p.meshes(client)
 		}
 	}
-	if p.Enforced && r.Verdict == explain.Delivered {
-		r.Unsure(p.gap)
+	if p.PoliciesEnforced && r.Verdict == explain.Delivered {
+		r.RecordUnknown(p.gap)
 	}
 	p.noteVendors(reached)
 	if len(p.report.Decisions) > 0 {
@@ -82,7 +82,7 @@ func (p *policyCheck) queries(client party) {
 	case len(denials) < len(udp):
 		p.r.Notef("%ssome DNS queries have to be repeated: %s", p.hypothesis(), denials[0].reason)
 	default:
-		if p.Enforced && p.r.Verdict != explain.Delivered {
+		if p.PoliciesEnforced && p.r.Verdict != explain.Delivered {
 			p.r.Notef("with DNS, the verdict would be %s", p.r.Headline())
 		}
 		denials[0].mistake.Code = model.PolicyBlocksDNS
@@ -93,13 +93,14 @@ func (p *policyCheck) queries(client party) {
 
 // toDNS judges the flow to each server of the cluster's DNS.
 func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*denial) {
-	s := p.Snapshot.Service(p.DNS)
-	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNS.Namespace)) == 0 || p.Brief && protocol != model.UDP {
+	s := p.Snapshot.Service(p.DNSService)
+	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNSService.Namespace)) == 0 ||
+		p.Brief && protocol != model.UDP {
 		return nil // the usual case, which needs no list of pods
 	}
-	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.Planned {
+	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
 		w := flow{from: p.inFamily(from, false), to: p.usualDNS(), port: 53, protocol: protocol}
-		if s != nil && len(s.ClusterIPs) > 0 && p.Engine != nil {
+		if s != nil && len(s.ClusterIPs) > 0 && p.PolicyEngine != nil {
 			w.from, w.to = p.inFamily(from, s.ClusterIPs[0].Is6()), p.ownDNS(s.ClusterIPs[0])
 		}
 		return []*denial{p.judge(explain.StepDNS, w)}
@@ -119,27 +120,27 @@ func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*den
 
 // connection checks the flows from the client to each backend.
 func (p *policyCheck) connection(client party) {
-	if l := p.r.Lookup; l != nil && l.Outside != "" {
+	if l := p.r.Lookup; l != nil && l.ExternalName != "" {
 		p.toOutside(client, l)
 		return
 	}
 	backends := p.r.Backends
-	if len(backends) == 0 && p.Engine != nil && p.r.Addr.IsValid() { // the node itself answers
-		backends = []explain.Choice{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceWhy: explain.Unchanged}}
+	if len(backends) == 0 && p.PolicyEngine != nil && p.r.Addr.IsValid() { // the node itself answers
+		backends = []explain.Backend{{Addr: p.r.Addr, Verdict: explain.Delivered, SourceReason: explain.SourceUnchanged}}
 	}
 	if len(backends) == 0 && p.r.HTTP != nil {
 		p.doubtWayToProxy(client)
 	}
-	p.backends(backends, explain.Dropped, "", func(b explain.Choice) []*denial {
-		if b.PassesOn && p.Enforced {
+	p.backends(backends, explain.Dropped, "", func(b explain.Backend) []*denial {
+		if b.ForwardsToService && p.PoliciesEnforced {
 			p.r.Uncheckedf("NetworkPolicies behind an endpoint that is the address of another Service")
 		}
 		return []*denial{p.judge(explain.StepConnection, p.flowTo(client, p.r, b, p.protocol))}
 	})
-	if !p.r.From.API {
+	if !p.r.From.APIServer {
 		return
 	}
-	for _, other := range p.APIServers()[1:] {
+	for _, other := range p.APIServerOrigins()[1:] {
 		for _, b := range backends {
 			if d := p.judge(explain.StepConnection, p.flowTo(p.client(other), p.r, b, p.protocol)); d != nil {
 				p.allow([]*denial{d})
@@ -151,12 +152,12 @@ func (p *policyCheck) connection(client party) {
 
 // toOutside checks the flow to a name that nobody has looked up.
 func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
-	to := party{name: l.Outside, End: netpol.End{Addrs: anyAddr(false)}}
-	if l.Outside == l.Name { // an alias has two names
+	to := party{name: l.ExternalName, Endpoint: netpol.Endpoint{Addrs: anyAddr(false)}}
+	if l.ExternalName == l.Name { // an alias has two names
 		to.Name = l.Name
 	}
-	if !explain.IsLocalName(l.Outside) {
-		to.Assumed = netpol.Public
+	if !explain.IsLocalName(l.ExternalName) {
+		to.AssumedRange = netpol.Public
 	}
 	if p.port == 0 {
 		return
@@ -171,7 +172,7 @@ func (p *policyCheck) toOutside(client party, l *explain.Lookup) {
 // request checks the flows from each Ingress proxy to each backend of the route.
 func (p *policyCheck) request(q *explain.Request) {
 	if g := p.r.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // a node forwards it
-		p.backends(q.Backends, explain.Dropped, "", func(b explain.Choice) []*denial {
+		p.backends(q.Backends, explain.Dropped, "", func(b explain.Backend) []*denial {
 			w := p.flowTo(party{name: "the entry node"}, &explain.Result{}, b, p.protocol)
 			w.routed = true
 			return []*denial{p.judge(explain.StepProxy, w)}
@@ -179,8 +180,8 @@ func (p *policyCheck) request(q *explain.Request) {
 		return
 	}
 	proxies := p.ingressProxies(p.r)
-	p.backends(q.Backends, explain.Refused, p.r.Proxy()+" cannot reach its backends, and answers 502 or 504: ",
-		func(b explain.Choice) (denials []*denial) {
+	p.backends(q.Backends, explain.Refused, p.r.ProxyName()+" cannot reach its backends, and answers 502 or 504: ",
+		func(b explain.Backend) (denials []*denial) {
 			for _, proxy := range proxies {
 				denials = append(denials, p.judge(explain.StepProxy, p.flowTo(proxy, &explain.Result{}, b, p.protocol)))
 			}
@@ -190,8 +191,8 @@ func (p *policyCheck) request(q *explain.Request) {
 
 // backends marks the backends that no client can reach, and changes the verdict if none is left. judge returns an entry
 // for each client, nil if its connection is not denied.
-func (p *policyCheck) backends(all []explain.Choice, failure explain.Verdict, prefix string,
-	judge func(explain.Choice) []*denial) {
+func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, prefix string,
+	judge func(explain.Backend) []*denial) {
 	var first *denial
 	open := false
 	for i, b := range all {
@@ -206,8 +207,8 @@ func (p *policyCheck) backends(all []explain.Choice, failure explain.Verdict, pr
 		}
 		p.allow(denials)
 		first = cmp.Or(first, denials[0])
-		if !passes && p.Enforced {
-			all[i].Verdict, all[i].Beyond = explain.Dropped, "blocked by "+denials[0].by
+		if !passes && p.PoliciesEnforced {
+			all[i].Verdict, all[i].OnwardPath = explain.Dropped, "blocked by "+denials[0].by
 		}
 	}
 	switch {
@@ -221,7 +222,7 @@ func (p *policyCheck) backends(all []explain.Choice, failure explain.Verdict, pr
 
 // doubt reports whether it has made a denial the doubt of a connection that arrives in other cases.
 func (p *policyCheck) doubt(d *denial) bool {
-	first := p.Enforced && p.r.Verdict == explain.Delivered && p.r.Doubt == ""
+	first := p.PoliciesEnforced && p.r.Verdict == explain.Delivered && p.r.Doubt == ""
 	if first {
 		p.r.Doubt, p.r.Code = d.reason, model.PolicyBlocks
 		p.blame(d)
@@ -234,8 +235,8 @@ func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 	switch {
 	case p.blocked:
 		p.r.Notef("%sthe next step fails too: %s", p.hypothesis(), reason)
-	case p.Enforced:
-		p.r.End(v, model.PolicyBlocks, "%s", reason)
+	case p.PoliciesEnforced:
+		p.r.SetVerdict(v, model.PolicyBlocks, "%s", reason)
 		p.blame(d)
 		p.doubtDenial(d)
 	default:
@@ -245,22 +246,23 @@ func (p *policyCheck) block(v explain.Verdict, reason string, d *denial) {
 }
 
 func (p *policyCheck) blame(d *denial) {
-	if p.r.Cause == "" && p.r.Cure == "" {
+	if p.r.Cause == "" && p.r.Fix == "" {
 		p.blamed = d
 	}
-	p.r.Blame(d.diagnosis())
+	p.r.SetRootCause(d.diagnosis())
 }
 
 // hypothesis begins a sentence that is true only in a cluster that enforces NetworkPolicies.
 func (p *policyCheck) hypothesis() string {
 	switch {
-	case p.Enforced:
+	case p.PoliciesEnforced:
 		return ""
 	case p.supposed:
 		return "in such a cluster, "
 	}
-	if p.supposed = true; p.Engine != nil {
-		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ", p.Engine.Mode)
+	if p.supposed = true; p.PolicyEngine != nil {
+		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ",
+			p.PolicyEngine.Mode)
 	}
 	return "minato does not enforce NetworkPolicies; in a cluster that does, "
 }
@@ -283,27 +285,28 @@ func (p *policyCheck) allow(denials []*denial) {
 
 // finish adds the decisions to the result, with the assumptions behind them.
 func (p *policyCheck) finish() {
-	p.report.Enforced, p.r.NetworkPolicies = p.Enforced, &p.report
+	p.report.Enforced, p.r.NetworkPolicies = p.PoliciesEnforced, &p.report
 	p.advise(p.fix.write(&p.report))
-	if p.Engine != nil {
+	if p.PolicyEngine != nil {
 		p.noteClosed()
 	}
-	if !p.Enforced {
-		if p.report.Allow+p.report.NoFix+p.report.Local == "" && slices.ContainsFunc(p.report.Decisions,
-			explain.PolicyDecision.Unknown) {
+	if !p.PoliciesEnforced {
+		if p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy == "" &&
+			slices.ContainsFunc(p.report.Decisions,
+				explain.PolicyDecision.IsUnknown) {
 			p.r.Notef("%sthey may block this connection", p.hypothesis())
 		}
 		return
 	}
 	for _, d := range p.report.Decisions {
-		if d.Unknown() && len(d.Doubts) == 0 {
-			p.r.Uncheckedf("%s: %s", d.Named, p.missing(d))
+		if d.IsUnknown() && len(d.Doubts) == 0 {
+			p.r.Uncheckedf("%s: %s", d.PoliciesText, p.missing(d))
 		}
 		for _, doubt := range d.Doubts {
 			p.r.Uncheckedf("%s", doubt)
 		}
 	}
-	if p.Engine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions,
+	if p.PolicyEngine == nil && !p.cilium() && slices.ContainsFunc(p.report.Decisions,
 		func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }) {
 		p.r.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. Some engines drop a blocked " +
 			"connection, and others refuse it")
@@ -313,19 +316,19 @@ func (p *policyCheck) finish() {
 // advise adds the fix to the advice, and to the cure.
 func (p *policyCheck) advise(advice string) {
 	switch {
-	case p.report.NoFix != "":
+	case p.report.NoFixReason != "":
 		p.r.Advise("%s", advice)
 	case advice != "":
-		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.Enforced], advice)
+		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.PoliciesEnforced], advice)
 	}
 	switch d := p.blamed; {
-	case d == nil || advice == "" || d.mistake.Fix != "" && p.report.NoFix != "":
+	case d == nil || advice == "" || d.mistake.Fix != "" && p.report.NoFixReason != "":
 	case d.mistake.Fix != "":
-		p.r.Cure += ", or " + advice
-	case p.report.NoFix+p.report.Local != "":
-		p.r.Cure = advice
+		p.r.Fix += ", or " + advice
+	case p.report.NoFixReason+p.report.NeedsLocalPolicy != "":
+		p.r.Fix = advice
 	default:
-		p.r.Cure += ", for example with the YAML below"
+		p.r.Fix += ", for example with the YAML below"
 	}
 }
 

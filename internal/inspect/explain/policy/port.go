@@ -18,30 +18,30 @@ type Outage struct {
 }
 
 func outage(code model.Code, certain bool, cause, cure string) Outage {
-	return Outage{code.With(cause, cure), certain}
+	return Outage{code.Finding(cause, cure), certain}
 }
 
-// Port is the pods behind one port of a Service.
-type Port struct {
-	*Facts
+// ServicePort is the pods behind one port of a Service.
+type ServicePort struct {
+	*Evaluator
 	service *model.Service
 	port    model.Port
 	pods    []view // without a client; empty unless policies isolate all of them
 }
 
-// Port reads the backends only if the namespace has policies.
-func (f *Facts) Port(s *model.Service, port model.Port) Port {
-	p := Port{Facts: f, service: s, port: port}
+// ServicePort reads the backends only if the namespace has policies.
+func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
+	p := ServicePort{Evaluator: f, service: s, port: port}
 	if len(f.policies(s.Name.Namespace)) == 0 {
 		return p
 	}
 	f.preload(s)
 	var pods []view
 	for b := range s.Backends(port.Name, port.Protocol) {
-		if b.Target == "" || b.Addr.Port() == 0 {
+		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
 		}
-		v := view{to: f.podNamed(b.Target, b.NodeName), port: b.Addr.Port()}
+		v := view{to: f.podNamed(b.Pod, b.NodeName), port: b.Addr.Port()}
 		if v.to.Addrs = single(b.Addr.Addr()); v.to.Pod == nil || len(p.admits(v, v.port).Policies) == 0 {
 			return p
 		}
@@ -51,12 +51,12 @@ func (f *Facts) Port(s *model.Service, port model.Port) Port {
 	return p
 }
 
-func (p Port) admits(v view, port uint16) netpol.Decision {
-	return netpol.Admits(p.policiesOf(v.to.Pod), v.to.Pod, port, p.port.Protocol)
+func (p ServicePort) admits(v view, port uint16) netpol.Decision {
+	return netpol.AdmitsAnyClient(p.policiesOf(v.to.Pod), v.to.Pod, port, p.port.Protocol)
 }
 
 // closed returns the end of a sentence if decide denies all pods; empty otherwise.
-func (p Port) closed(decide func(view) netpol.Decision) (because string) {
+func (p ServicePort) closed(decide func(view) netpol.Decision) (because string) {
 	var last netpol.Decision
 	for _, v := range p.pods {
 		if last = decide(v); last.Allowed != netpol.No {
@@ -70,11 +70,11 @@ func (p Port) closed(decide func(view) netpol.Decision) (because string) {
 }
 
 // closedTo is closed for one client.
-func (p Port) closedTo(client party) (because string) {
+func (p ServicePort) closedTo(client party) (because string) {
 	return p.closed(func(v view) netpol.Decision { return p.decide(client, v) })
 }
 
-func (p Port) decide(client party, v view) netpol.Decision {
+func (p ServicePort) decide(client party, v view) netpol.Decision {
 	views := p.ingressViews(flow{from: p.inFamily(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views { // an engine may see any of them
@@ -86,18 +86,18 @@ func (p Port) decide(client party, v view) netpol.Decision {
 	return d
 }
 
-func (p Port) target() uint16 { return p.pods[len(p.pods)-1].port }
+func (p ServicePort) target() uint16 { return p.pods[len(p.pods)-1].port }
 
-func (p Port) place() string {
+func (p ServicePort) place() string {
 	return fmt.Sprintf("port %d of the pods of Service %s", p.target(), p.service.Name)
 }
 
-func (p Port) question(from string) string {
+func (p ServicePort) question(from string) string {
 	return fmt.Sprintf("`minato explain svc/%s:%d --from %s`", p.service.Name, p.port.Port, from)
 }
 
-// ClosedToAll reports a port at which no client may reach any backend.
-func (p Port) ClosedToAll() Outage {
+// DeniesAll reports a port at which no client may reach any backend.
+func (p ServicePort) DeniesAll() Outage {
 	because := p.closed(func(v view) netpol.Decision { return p.admits(v, v.port) })
 	if because == "" {
 		return Outage{}
@@ -105,7 +105,7 @@ func (p Port) ClosedToAll() Outage {
 	cure := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.target(), p.port.Protocol,
 		p.question("pod/NAMESPACE/NAME"))
 	if d := p.unselected(netpol.Ingress, p.pods[0].to.Pod, func(one []model.NetworkPolicy) bool {
-		return netpol.Admits(one, p.pods[0].to.Pod, p.pods[0].port, p.port.Protocol).Allowed == netpol.Yes
+		return netpol.AdmitsAnyClient(one, p.pods[0].to.Pod, p.pods[0].port, p.port.Protocol).Allowed == netpol.Yes
 	}); d.Text != "" {
 		because, cure = because+"; "+d.Text, d.Fix
 	}
@@ -114,7 +114,7 @@ func (p Port) ClosedToAll() Outage {
 }
 
 // orWrongPort replaces a cure if the rules have the port of the Service, and not that of the pods.
-func (p Port) orWrongPort(cure string) string {
+func (p ServicePort) orWrongPort(cure string) string {
 	if v := p.pods[0]; p.admits(v, v.port).Allowed != netpol.No || p.admits(v, p.port.Port).Allowed != netpol.Yes {
 		return cure
 	}
@@ -124,19 +124,19 @@ func (p Port) orWrongPort(cure string) string {
 
 // stranger stands for every pod of another namespace, and for every address.
 func stranger() party {
-	return party{End: netpol.End{Pod: &netpol.Pod{Namespace: "another one"}}, anybody: true}
+	return party{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{Namespace: "another one"}}, anybody: true}
 }
 
-// ClosedToPresent reports a port whose rules select only pods that do not exist. In a cluster, those of a CronJob may
-// come later, so some pod must have a label that is nearly the wanted one.
-func (p Port) ClosedToPresent() Outage {
+// DeniesExistingPods reports a port whose rules select only pods that do not exist. In a cluster, those of a CronJob
+// may come later, so some pod must have a label that is nearly the wanted one.
+func (p ServicePort) DeniesExistingPods() Outage {
 	if p.closedTo(stranger()) == "" {
 		return Outage{}
 	}
 	v, pods := p.pods[0], p.workloadsIn(p.service.Name.Namespace)
 	var peers []model.PolicyPeer
 	for _, backend := range p.pods {
-		peers = append(peers, netpol.PeersAt(p.policiesOf(backend.to.Pod), backend.to.Pod, backend.port,
+		peers = append(peers, netpol.IngressPeers(p.policiesOf(backend.to.Pod), backend.to.Pod, backend.port,
 			p.port.Protocol)...)
 	}
 	some := func(selects func(model.Selector, map[string]string) bool) bool {
@@ -144,29 +144,29 @@ func (p Port) ClosedToPresent() Outage {
 			return slices.ContainsFunc(pods, func(pod model.Pod) bool { return selects(peer.Pods, pod.Labels) })
 		})
 	}
-	if some(model.Selector.Matches) || !p.world.Planned && !some(nearlySelects) {
+	if some(model.Selector.Matches) || !p.world.FromManifests && !some(nearlySelects) {
 		return Outage{}
 	}
 	policies := p.admits(v, v.port).Policies
 	return outage(model.PolicyPeerMissing, false,
 		fmt.Sprintf("no existing pod may connect to port %d of its pods: %s allows "+
 			"ingress only %s", v.port, named(policies),
-			explain.FirstOf(netpol.Rules(policies[0], netpol.Ingress), ", or ")),
+			explain.JoinFirst(netpol.DescribeRules(policies[0], netpol.Ingress), ", or ")),
 		"compare that podSelector with the labels of the clients; those in another namespace need "+p.forNamespaces())
 }
 
 func nearlySelects(s model.Selector, labels map[string]string) bool {
 	return slices.ContainsFunc(s, func(r model.Requirement) bool {
 		has := labels[r.Key]
-		return len(r.Values) == 1 && has != "" && has != r.Values[0] && (typo.Similar(has, r.Values[0]) ||
-			typo.Extends(has, r.Values[0]))
+		return len(r.Values) == 1 && has != "" && has != r.Values[0] && (typo.IsSimilar(has, r.Values[0]) ||
+			typo.ContainsWords(has, r.Values[0]))
 	})
 }
 
-// ClosedToProxy reports a backend that the proxy of an Ingress or a route may not reach. Another proxy than that of
+// DeniesProxy reports a backend that the proxy of an Ingress or a route may not reach. Another proxy than that of
 // `minato up` may be any pod outside of the Service's namespace, unless beside says that it may be inside too.
-func (p Port) ClosedToProxy(beside func() bool) Outage {
-	if p.world.Engine != nil {
+func (p ServicePort) DeniesProxy(beside func() bool) Outage {
+	if p.world.PolicyEngine != nil {
 		if because := p.closedTo(p.ownProxy("")); because != "" {
 			return outage(model.PolicyBlocks, true, "the proxy may not connect to "+p.place()+because,
 				"`minato explain` with one of its URLs prints a policy that admits the proxy")
@@ -174,15 +174,15 @@ func (p Port) ClosedToProxy(beside func() bool) Outage {
 		return Outage{}
 	}
 	because := p.closedTo(stranger())
-	if because == "" || p.ClosedToAll().Code != "" || beside() { // the Service has that finding
+	if because == "" || p.DeniesAll().Code != "" || beside() { // the Service has that finding
 		return Outage{}
 	}
 	return outage(model.PolicyBlocks, false, "no controller in another namespace may connect to "+p.place()+because,
 		"add an ingress rule with "+p.forNamespaces()+" for the controller's namespace")
 }
 
-// ClosedToAPI reports a webhook that the API server may not reach.
-func (p Port) ClosedToAPI() Outage {
+// DeniesAPIServer reports a webhook that the API server may not reach.
+func (p ServicePort) DeniesAPIServer() Outage {
 	if len(p.pods) == 0 || p.port.Protocol != model.TCP {
 		return Outage{}
 	}
@@ -190,22 +190,22 @@ func (p Port) ClosedToAPI() Outage {
 		if hook.Port != p.port.Port {
 			continue
 		}
-		for i, api := range p.world.APIServers() {
+		for i, api := range p.world.APIServerOrigins() {
 			if because := p.closedTo(p.client(api)); because != "" {
 				return outage(model.PolicyBlocksWebhook, i == 0 && !hook.Optional,
 					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.client(api).name, hook.Name,
 						p.target(), because),
 					p.orWrongPort("allow the API server's address with an ipBlock, since no selector matches it; see "+
-						p.question(explain.FromAPI)))
+						p.question(explain.FromAPIServer)))
 			}
 		}
 	}
 	return Outage{}
 }
 
-// ClosedToOutside reports the port of a load balancer or a NodePort, or with routed that of a TCPRoute or UDPRoute,
-// whose pods admit no client from outside of the cluster.
-func (p Port) ClosedToOutside(routed bool) Outage {
+// DeniesExternalClients reports the port of a load balancer or a NodePort, or with routed that of a TCPRoute or
+// UDPRoute, whose pods admit no client from outside of the cluster.
+func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if len(p.pods) == 0 || !routed && !isExternal(p.service) {
 		return Outage{}
 	}
@@ -220,7 +220,7 @@ func (p Port) ClosedToOutside(routed bool) Outage {
 		return outage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.place()+because, cure)
 	}
-	if !masqueraded || p.world.Planned || p.cilium() {
+	if !masqueraded || p.world.FromManifests || p.cilium() {
 		return Outage{}
 	}
 	because := p.closed(func(v view) netpol.Decision {
@@ -239,6 +239,6 @@ func (p Port) ClosedToOutside(routed bool) Outage {
 }
 
 // severalNodes reports whether a connection may enter at another node than that of its backend.
-func (f *Facts) severalNodes() bool {
-	return f.world.Planned || len(slices.Collect(f.world.Snapshot.Nodes())) > 1
+func (f *Evaluator) severalNodes() bool {
+	return f.world.FromManifests || len(slices.Collect(f.world.Snapshot.Nodes())) > 1
 }

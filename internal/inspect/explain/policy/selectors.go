@@ -14,19 +14,19 @@ import (
 
 // nearMiss says so if a selector matches no pod of a namespace, and one that has a similar label; it is empty
 // otherwise. none is true also without such a pod.
-func (f *Facts) nearMiss(s model.Selector, namespace string) (near string, none bool) {
+func (f *Evaluator) nearMiss(s model.Selector, namespace string) (near string, none bool) {
 	var needed []string
 	for _, label := range neededLabels(s) {
 		needed = append(needed, label[0]+"="+label[1])
 	}
-	if len(needed) == 0 || f.world.Exhausted() {
+	if len(needed) == 0 || f.world.SearchBudgetExhausted() {
 		return "", false
 	}
-	if pods, known := f.world.Pods.Selected(namespace, strings.Join(needed, ",")); !known || len(pods) > 0 {
+	if pods, known := f.world.Pods.SelectedPods(namespace, strings.Join(needed, ",")); !known || len(pods) > 0 {
 		return "", false
 	}
 	pods := f.workloadsIn(namespace)
-	f.world.Compares(len(pods))
+	f.world.ChargeSearchBudget(len(pods))
 	for _, pod := range pods {
 		if has := misspelledFor(s, pod.Labels); has != "" {
 			return fmt.Sprintf("%s has %s", pod.Workload(), has), true
@@ -44,7 +44,7 @@ func misspelledFor(s model.Selector, labels map[string]string) string {
 	key, value := missed[0][0], missed[0][1]
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
 		numbered := strings.Trim(labels[k], "0123456789") == strings.Trim(value, "0123456789") // as v1 and v2 are
-		if k == key && typo.Similar(labels[k], value) && !numbered || labels[k] == value && typo.Similar(k, key) {
+		if k == key && typo.IsSimilar(labels[k], value) && !numbered || labels[k] == value && typo.IsSimilar(k, key) {
 			return k + "=" + labels[k]
 		}
 	}
@@ -57,7 +57,7 @@ func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 		return p.Namespace
 	}
 	for _, label := range neededLabels(*peer.Namespaces) {
-		if label[0] == netpol.NameLabel {
+		if label[0] == netpol.NamespaceNameLabel {
 			return label[1]
 		}
 	}
@@ -68,7 +68,7 @@ func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 func selectorField(p model.NetworkPolicy) string { return cmp.Or(p.Field, "spec.podSelector") }
 
 // misspelled returns a Mistake for each selector of a policy that misses its pods by a typing error.
-func (f *Facts) misspelled(p model.NetworkPolicy) (all []Mistake) {
+func (f *Evaluator) misspelled(p model.NetworkPolicy) (all []Misconfiguration) {
 	check := func(s model.Selector, namespace, field string) {
 		if namespace == "" {
 			return
@@ -77,7 +77,7 @@ func (f *Facts) misspelled(p model.NetworkPolicy) (all []Mistake) {
 			o := outage(model.PolicySelectsNothing, false, fmt.Sprintf("the selector %s matches no pod, but %s", s, near),
 				"correct the selector, or the label")
 			o.Cause.Namespace = namespace
-			all = append(all, Mistake{o, p.Ref(), field})
+			all = append(all, Misconfiguration{o, p.Ref(), field})
 		}
 	}
 	check(p.Pods, p.Namespace, selectorField(p))
@@ -95,20 +95,20 @@ func (f *Facts) misspelled(p model.NetworkPolicy) (all []Mistake) {
 }
 
 // unselected names a policy that would allow a denied connection if it selected its pod, and that selects none at all.
-func (f *Facts) unselected(d netpol.Direction, subject *netpol.Pod,
+func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 	allows func([]model.NetworkPolicy) bool) model.Finding {
 	all := f.policies(subject.Namespace)
-	if f.world.Exhausted() {
+	if f.world.SearchBudgetExhausted() {
 		return model.Finding{}
 	}
-	f.world.Compares(len(all))
+	f.world.ChargeSearchBudget(len(all))
 	for _, p := range all {
 		selector := p.Pods
 		if p.Pods = nil; p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
 			continue
 		}
 		has := misspelledFor(selector, subject.Labels.Known)
-		if _, applies := d.Rules(p); !applies || p.Open {
+		if _, applies := d.Rules(p); !applies || p.NonIsolating {
 			continue
 		}
 		if near, none := f.nearMiss(selector, p.Namespace); none && (has != "" || near == "") {
@@ -131,12 +131,12 @@ func (j judgement) misspelledPeer(protocol model.Protocol) model.Finding {
 				case peer.Pod != nil && misspelledFor(wanted.Pods, peer.Pod.Labels.Known) != "":
 					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, who.name,
 						misspelledFor(wanted.Pods, peer.Pod.Labels.Known))
-				case peer.Name == "" || wanted.Name == "":
-				case netpol.NameMatches(wanted.Name, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(j.policies, c.From):
+				case peer.Name == "" || wanted.FQDN == "":
+				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(j.policies, c.From):
 					return model.PolicyMismatch.Findingf("%s has toFQDNs, but no rule lets Cilium see the DNS queries", p.Ref()).
 						Fixf("add `rules: {dns: [{matchPattern: \"*\"}]}` to the rule for port 53")
-				case typo.Similar(wanted.Name, peer.Name):
-					return model.PolicyMismatch.Findingf("a rule of %s allows the similar name %s", p.Ref(), wanted.Name)
+				case typo.IsSimilar(wanted.FQDN, peer.Name):
+					return model.PolicyMismatch.Findingf("a rule of %s allows the similar name %s", p.Ref(), wanted.FQDN)
 				}
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-func (p printer) backends(label string, all []explain.Choice, left []explain.LeftOut) {
+func (p printer) backends(label string, all []explain.Backend, left []explain.ExcludedBackend) {
 	source, slice := oneSource(all), oneSlice(all, left)
 	if len(all)+len(left) > explain.MaxEndpoints {
 		p.lines(label, byNode(all))
@@ -21,7 +21,7 @@ func (p printer) backends(label string, all []explain.Choice, left []explain.Lef
 				line += ", of EndpointSlice " + c.Slice
 			}
 			if !source && c.Verdict == explain.Delivered {
-				line += fmt.Sprintf(", sees %s: source IP %s", c.Source, c.SourceWhy)
+				line += fmt.Sprintf(", sees %s: source IP %s", c.Source, c.SourceReason)
 			}
 			p.line(first(i, label), "%s", line)
 		}
@@ -30,7 +30,7 @@ func (p printer) backends(label string, all []explain.Choice, left []explain.Lef
 		p.line("listed", "in EndpointSlice %s", slice)
 	}
 	if source {
-		p.line("client", "source IP %s: the backend sees %s", all[0].SourceWhy, all[0].Source)
+		p.line("client", "source IP %s: the backend sees %s", all[0].SourceReason, all[0].Source)
 	}
 	if len(all)+len(left) > explain.MaxEndpoints {
 		p.lines("left out", leftOutByNode(left))
@@ -42,15 +42,15 @@ func (p printer) backends(label string, all []explain.Choice, left []explain.Lef
 }
 
 // oneSource reports whether all backends answer and see the same client address, for the same reason.
-func oneSource(all []explain.Choice) bool {
-	other := func(c explain.Choice) bool {
-		return c.Verdict != explain.Delivered || c.Source != all[0].Source || c.SourceWhy != all[0].SourceWhy
+func oneSource(all []explain.Backend) bool {
+	other := func(c explain.Backend) bool {
+		return c.Verdict != explain.Delivered || c.Source != all[0].Source || c.SourceReason != all[0].SourceReason
 	}
 	return len(all) > 0 && !slices.ContainsFunc(all, other)
 }
 
 // oneSlice returns the EndpointSlice that contains all endpoints, empty if there are several.
-func oneSlice(all []explain.Choice, left []explain.LeftOut) (name string) {
+func oneSlice(all []explain.Backend, left []explain.ExcludedBackend) (name string) {
 	for i, c := range all {
 		if i > 0 && c.Slice != name {
 			return ""
@@ -66,19 +66,19 @@ func oneSlice(all []explain.Choice, left []explain.LeftOut) (name string) {
 	return name
 }
 
-func choiceText(c explain.Choice) string {
-	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, explain.Written(c.Addr), place(c.Pod, c.Node))
+func choiceText(c explain.Backend) string {
+	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, explain.FormatAddrPort(c.Addr), place(c.Pod, c.Node))
 	switch {
 	case c.Verdict != explain.Delivered:
-		s += fmt.Sprintf(" (%s: %s)", c.Verdict, c.Beyond)
-	case c.Beyond != "":
-		s += " (" + c.Beyond + ")"
+		s += fmt.Sprintf(" (%s: %s)", c.Verdict, c.OnwardPath)
+	case c.OnwardPath != "":
+		s += " (" + c.OnwardPath + ")"
 	}
 	return s
 }
 
-func leftOutText(l explain.LeftOut, slice bool) string {
-	s := explain.Written(l.Addr) + place(l.Pod, l.Node)
+func leftOutText(l explain.ExcludedBackend, slice bool) string {
+	s := explain.FormatAddrPort(l.Addr) + place(l.Pod, l.Node)
 	if slice && l.Slice != "" {
 		s += ", of EndpointSlice " + l.Slice
 	}
@@ -86,7 +86,7 @@ func leftOutText(l explain.LeftOut, slice bool) string {
 }
 
 func place(pod, node string) string {
-	return model.Prefixed(" pod ", pod) + model.Prefixed(" on ", node)
+	return model.PrefixIfNotEmpty(" pod ", pod) + model.PrefixIfNotEmpty(" on ", node)
 }
 
 // group is a number of endpoints that share one line.
@@ -97,24 +97,26 @@ type group struct {
 }
 
 // byNode counts backends by node and by the outcome of connections to them.
-func byNode(all []explain.Choice) (lines []string) {
-	groups := summed(all, func(c explain.Choice) (node, rest string, probability float64) {
+func byNode(all []explain.Backend) (lines []string) {
+	groups := summed(all, func(c explain.Backend) (node, rest string, probability float64) {
 		if c.Verdict != explain.Delivered {
 			rest = fmt.Sprintf(" (%s)", c.Verdict)
 		}
 		return c.Node, rest, c.Probability
 	})
 	return listed(groups, func(g group) string {
-		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Of(g.endpoints, "endpoint"), place("", g.node),
+		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Count(g.endpoints, "endpoint"), place("", g.node),
 			g.rest)
 	})
 }
 
 // leftOutByNode counts unused backends by node and reason.
-func leftOutByNode(all []explain.LeftOut) (lines []string) {
-	groups := summed(all, func(l explain.LeftOut) (node, rest string, probability float64) { return l.Node, l.Reason, 0 })
+func leftOutByNode(all []explain.ExcludedBackend) (lines []string) {
+	groups := summed(all, func(l explain.ExcludedBackend) (node, rest string, probability float64) {
+		return l.Node, l.Reason, 0
+	})
 	return listed(groups, func(g group) string {
-		return fmt.Sprintf("%s%s: %s", plural.Of(g.endpoints, "endpoint"), place("", g.node), g.rest)
+		return fmt.Sprintf("%s%s: %s", plural.Count(g.endpoints, "endpoint"), place("", g.node), g.rest)
 	})
 }
 
@@ -148,7 +150,7 @@ func listed(groups []group, line func(group) string) (lines []string) {
 			for _, g := range groups[i:] {
 				rest += g.endpoints
 			}
-			return append(lines, fmt.Sprintf("and %s more (-o json lists all)", plural.Of(rest, "endpoint")))
+			return append(lines, fmt.Sprintf("and %s more (-o json lists all)", plural.Count(rest, "endpoint")))
 		}
 		lines = append(lines, line(g))
 	}

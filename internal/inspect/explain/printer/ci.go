@@ -15,7 +15,7 @@ import (
 )
 
 // message is the text of a finding for a system that shows its position itself.
-func message(f check.Finding) string {
+func message(f check.Entry) string {
 	if f.File != "" {
 		f.Position = ""
 	}
@@ -34,9 +34,9 @@ func level(s check.Severity) string {
 	return cmp.Or(map[check.Severity]string{check.Doubtful: "warning", check.Note: "note"}[s], "error")
 }
 
-// GitHub prints a report as workflow commands, which GitHub Actions shows at the lines of a pull request. Each one is
-// a single line, so that no text of an object can start another command.
-func GitHub(w io.Writer, r check.Report) error {
+// WriteGitHub prints a report as workflow commands, which WriteGitHub Actions shows at the lines of a pull request.
+// Each one is a single line, so that no text of an object can start another command.
+func WriteGitHub(w io.Writer, r check.Report) error {
 	data := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
 	property := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
 	var b strings.Builder
@@ -58,7 +58,7 @@ func remarks(r check.Report) []string {
 	if len(r.UnusedExceptions) > 0 {
 		all = append(all, unusedExceptions(r))
 	}
-	for _, text := range plural.Alike(r.NotChecked) {
+	for _, text := range plural.CollapseSimilar(r.NotChecked) {
 		all = append(all, "not checked: "+text)
 	}
 	for i, text := range all {
@@ -115,8 +115,9 @@ type (
 	}
 )
 
-// SARIF prints a report for code scanning. Ignored findings are left out, because not all readers know suppressions.
-func SARIF(w io.Writer, r check.Report, version string) error {
+// WriteSARIF prints a report for code scanning. Ignored findings are left out, because not all readers know
+// suppressions.
+func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	run, invocation := sarifRun{Results: []sarifResult{}}, sarifInvocation{ExecutionSuccessful: true}
 	driver := &run.Tool.Driver
 	driver.Name, driver.Version, driver.Rules = "minato", version, []sarifRule{}
@@ -127,7 +128,7 @@ func SARIF(w io.Writer, r check.Report, version string) error {
 			continue
 		}
 		if !slices.ContainsFunc(driver.Rules, func(r sarifRule) bool { return r.ID == result.RuleID }) {
-			meaning := sarifText{f.Code.Row().Meaning} // GitHub requires all three texts
+			meaning := sarifText{f.Code.Doc().Meaning} // WriteGitHub requires all three texts
 			driver.Rules = append(driver.Rules, sarifRule{result.RuleID, meaning, meaning,
 				sarifText{"To accept such a finding, pass --ignore " + result.RuleID + "=NAMESPACE/NAME."}})
 		}
@@ -156,7 +157,7 @@ func newResult(level, text string) sarifResult {
 }
 
 // uri returns the file of a finding, or else a path that is made of its object.
-func uri(f check.Finding) string {
+func uri(f check.Entry) string {
 	u := url.URL{Path: cmp.Or(f.File, strings.Trim(f.Kind+"/"+f.Namespace+"/"+f.Name, "/"), "stdin")}
 	if strings.HasPrefix(u.Path, "/") || strings.Index(u.Path, ":/") == 1 { // the second is for Windows
 		u.Scheme, u.Path = "file", "/"+strings.TrimPrefix(u.Path, "/")

@@ -22,7 +22,7 @@ type folder struct {
 
 func (f folder) steps() {
 	r := f.r
-	f.AddFitting("from", r.From.String(), r.From.Short())
+	f.AddFirstFit("from", r.From.String(), r.From.ShortString())
 	f.name()
 	f.service()
 	f.routers()
@@ -30,9 +30,9 @@ func (f folder) steps() {
 		f.policy(r)
 	}
 	f.direct(r)
-	backends, left := r.Backends, r.LeftOut
+	backends, left := r.Backends, r.Excluded
 	if proxied(r) {
-		if slices.ContainsFunc(backends, answers) && !r.Spreads() {
+		if slices.ContainsFunc(backends, answers) && !r.UsesDSR() {
 			left = nil // the proxies of other nodes
 		}
 		f.endpoints("proxies", backends, left)
@@ -40,15 +40,15 @@ func (f folder) steps() {
 	}
 	f.route()
 	if q := r.HTTP; q != nil {
-		backends, left = q.Backends, q.LeftOut
+		backends, left = q.Backends, q.Excluded
 	}
 	f.endpoints("backends", backends, left)
 	if !failing(r) && oneSource(backends) {
-		why, source := "source IP "+backends[0].SourceWhy, "the backend sees "+backends[0].Source
-		f.AddFitting("client", why+": "+source, source)
+		why, source := "source IP "+backends[0].SourceReason, "the backend sees "+backends[0].Source
+		f.AddFirstFit("client", why+": "+source, source)
 	}
 	f.policies()
-	f.lines("kernel", r.Kernel)
+	f.lines("kernel", r.KernelDifferences)
 	f.attempt()
 }
 
@@ -58,9 +58,11 @@ func (f folder) name() {
 	case l == nil:
 	case len(l.Steps) > 0 && len(l.Addrs) > 0:
 		short := func(addrs string) string {
-			return l.Name + model.Prefixed(", an alias of ", l.CNAME) + ": " + addrs + model.Prefixed(", by ", l.By)
+			return l.Name + model.PrefixIfNotEmpty(", an alias of ", l.CNAME) + ": " + addrs + model.PrefixIfNotEmpty(", by ",
+				l.AnsweredBy)
 		}
-		f.AddFitting("name", l.String(), short(explain.Few(l.Addrs)), short(plural.List(model.Strings(l.Addrs), 1)))
+		f.AddFirstFit("name", l.String(), short(explain.SummarizeAddrs(l.Addrs)),
+			short(plural.List(model.Strings(l.Addrs), 1)))
 	case len(l.Steps) > 0:
 		for i, s := range l.Steps {
 			answer, _ := firstClause(s.Answer)
@@ -80,8 +82,8 @@ func (f folder) service() {
 		f.optional("to", to)
 		return
 	}
-	at := model.Prefixed(" at ", to)
-	f.AddFitting("service", r.Service+model.Prefixed(", its ", r.Kind)+at, r.Service+at)
+	at := model.PrefixIfNotEmpty(" at ", to)
+	f.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
 }
 
 // routers folds the nodes that advertise the address, if no session is down.
@@ -90,13 +92,13 @@ func (f folder) routers() {
 	if b == nil {
 		return
 	}
-	troubled := func(e explain.Entry) bool { return e.Draining || e.Has(explain.SessionDown) }
+	troubled := func(e explain.EntryNode) bool { return e.Draining || e.HasSession(explain.SessionDown) }
 	if len(b.Entries) == 0 || slices.ContainsFunc(b.Entries, troubled) {
 		f.routing(&f.r)
 	} else if len(b.Entries) == 1 && !b.OnLAN {
 		f.Add("bgp", entryText(b.Entries[0]))
 	} else {
-		f.line("bgp", "advertised by %s; the lines below are for %s", plural.Of(len(b.Entries), "node"), f.r.Node)
+		f.line("bgp", "advertised by %s; the lines below are for %s", plural.Count(len(b.Entries), "node"), f.r.Node)
 	}
 }
 
@@ -104,8 +106,8 @@ func (f folder) routers() {
 func (f folder) route() {
 	g, q := f.r.Gateway, f.r.HTTP
 	if g != nil && g.Name != "" {
-		f.AddFitting("gateway", g.Name+model.Prefixed(", listener ", g.ListenerText),
-			g.Name+model.Prefixed(", listener ", g.Listener))
+		f.AddFirstFit("gateway", g.Name+model.PrefixIfNotEmpty(", listener ", g.ListenerText),
+			g.Name+model.PrefixIfNotEmpty(", listener ", g.Listener))
 	}
 	if q != nil {
 		f.optional("tls", q.Certificate)
@@ -115,25 +117,25 @@ func (f folder) route() {
 	}
 	if g != nil {
 		rest := *g
-		rest.NotAttached = slices.DeleteFunc(slices.Clone(g.NotAttached), func(n explain.NotAttached) bool {
+		rest.NotAttached = slices.DeleteFunc(slices.Clone(g.NotAttached), func(n explain.UnattachedRoute) bool {
 			return f.said.says(n.Reason)
 		})
-		rest.Reported = slices.DeleteFunc(slices.Clone(g.Reported), func(text string) bool {
+		rest.ReportedConditions = slices.DeleteFunc(slices.Clone(g.ReportedConditions), func(text string) bool {
 			return !failing(f.r) || f.said.says(text)
 		})
 		f.rule(&rest)
 	}
 	if q != nil && q.Route == "" && f.said.fix == "" {
-		f.lines("not used", plural.Few(q.Others, fewLines))
+		f.lines("not used", plural.Truncate(q.UnusedRules, fewLines))
 	}
 }
 
-func answers(c explain.Choice) bool { return c.Verdict == explain.Delivered }
+func answers(c explain.Backend) bool { return c.Verdict == explain.Delivered }
 
 // endpoints prints one line for all endpoints with the same outcome, and then those that are not used.
-func (f folder) endpoints(label string, all []explain.Choice, left []explain.LeftOut) {
+func (f folder) endpoints(label string, all []explain.Backend, left []explain.ExcludedBackend) {
 	var outcomes []string
-	groups := map[string][]explain.Choice{}
+	groups := map[string][]explain.Backend{}
 	for _, c := range all {
 		outcome := f.outcome(c)
 		if groups[outcome] = append(groups[outcome], c); len(groups[outcome]) == 1 {
@@ -142,44 +144,45 @@ func (f folder) endpoints(label string, all []explain.Choice, left []explain.Lef
 	}
 	for i, outcome := range outcomes[:min(len(outcomes), fewLines)] {
 		texts := summaries(groups[outcome], outcome)
-		f.AddFitting(first(i, label), texts[0], texts[1:]...)
+		f.AddFirstFit(first(i, label), texts[0], texts[1:]...)
 	}
 	if len(outcomes) > fewLines {
-		f.Add("", "and "+plural.Of(len(outcomes)-fewLines, "other outcome"))
+		f.Add("", "and "+plural.Count(len(outcomes)-fewLines, "other outcome"))
 	}
 	var unused []string
 	for _, l := range left {
 		unused = append(unused, leftOutText(l, false))
 	}
 	if len(left) > fewLines || len(left) > 1 && slices.ContainsFunc(all, answers) {
-		unused = listed(summed(left, func(l explain.LeftOut) (_, _ string, _ float64) { return "", l.Reason, 0 }),
-			func(g group) string { return plural.Of(g.endpoints, "endpoint") + ": " + g.rest })
+		unused = listed(summed(left, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
+			func(g group) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.rest })
 	}
-	f.lines("left out", plural.Few(unused, fewLines))
+	f.lines("left out", plural.Truncate(unused, fewLines))
 }
 
 // outcome returns the end of the line of an endpoint. It is empty if the endpoint simply answers.
-func (f folder) outcome(c explain.Choice) string {
+func (f folder) outcome(c explain.Backend) string {
 	switch {
 	case answers(c):
-		return model.Prefixed(": ", c.Beyond)
-	case f.said.says(c.Beyond):
+		return model.PrefixIfNotEmpty(": ", c.OnwardPath)
+	case f.said.says(c.OnwardPath):
 		return ": " + string(c.Verdict)
 	}
-	return ": " + string(c.Verdict) + ": " + c.Beyond
+	return ": " + string(c.Verdict) + ": " + c.OnwardPath
 }
 
 // summaries describes endpoints and their outcome in one line, each time more briefly.
-func summaries(all []explain.Choice, outcome string) []string {
+func summaries(all []explain.Backend, outcome string) []string {
 	if c := all[0]; len(all) == 1 && outcome != "" { // the name of a failing pod is worth a second line
-		return []string{explain.Written(c.Addr) + place(c.Pod, c.Node) + outcome}
+		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node) + outcome}
 	} else if len(all) == 1 {
-		return []string{explain.Written(c.Addr) + place(c.Pod, c.Node), explain.Written(c.Addr) + place("", c.Node)}
+		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node),
+			explain.FormatAddrPort(c.Addr) + place("", c.Node)}
 	}
 	var placed, names, nodes []string
 	noun, port := "pod", all[0].Addr.Port()
 	for _, c := range all {
-		name := explain.ObjectName(c.Pod).Name
+		name := explain.ParseObjectName(c.Pod).Name
 		if c.Pod == "" {
 			noun, name = "endpoint", c.Addr.Addr().String()
 		}
@@ -189,7 +192,7 @@ func summaries(all []explain.Choice, outcome string) []string {
 		placed, names = append(placed, name+place("", c.Node)), append(names, name)
 		nodes = append(nodes, c.Node)
 	}
-	count := plural.Of(len(all), noun)
+	count := plural.Count(len(all), noun)
 	if port != 0 {
 		count += fmt.Sprintf(" at port %d", port)
 	}
@@ -200,7 +203,7 @@ func summaries(all []explain.Choice, outcome string) []string {
 	texts := []string{count + ": " + strings.Join(placed, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
 	if nodes = slices.Compact(nodes); nodes[0] != "" {
-		texts = append(texts, count+", on "+strings.Join(nodes, ", "), count+", on "+plural.Of(len(nodes), "node"))
+		texts = append(texts, count+", on "+strings.Join(nodes, ", "), count+", on "+plural.Count(len(nodes), "node"))
 	}
 	return append(texts, count)
 }
@@ -217,13 +220,13 @@ func (f folder) policies() {
 		if d.Verdict != explain.PolicyAllowed {
 			rest.Decisions = append(rest.Decisions, d)
 		} else if d.Step != explain.StepDNS {
-			allowing = append(allowing, d.Direction+" allowed by "+explain.FirstOf(d.Policies, ", "))
+			allowing = append(allowing, d.Direction+" allowed by "+explain.JoinFirst(d.Policies, ", "))
 		}
 	}
 	label := "netpol"
 	if slices.Sort(allowing); len(allowing) > 0 {
 		allowing = slices.Compact(allowing)
-		f.AddFitting(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
+		f.AddFirstFit(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
 		label = ""
 	}
 	f.lines(label, decisions(&rest))
@@ -246,7 +249,7 @@ func (f folder) attempt() {
 		}
 		line, what := stepText(s), s.Step
 		if n > 1 {
-			what = plural.Of(n, strings.Replace(s.Step, "http", "HTTP request", 1))
+			what = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
 			line = what + ": " + outcomeText(s)
 		}
 		if outcome := what + " " + s.Outcome; s.Status == 0 {

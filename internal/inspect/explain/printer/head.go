@@ -25,23 +25,23 @@ func failing(r explain.Result) bool { return r.Verdict != explain.Delivered || r
 
 // headOf returns the head of r. For a terminal, it leaves out repetitions; a pipe gets each line whole.
 func headOf(r explain.Result, l layout.Layout) head {
-	h := head{verdict: r.Headline(), cause: r.Cause, fix: r.Cure}
-	if gap := r.Gap; gap.Text != "" {
-		h.settle, h.otherwise = gap.Fix, r.Calculation()
+	h := head{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
+	if gap := r.Unknown; gap.Text != "" {
+		h.settle, h.otherwise = gap.Fix, r.CalculatedHeadline()
 		if h.cause == gap.Text || h.cause == r.Reason {
 			h.cause = ""
 		}
 		if h.fix == gap.Fix {
 			h.fix = ""
 		}
-	} else if l.Terminal() && h.cause != "" {
+	} else if l.IsTerminal() && h.cause != "" {
 		h.separateCause(r)
 	}
 	if n := r.NetworkPolicies; n != nil {
-		h.next = n.Next
+		h.next = n.NextObstacle
 	}
 	advice := r.Advice
-	if l.Terminal() {
+	if l.IsTerminal() {
 		advice = h.unsaid(advice, l)
 	}
 	if failing(r) && h.fix+h.settle == "" {
@@ -60,8 +60,8 @@ func (h *head) separateCause(r explain.Result) {
 		if r.Doubt = "connections may fail"; r.Probe != nil {
 			r.Doubt = "something seems wrong"
 		}
-		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Choice) bool { return !answers(c) }) {
-			h.verdict = "probably " + r.Calculation() // it counts them
+		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !answers(c) }) {
+			h.verdict = "probably " + r.CalculatedHeadline() // it counts them
 		} else {
 			h.verdict = r.Headline()
 		}
@@ -77,9 +77,9 @@ func (h *head) separateCause(r explain.Result) {
 
 // where says in a few words who refuses a connection, or where it ends. It is empty if that is not known.
 func where(r explain.Result) string {
-	target := model.Prefixed("Service ", r.Service)
+	target := model.PrefixIfNotEmpty("Service ", r.Service)
 	if target == "" && r.Addr.IsValid() {
-		target = explain.Written(r.Addr)
+		target = explain.FormatAddrPort(r.Addr)
 	}
 	var refusing []string // pods whose own programs are known to refuse
 	for _, c := range r.Backends {
@@ -93,19 +93,19 @@ func where(r explain.Result) string {
 	case r.Verdict == explain.NoSuchName:
 		return ": " + r.To
 	case r.Verdict == explain.Dropped:
-		return model.Prefixed(" on the way to ", target)
+		return model.PrefixIfNotEmpty(" on the way to ", target)
 	case r.Verdict != explain.Refused:
 		return ""
 	case r.Fault == explain.FaultRedirect:
 		return " after a redirect"
-	case r.HTTP != nil && (r.Probe == nil || r.Probe.Answered()):
-		return " at " + r.Proxy()
+	case r.HTTP != nil && (r.Probe == nil || r.Probe.HasHTTPStatus()):
+		return " at " + r.ProxyName()
 	case len(refusing) == 1:
 		return " by pod " + refusing[0]
 	case len(refusing) > 1:
-		return " by " + plural.Of(len(refusing), "pod") + model.Prefixed(" of ", target)
+		return " by " + plural.Count(len(refusing), "pod") + model.PrefixIfNotEmpty(" of ", target)
 	}
-	return model.Prefixed(" at ", target)
+	return model.PrefixIfNotEmpty(" at ", target)
 }
 
 // unsaid returns the advice that adds something to the head. If the output is folded, each piece also loses the
@@ -121,9 +121,9 @@ func (h head) unsaid(advice []string, l layout.Layout) (rest []string) {
 			short = after
 		}
 		switch {
-		case l.Folded() && short != "":
+		case l.IsCompact() && short != "":
 			rest = append(rest, short)
-		case !l.Folded() && !h.quotes(text):
+		case !l.IsCompact() && !h.quotes(text):
 			rest = append(rest, text)
 		}
 	}

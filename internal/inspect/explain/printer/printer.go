@@ -10,17 +10,17 @@ import (
 	"minato/internal/text/layout"
 )
 
-// Result prints an explanation: first the verdict with its cause and its fix, then one fact per line in the order of
-// the connection's path, then further suggestions.
-func Result(w io.Writer, r explain.Result, l layout.Layout) error {
+// WriteResult prints an explanation: first the verdict with its cause and its fix, then one fact per line in the order
+// of the connection's path, then further suggestions.
+func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 	p := newPrinter(l)
 	h := headOf(r, l)
 	p.head(h)
-	if l.Terminal() && failing(r) {
+	if l.IsTerminal() && failing(r) {
 		p.AddVerbatim("")
 	}
 	notes, advice := r.Notes, h.laterAdvice
-	if l.Folded() {
+	if l.IsCompact() {
 		folder{p, r, h}.steps()
 		notes = slices.DeleteFunc(slices.Clone(notes), h.says)
 	} else {
@@ -28,17 +28,17 @@ func Result(w io.Writer, r explain.Result, l layout.Layout) error {
 	}
 	p.lines("note", notes)
 	p.lines("try", advice)
-	if !l.Terminal() { // so that the long label below does not widen the lines above
+	if !l.IsTerminal() { // so that the long label below does not widen the lines above
 		if err := p.Flush(w); err != nil {
 			return err
 		}
 	}
 	p.lines("not checked", r.NotChecked.Texts())
-	if l.Folded() {
+	if l.IsCompact() {
 		p.Add("more", "-v shows every step in full")
 	}
-	if n := r.NetworkPolicies; n != nil && n.Allow != "" {
-		p.AddVerbatim("\n" + n.Allow)
+	if n := r.NetworkPolicies; n != nil && n.SuggestedYAML != "" {
+		p.AddVerbatim("\n" + n.SuggestedYAML)
 	}
 	return p.Flush(w)
 }

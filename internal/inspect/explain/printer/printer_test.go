@@ -19,17 +19,17 @@ var update = flag.Bool("update", false, "write the golden files anew")
 func printed(t *testing.T, r explain.Result, l layout.Layout) string {
 	t.Helper()
 	var b strings.Builder
-	if err := Result(&b, r, l); err != nil {
+	if err := WriteResult(&b, r, l); err != nil {
 		t.Fatal(err)
 	}
 	return b.String()
 }
 
-func pods(n int) (all []explain.Choice) {
+func pods(n int) (all []explain.Backend) {
 	for i := range n {
-		all = append(all, explain.Choice{Addr: netip.MustParseAddrPort(fmt.Sprintf("10.244.%d.5:8080", i+1)),
+		all = append(all, explain.Backend{Addr: netip.MustParseAddrPort(fmt.Sprintf("10.244.%d.5:8080", i+1)),
 			Pod: fmt.Sprint("shop/web-", i), Node: fmt.Sprint("node", i%3+1), Probability: 1 / float64(n),
-			Source: "10.244.1.9", SourceWhy: explain.Unchanged, Slice: "web-x", Verdict: explain.Delivered})
+			Source: "10.244.1.9", SourceReason: explain.SourceUnchanged, Slice: "web-x", Verdict: explain.Delivered})
 	}
 	return all
 }
@@ -39,10 +39,10 @@ func healthy() explain.Result {
 	return explain.Result{Verdict: explain.Delivered, Protocol: "tcp", Addr: addr, Service: "shop/web", Kind: "ClusterIP",
 		From: explain.Origin{Kind: explain.FromPod, Name: "shop/cart", Node: "node1"},
 		Lookup: &explain.Lookup{Name: "web.shop", Resolver: "search shop.svc.cluster.local svc.cluster.local",
-			Addrs: []netip.Addr{addr.Addr()}, Steps: []explain.Step{
+			Addrs: []netip.Addr{addr.Addr()}, Steps: []explain.LookupStep{
 				{Name: "web.shop.shop.svc.cluster.local", Answer: "NXDOMAIN: there is no Service shop/shop"},
 				{Name: "web.shop.svc.cluster.local", Answer: "10.96.0.20"}}},
-		Node: "node1", Scope: "inside", Policy: "Cluster", Backends: pods(2), Counted: &explain.Counted{Forwarded: 7}}
+		Node: "node1", Scope: "inside", Policy: "Cluster", Backends: pods(2), Counters: &explain.Counters{Forwarded: 7}}
 }
 
 func probed(outcome string, differs bool) *explain.Probe {
@@ -63,54 +63,56 @@ var scenes = map[string]func(r *explain.Result){
 	"healthy": func(r *explain.Result) { r.Probe = probed("connected", false) },
 	"selector": func(r *explain.Result) {
 		r.Refuse("", "Service shop/web has no ready backend for port 80/tcp")
-		r.Backends, r.Cause, r.Cure = nil, "selector app=wbe matches no pod", "change the selector, or the labels"
-		r.Advice = []string{r.Cause + ": " + r.Cure,
+		r.Backends, r.Cause, r.Fix = nil, "selector app=wbe matches no pod", "change the selector, or the labels"
+		r.Advice = []string{r.Cause + ": " + r.Fix,
 			"its selector app=wbe matches no pod; `kubectl -n shop get pods --show-labels` lists them"}
 	},
 	"one-backend": func(r *explain.Result) {
 		r.Backends, r.Doubt = pods(12), "no program listens at port 8080/tcp in pod shop/web-1"
-		r.Backends[1].Verdict, r.Backends[1].Beyond = explain.Refused, "no program listens at port 8080/tcp"
-		r.Cause, r.Cure = r.Doubt, "let the program listen at port 8080"
+		r.Backends[1].Verdict, r.Backends[1].OnwardPath = explain.Refused, "no program listens at port 8080/tcp"
+		r.Cause, r.Fix = r.Doubt, "let the program listen at port 8080"
 	},
 	"all-backends": func(r *explain.Result) {
 		r.Refuse("", "in all 2 pods, no program listens at port 8080/tcp")
-		r.Cause, r.Cure = r.Reason, "set targetPort to 80"
+		r.Cause, r.Fix = r.Reason, "set targetPort to 80"
 		for i := range r.Backends {
-			r.Backends[i].Verdict, r.Backends[i].Beyond = explain.Refused, "no program listens at port 8080/tcp"
+			r.Backends[i].Verdict, r.Backends[i].OnwardPath = explain.Refused, "no program listens at port 8080/tcp"
 		}
 	},
 	"doubt": func(r *explain.Result) {
 		r.Doubt = "no container declares port 8080/tcp"
-		r.Cause, r.Cure = r.Doubt, "set targetPort to 80"
+		r.Cause, r.Fix = r.Doubt, "set targetPort to 80"
 	},
 	"policy": func(r *explain.Result) {
 		r.Drop("", "NetworkPolicy shop/p blocks ingress from pod shop/cart")
-		r.Cause, r.Cure = r.Reason, "apply the YAML below"
+		r.Cause, r.Fix = r.Reason, "apply the YAML below"
 		r.NetworkPolicies = &explain.PolicyReport{Decisions: []explain.PolicyDecision{
 			decision("egress", explain.PolicyAllowed), decision("ingress", explain.PolicyDenied)},
-			Allow: "spec:\n  ingress: [{from: [{podSelector: {matchLabels: {app: cart}}}], ports: [{port: 8080, " +
+			SuggestedYAML: "spec:\n  ingress: [{from: [{podSelector: {matchLabels: {app: cart}}}], ports: [{port: 8080, " +
 				"protocol: TCP}]}]\n"}
 	},
 	"probe": func(r *explain.Result) {
 		r.Refuse("", "2 of 2 backends refuse: nothing listens at port 8080")
-		r.Cause, r.Cure, r.Probe = "nothing listens at port 8080", "set targetPort to 80", probed("refused", true)
-		r.Probe.Calculated = explain.Delivered
+		r.Cause, r.Fix, r.Probe = "nothing listens at port 8080", "set targetPort to 80", probed("refused", true)
+		r.Probe.CalculatedVerdict = explain.Delivered
 	},
 	"advice-only": func(r *explain.Result) {
-		r.NoName("", "there is no Service shop/shop")
+		r.FailLookup("", "there is no Service shop/shop")
 		r.Lookup.Steps, r.Lookup.Addrs = r.Lookup.Steps[:1], nil
 		*r = explain.Result{Verdict: r.Verdict, Reason: r.Reason, From: r.From, Lookup: r.Lookup,
 			Advice: []string{"did you mean web?"}}
 	},
 	"gateway": func(r *explain.Result) {
 		r.Policy, r.Service, r.Kind = "Local", "shop/edge", "LoadBalancer"
-		r.Backends = []explain.Choice{{Addr: netip.MustParseAddrPort("172.30.0.11:28000"), Node: "node1", Probability: 1,
-			Source: "10.244.1.9", SourceWhy: explain.Unchanged, Verdict: explain.Delivered}}
-		r.LeftOut = []explain.LeftOut{{Addr: netip.MustParseAddrPort("172.30.0.12:28000"), Reason: "on another node"}}
+		r.Backends = []explain.Backend{{Addr: netip.MustParseAddrPort("172.30.0.11:28000"), Node: "node1", Probability: 1,
+			Source: "10.244.1.9", SourceReason: explain.SourceUnchanged, Verdict: explain.Delivered}}
+		r.Excluded = []explain.ExcludedBackend{{Addr: netip.MustParseAddrPort("172.30.0.12:28000"),
+			Reason: "on another node"}}
 		r.Gateway = &explain.GatewayPath{Name: "shop/edge", Class: "minato", Listener: "http",
-			ListenerText: "http (HTTP, port 80)", Proxied: true, Reported: []string{"Gateway shop/edge: Accepted=True"}}
+			ListenerText: "http (HTTP, port 80)", Proxied: true,
+			ReportedConditions: []string{"Gateway shop/edge: Accepted=True"}}
 		r.HTTP = &explain.Request{Route: "prefix / -> shop/web:80", Backends: pods(3),
-			Others: []string{"prefix /a: another path", "prefix /b: another path"}}
+			UnusedRules: []string{"prefix /a: another path", "prefix /b: another path"}}
 	},
 }
 
@@ -155,7 +157,7 @@ func TestATerminalGetsTheCauseOnce(t *testing.T) {
 }
 
 func TestAVerdictSaysWhereTheConnectionEnds(t *testing.T) {
-	pod := []explain.Choice{{Pod: "shop/web-a", Verdict: explain.Refused}}
+	pod := []explain.Backend{{Pod: "shop/web-a", Verdict: explain.Refused}}
 	for want, r := range map[string]explain.Result{
 		"refused by pod shop/web-a":              {Verdict: explain.Refused, Service: "shop/web", Backends: pod},
 		"refused at Service shop/web":            {Verdict: explain.Refused, Service: "shop/web"},
@@ -174,7 +176,7 @@ func TestRepeatedRequestsAreCounted(t *testing.T) {
 	step := explain.ProbeStep{Step: "http", Outcome: "answered", Status: 302}
 	r := explain.Result{Verdict: explain.Refused, Probe: &explain.Probe{Steps: []explain.ProbeStep{step, step}}}
 	var text strings.Builder
-	if err := Result(&text, r, layout.Layout{Width: 80}); err != nil ||
+	if err := WriteResult(&text, r, layout.Layout{Width: 80}); err != nil ||
 		!strings.Contains(text.String(), "2 HTTP requests") {
 		t.Error(text.String(), err)
 	}
@@ -200,7 +202,7 @@ func TestUsersTextCannotControlTheTerminal(t *testing.T) {
 	const evil = "\x1b[2J\r\u009b\nverdict  delivered"
 	r := healthy()
 	r.Refuse("", "%s", "a"+evil)
-	r.Cause, r.Cure, r.Service, r.Backends[0].Pod = "b"+evil, "c"+evil, "d"+evil, "shop/e"+evil
+	r.Cause, r.Fix, r.Service, r.Backends[0].Pod = "b"+evil, "c"+evil, "d"+evil, "shop/e"+evil
 	r.Notes, r.Advice = []string{"f" + evil}, []string{"g" + evil}
 	for _, l := range []layout.Layout{{}, {Width: 80}, {Width: 80, Verbose: true}} {
 		if text := printed(t, r, l); strings.ContainsAny(text, "\x1b\r\u009b") || strings.Contains(text, "\nverdict") ||

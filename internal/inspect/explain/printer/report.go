@@ -15,8 +15,8 @@ import (
 // maxRemarks limits the lines about what was not checked, unless the user asks for all.
 const maxRemarks = 20
 
-// Report prints the answer of `minato explain --all`.
-func Report(w io.Writer, r check.Report, l layout.Layout) error {
+// WriteReport prints the answer of `minato explain --all`.
+func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	p := newPrinter(l)
 	p.lines("checked", summary(r))
 	var failures []string
@@ -25,7 +25,7 @@ func Report(w io.Writer, r check.Report, l layout.Layout) error {
 	}
 	remarks := r.NotChecked
 	if !l.Verbose {
-		failures, remarks = plural.Alike(failures), plural.Alike(remarks)
+		failures, remarks = plural.CollapseSimilar(failures), plural.CollapseSimilar(remarks)
 		if len(remarks) > maxRemarks+1 {
 			remarks = append(remarks[:maxRemarks], fmt.Sprint("and ", len(remarks)-maxRemarks, " more; -v lists them"))
 		}
@@ -58,11 +58,12 @@ func callText(c *check.Call) string {
 	if !c.Certain {
 		verdict = "unknown"
 	}
-	return fmt.Sprintf("%s -> %s (%s%s): %s%s", c.Workload(), c.To, c.Setting, model.Prefixed(", ", c.Position), verdict,
-		model.Prefixed(": ", c.Cause))
+	return fmt.Sprintf("%s -> %s (%s%s): %s%s", c.Workload(), c.To, c.Setting,
+		model.PrefixIfNotEmpty(", ", c.Position), verdict,
+		model.PrefixIfNotEmpty(": ", c.Cause))
 }
 
-func withCode(f check.Finding) string {
+func withCode(f check.Entry) string {
 	if f.Code == "" {
 		return f.String()
 	}
@@ -75,25 +76,25 @@ func unusedExceptions(r check.Report) string {
 
 // summary says how much was checked, with what result, and how much was not.
 func summary(r check.Report) []string {
-	others := " and " + plural.Of(r.Ingresses, "Ingress")
+	others := " and " + plural.Count(r.Ingresses, "Ingress")
 	if r.Gateways+r.Routes > 0 {
-		others = fmt.Sprintf(", %s, %s and %s", plural.Of(r.Ingresses, "Ingress"), plural.Of(r.Gateways, "Gateway"),
-			plural.Of(r.Routes, "route"))
+		others = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
+			plural.Count(r.Routes, "route"))
 	}
-	others += model.Prefixed(" in namespace ", r.Namespace)
-	all := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Of(r.Services, "Service"), others,
+	others += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
+	all := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), others,
 		r.Count(check.Broken), r.Count(check.Doubtful))}
 	if len(r.Errors) > 0 {
-		all[0] += ", " + plural.Of(len(r.Errors), "error")
+		all[0] += ", " + plural.Count(len(r.Errors), "error")
 	}
 	if len(r.Ignored) > 0 {
 		all[0] += fmt.Sprint(", ", len(r.Ignored), " ignored")
 	}
 	if len(r.Roots) > 0 {
-		all = append(all, "in "+plural.Of(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
+		all = append(all, "in "+plural.Count(len(r.Roots), "root")+": "+plural.List(r.Roots, 3))
 	}
-	if r.InPart > 0 {
-		all = append(all, fmt.Sprint("only in part: ", r.InPart, " of these objects"))
+	if r.PartlyChecked > 0 {
+		all = append(all, fmt.Sprint("only in part: ", r.PartlyChecked, " of these objects"))
 	}
 	if r.NotRendered > 0 {
 		all = append(all, fmt.Sprint("not rendered: ", r.NotRendered, " of the charts, remote bases and other sources"))

@@ -26,8 +26,8 @@ func (p printer) steps(r explain.Result) {
 	p.policy(r)
 	p.direct(r)
 	if proxied(r) {
-		p.backends("proxies", r.Backends, r.LeftOut)
-		if r.Spreads() && len(r.Backends) > 1 {
+		p.backends("proxies", r.Backends, r.Excluded)
+		if r.UsesDSR() && len(r.Backends) > 1 {
 			p.line("proxy", "the lines below are for the one on %s", r.Backends[0].Node)
 		}
 	}
@@ -42,18 +42,18 @@ func (p printer) steps(r explain.Result) {
 			p.line("route", "%s", g.Route)
 		}
 		p.rule(g)
-		p.backends("backends", r.Backends, r.LeftOut)
+		p.backends("backends", r.Backends, r.Excluded)
 	}
 	p.lines("netpol", decisions(r.NetworkPolicies))
-	if c := r.Counted; c != nil {
+	if c := r.Counters; c != nil {
 		by := "kernel of " + r.Node
-		if r.Spreads() {
+		if r.UsesDSR() {
 			by = "nodes with a share"
 		}
 		p.line("counted", "by the %s, to this port so far: %d forwarded, %d refused, %d dropped%s", by,
 			c.Forwarded, c.Refused, c.Dropped, map[bool]string{true: ", before NetworkPolicies"}[r.NetworkPolicies != nil])
 	}
-	p.lines("kernel", r.Kernel)
+	p.lines("kernel", r.KernelDifferences)
 	p.probe(r.Probe)
 }
 
@@ -69,11 +69,11 @@ func (p printer) policy(r explain.Result) {
 
 // direct prints the second hop of direct server return, or why there is none.
 func (p printer) direct(r explain.Result) {
-	if r.Spreads() {
+	if r.UsesDSR() {
 		p.line("direct", "%s spreads the connections over %s; each node replies directly", r.Node,
-			plural.List(model.Strings(r.Direct.Shares), explain.MaxLines))
-	} else if r.Direct != nil {
-		p.line("direct", "%s serves it as plain Local, without direct server return: %s", r.Node, r.Direct.Fallback)
+			plural.List(model.Strings(r.DSR.Shares), explain.MaxLines))
+	} else if r.DSR != nil {
+		p.line("direct", "%s serves it as plain Local, without direct server return: %s", r.Node, r.DSR.FallbackReason)
 	}
 }
 
@@ -94,7 +94,7 @@ func stepText(s explain.ProbeStep) string {
 }
 
 func outcomeText(s explain.ProbeStep) string {
-	text := s.Outcome + model.Prefixed(", ", s.Detail)
+	text := s.Outcome + model.PrefixIfNotEmpty(", ", s.Detail)
 	if s.Differs {
 		text += " (differs from the calculation)"
 	}
@@ -102,8 +102,8 @@ func outcomeText(s explain.ProbeStep) string {
 }
 
 func (p printer) calculated(probe *explain.Probe) {
-	if probe.Calculated != "" {
-		p.line("calculated", "%s", strings.TrimSuffix(string(probe.Calculated)+": "+probe.CalculatedReason, ": "))
+	if probe.CalculatedVerdict != "" {
+		p.line("calculated", "%s", strings.TrimSuffix(string(probe.CalculatedVerdict)+": "+probe.CalculatedReason, ": "))
 	}
 }
 
@@ -113,7 +113,7 @@ func (p printer) routing(r *explain.Result) {
 		return
 	}
 	var lines, others []string
-	switch n := len(r.BGP.Usable()); {
+	switch n := len(r.BGP.UsableEntries()); {
 	case r.BGP.OnLAN && n > 0:
 		lines = []string{"clients on the LAN get to " + r.Node + ", as shown below; for others, the router chooses among:"}
 	case n > 1:
@@ -122,7 +122,7 @@ func (p printer) routing(r *explain.Result) {
 	for _, e := range r.BGP.Entries {
 		lines = append(lines, entryText(e))
 	}
-	for _, n := range r.BGP.NotBy {
+	for _, n := range r.BGP.Excluded {
 		others = append(others, n.Node+": "+n.Reason)
 	}
 	p.lines("bgp", shortened(lines))
@@ -136,7 +136,7 @@ func shortened(lines []string) []string {
 	return lines
 }
 
-func entryText(e explain.Entry) string {
+func entryText(e explain.EntryNode) string {
 	var peers []string
 	for _, s := range e.Sessions {
 		text := s.Peer + " (" + s.Address
@@ -155,7 +155,8 @@ func entryText(e explain.Entry) string {
 // gateway prints the way up to the listener.
 func (p printer) gateway(g *explain.GatewayPath) {
 	if g != nil && g.Name != "" {
-		p.line("gateway", "%s%s%s", g.Name, model.Prefixed(", class ", g.Class), model.Prefixed(" of ", g.Controller))
+		p.line("gateway", "%s%s%s", g.Name, model.PrefixIfNotEmpty(", class ", g.Class),
+			model.PrefixIfNotEmpty(" of ", g.Controller))
 	}
 	if g != nil && g.Listener != "" {
 		p.line("listener", "%s", g.ListenerText)
@@ -170,10 +171,10 @@ func (p printer) rule(g *explain.GatewayPath) {
 	p.lines("filters", g.Filters)
 	for i, s := range g.Shares {
 		if len(g.Shares) > 1 {
-			p.line(first(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.Prefixed(": ", s.Problem))
+			p.line(first(i, "weights"), "%5.1f%%  %s%s", 100*s.Probability, s.Backend, model.PrefixIfNotEmpty(": ", s.Problem))
 		}
 	}
-	p.lines("reported", g.Reported)
+	p.lines("reported", g.ReportedConditions)
 	for i, n := range g.NotAttached[:min(len(g.NotAttached), explain.MaxLines)] {
 		p.line(first(i, "not attached"), "%s: %s", n.Route, n.Reason)
 	}
@@ -225,17 +226,17 @@ func (p printer) request(q *explain.Request, g *explain.GatewayPath) {
 		p.line("route", "%s", q.Route)
 	}
 	p.rule(g)
-	others := q.Others
+	others := q.UnusedRules
 	if more := len(others) - explain.MaxLines; g != nil && more > 0 { // thousands of routes may share a host
 		others = append(others[:explain.MaxLines:explain.MaxLines], fmt.Sprintf("and %d more (-o json lists all)", more))
 	}
 	p.lines("not used", others)
-	p.backends("backends", q.Backends, q.LeftOut)
+	p.backends("backends", q.Backends, q.Excluded)
 }
 
 func service(r explain.Result) string {
 	if r.Kind == "" {
 		return r.Service
 	}
-	return r.Service + ", its " + r.Kind + model.Prefixed(", port ", r.Port)
+	return r.Service + ", its " + r.Kind + model.PrefixIfNotEmpty(", port ", r.Port)
 }

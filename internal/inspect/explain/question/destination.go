@@ -30,13 +30,13 @@ func cutProtocol(to string) (rest, protocol string) {
 func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	if to, protocol := cutProtocol(q.To); protocol != "" {
 		if q.Protocol != "" && !strings.EqualFold(q.Protocol, protocol) {
-			return explain.Destination{}, explain.Questionf("%q and --protocol %s contradict each other; give only one",
+			return explain.Destination{}, explain.InvalidQueryf("%q and --protocol %s contradict each other; give only one",
 				q.To, q.Protocol)
 		}
 		q.To, q.Protocol = to, protocol
 	}
 
-	d := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Guessed: q.Protocol == ""}
+	d := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, ProtocolGuessed: q.Protocol == ""}
 	if kind, rest := kindOf(q.To); slices.Contains(gatewayKinds, kind) {
 		return w.namedGateway(q, kind, rest)
 	}
@@ -44,7 +44,8 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	protocol := strings.ToLower(q.Protocol)
 	if isURL && (scheme == "tcp" || scheme == "udp" || scheme == "sctp") {
 		if protocol != "" && protocol != scheme {
-			return d, explain.Questionf("the URL %q and --protocol %s contradict each other; give only one", q.To, q.Protocol)
+			return d, explain.InvalidQueryf("the URL %q and --protocol %s contradict each other; give only one",
+				q.To, q.Protocol)
 		}
 		protocol = scheme
 	}
@@ -55,7 +56,7 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 	case "sctp":
 		d.Protocol = model.SCTP
 	default:
-		return d, explain.Questionf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
+		return d, explain.InvalidQueryf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
 	}
 	to, err := readURL(&d, q.To)
 	if err != nil {
@@ -77,7 +78,8 @@ func (w reader) destination(q explain.Query) (explain.Destination, error) {
 		return d, cmp.Or(err, readPod(&d, p, port))
 	}
 	if strings.Contains(to, "/") || to == "" {
-		return d, explain.Questionf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME", q.To)
+		return d, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
+			q.To)
 	}
 	return d, readHost(&d, to)
 }
@@ -89,7 +91,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	}
 	u, err := url.Parse(s)
 	if err != nil || u.Host == "" {
-		return "", explain.Questionf("cannot read the URL %q", s)
+		return "", explain.InvalidQueryf("cannot read the URL %q", s)
 	}
 	if u.Path == "" { // as HTTP clients do
 		u.Path = "/"
@@ -97,7 +99,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	u.RawPath = table.EscapedPath(u) // as the proxy reads it
 	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
-	d.Guessed = false
+	d.ProtocolGuessed = false
 	switch u.Scheme = strings.ToLower(u.Scheme); u.Scheme {
 	case "http", "https", "ws", "wss":
 		d.URL = u
@@ -105,9 +107,9 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	if u.Port() != "" {
 		return u.Host, nil
 	}
-	port := model.SchemePort(u.Scheme)
+	port := model.DefaultPort(u.Scheme)
 	if port == 0 {
-		return "", explain.Questionf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
+		return "", explain.InvalidQueryf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
 	}
 	return fmt.Sprint(u.Host, ":", port), nil
 }
@@ -118,7 +120,7 @@ func readService(d *explain.Destination, s, namespace string) error {
 		namespace, s = ns, name
 	}
 	if s == "" || strings.Contains(s, "/") {
-		return explain.Questionf("cannot read the Service: write svc/NAME or svc/NAMESPACE/NAME, with :PORT if it has " +
+		return explain.InvalidQueryf("cannot read the Service: write svc/NAME or svc/NAMESPACE/NAME, with :PORT if it has " +
 			"several")
 	}
 	d.Service = model.ServiceName{Namespace: namespace, Name: s}
@@ -127,19 +129,19 @@ func readService(d *explain.Destination, s, namespace string) error {
 
 // readPod takes the address of a pod. Without a number, the port is one that the pod declares.
 func readPod(d *explain.Destination, p model.Pod, port string) error {
-	if d.Addr, d.Port = p.Addr, port; explain.Number(port) != 0 {
+	if d.Addr, d.Port = p.Addr, port; explain.ParsePort(port) != 0 {
 		return nil
 	}
 	for _, c := range p.Ports {
 		if port == "" || port == c.Name {
-			if d.Port = strconv.Itoa(int(c.Port)); d.Guessed {
+			if d.Port = strconv.Itoa(int(c.Port)); d.ProtocolGuessed {
 				d.Protocol = c.Protocol
 			}
 			return nil
 		}
 	}
-	return explain.Questionf("give the number of a port: pod %s/%s declares %s", p.Namespace, p.Name,
-		explain.ContainerPortList(p.Ports))
+	return explain.InvalidQueryf("give the number of a port: pod %s/%s declares %s", p.Namespace, p.Name,
+		explain.FormatContainerPorts(p.Ports))
 }
 
 // readHost parses an address or a name, with or without a port.
@@ -151,7 +153,8 @@ func readHost(d *explain.Destination, s string) error {
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		s, d.Port = s[:i], s[i+1:]
 		if n, err := strconv.Atoi(d.Port); d.Port == "" || err == nil && (n < 1 || n > 65535) {
-			return explain.Questionf("cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port",
+			return explain.InvalidQueryf(
+				"cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port",
 				d.Port)
 		}
 	}
@@ -160,7 +163,7 @@ func readHost(d *explain.Destination, s string) error {
 		return nil
 	}
 	if strings.ContainsAny(s, ":[] ") || strings.Trim(s, ".") == "" {
-		return explain.Questionf("cannot read the name %q", s)
+		return explain.InvalidQueryf("cannot read the name %q", s)
 	}
 	d.Name = strings.ToLower(s)
 	return nil

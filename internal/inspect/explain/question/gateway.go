@@ -38,14 +38,14 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 		if hasIndex {
 			rule, err := strconv.Atoi(index)
 			if err != nil || rule < 0 || rule >= len(r.Rules) {
-				return d, explain.Questionf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
+				return d, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
 			}
 			example = ruleExample(w.Snapshot, r, rule)
 		}
 		if _, rest = kindOf(example); !strings.HasPrefix(example, "gateway/") {
 			for _, p := range r.Parents {
 				if g := a.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
-					return d, explain.Questionf("%s names %s, and %s", ref, g.Ref, cause.AskOther(g))
+					return d, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
 				}
 			}
 			return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
@@ -60,19 +60,19 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 		return d, w.missing(model.KindGateway, n, "there is no Gateway %s%s", n,
 			w.lookWith("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
-		why, _ := a.Classless(g)
-		return d, explain.Questionf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.AskOther(g)))
+		why, _ := a.DiagnoseMissingClass(g)
+		return d, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
 	case hasURL && (port != "" || !strings.Contains(to, "://")):
-		return d, explain.Questionf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
+		return d, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
 	case !hasURL:
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
-			return (port == "" || port == l.Ref.Name || explain.Number(port) == l.Port) &&
+			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
 				(q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
 		})
 		if to = anyHost + ":" + cmp.Or(port, "80"); i >= 0 {
 			to = w.listenerExample(g, g.AllListeners()[i])
-		} else if port != "" && explain.Number(port) == 0 {
-			return d, explain.Questionf("%s has no listener named %q: it has %s", g.Ref, port, cause.ListenerList(g))
+		} else if port != "" && explain.ParsePort(port) == 0 {
+			return d, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
 		}
 	}
 	q.To = to
@@ -83,9 +83,9 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	return d, err
 }
 
-// RouteExample returns a destination that a rule of a route is meant for, and that people may see. If its URL would
-// contain a credential, it names the rule instead.
-func RouteExample(s *model.Snapshot, r *model.Route, rule int) string {
+// ExampleDestination returns a destination that a rule of a route is meant for, and that people may see. If its URL
+// would contain a credential, it names the rule instead.
+func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
 	example := ruleExample(s, r, rule)
 	if redact.URL(example) != example {
 		return fmt.Sprintf("%s/%s:%d", strings.ToLower(r.Ref.Kind), r.Ref.ObjectName, rule)
@@ -102,7 +102,7 @@ func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 			continue
 		}
 		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
-			func(l *model.Listener) bool { return !route.AttachedTo(r, l.Ref) })
+			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
 		slices.SortStableFunc(all, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })
 		return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(all[0], r.Hostnames, examplePath(r, rule)))
 	}
@@ -111,8 +111,8 @@ func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 
 // listenerExample returns a URL for the first route of a listener, if it has one.
 func (w reader) listenerExample(g *model.Gateway, l *model.Listener) string {
-	for _, r := range w.Gateways().RoutesOf(g.Ref.ObjectName) {
-		if route.AttachedTo(r, l.Ref) {
+	for _, r := range w.Gateways().ChildRoutes(g.Ref.ObjectName) {
+		if route.IsAttached(r, l.Ref) {
 			return exampleURL(l, r.Hostnames, examplePath(r, 0))
 		}
 	}
@@ -131,7 +131,7 @@ func examplePath(r *model.Route, rule int) string {
 	for _, argument := range m.Query {
 		query.Set(argument.Name, argument.Value)
 	}
-	return "/" + strings.TrimPrefix(m.Path, "/") + model.Prefixed("?", query.Encode())
+	return "/" + strings.TrimPrefix(m.Path, "/") + model.PrefixIfNotEmpty("?", query.Encode())
 }
 
 // exampleURL returns a URL for a listener and the hostnames of a route.
@@ -155,7 +155,7 @@ func (w reader) routeExample(r *model.Route) string {
 	for _, p := range r.Parents {
 		if g := w.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
 			for _, l := range g.AllListeners() {
-				if g.ForwardedBy(l) == r.Ref {
+				if g.ForwardingRoute(l) == r.Ref {
 					return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(l, nil, ""))
 				}
 			}

@@ -16,13 +16,13 @@ import (
 // reader looks up the objects that a question names.
 type reader struct{ *cause.Cluster }
 
-// Read returns where the connection of a question starts, and where it goes.
-func Read(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.Destination, err error) {
+// Parse returns where the connection of a question starts, and where it goes.
+func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.Destination, err error) {
 	q.Namespace = cmp.Or(q.Namespace, "default")
 	if to, err = (reader{c}).destination(q); err == nil {
 		from, err = reader{c}.origin(q)
 	}
-	if labels := strings.Split(to.Name, "."); from.API && len(labels) > 2 && labels[2] == "svc" { // it asks no DNS
+	if labels := strings.Split(to.Name, "."); from.APIServer && len(labels) > 2 && labels[2] == "svc" { // it asks no DNS
 		to.Service = model.ServiceName{Namespace: labels[1], Name: labels[0]}
 	}
 	return from, to, err
@@ -30,15 +30,15 @@ func Read(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.De
 
 // missing returns the error for an object that is not known. format is for one that does not exist.
 func (w reader) missing(kind string, n model.ObjectName, format string, v ...any) error {
-	if ref := (model.ObjectRef{Kind: kind, ObjectName: n}); w.Unread != nil && w.Unread(ref) != "" {
-		return explain.Questionf("cannot read %s: %s; ask an administrator for that permission", ref, w.Unread(ref))
+	if ref := (model.ObjectRef{Kind: kind, ObjectName: n}); w.UnreadReason != nil && w.UnreadReason(ref) != "" {
+		return explain.InvalidQueryf("cannot read %s: %s; ask an administrator for that permission", ref, w.UnreadReason(ref))
 	}
-	return explain.Questionf(format, v...)
+	return explain.InvalidQueryf(format, v...)
 }
 
 // lookWith ends an error about a missing object: with a command that lists such objects, or else with the files.
 func (w reader) lookWith(format string, v ...any) string {
-	return cmp.Or(w.Kubectl(": "+format, v...), " in the files")
+	return cmp.Or(w.KubectlAdvice(": "+format, v...), " in the files")
 }
 
 // kinds has the plural and the short name of each kind.
@@ -75,7 +75,7 @@ func isWorkload(kind string) bool {
 // inNamespace reads NAME or NAMESPACE/NAME.
 func inNamespace(text, namespace string) model.ObjectName {
 	if strings.Contains(text, "/") {
-		return explain.ObjectName(text)
+		return explain.ParseObjectName(text)
 	}
 	return model.ObjectName{Namespace: namespace, Name: text}
 }
@@ -88,28 +88,28 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 	case kind == "Pod":
 		p, found = w.Pods.Pod(n.Namespace, n.Name)
 	default:
-		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.Trouble != "" }
-		for _, other := range w.Pods.In(n.Namespace) {
+		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.NotReadyReason != "" }
+		for _, other := range w.Pods.PodsInNamespace(n.Namespace) {
 			if ownedBy(other, kind, n.Name) && (!found || unfit(p) && !unfit(other)) {
 				p, found = other, true
 			}
 		}
 	}
-	if !found && w.Planned && w.Pods != nil {
-		for _, other := range w.Pods.On(w.SomeNode().Name) { // the pods of manifests are all on one node
+	if !found && w.FromManifests && w.Pods != nil {
+		for _, other := range w.Pods.PodsOnNode(w.DefaultNode().Name) { // the pods of manifests are all on one node
 			if kind == "Pod" && other.Name == n.Name || ownedBy(other, kind, n.Name) {
-				return p, explain.Questionf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
+				return p, explain.InvalidQueryf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
 					n.Namespace)
 			}
 		}
 	}
 	switch hint := w.lookWith("`kubectl get pods -n %s` shows all pods", n.Namespace); {
 	case !found && kind == "Pod":
-		return p, explain.Questionf("there is no pod %s%s", n, hint)
+		return p, explain.InvalidQueryf("there is no pod %s%s", n, hint)
 	case !found:
-		return p, explain.Questionf("there is no pod of %s %s%s", kind, n, hint)
+		return p, explain.InvalidQueryf("there is no pod of %s %s%s", kind, n, hint)
 	case !p.Addr.IsValid():
-		return p, explain.Questionf("pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it "+
+		return p, explain.InvalidQueryf("pod %s/%s has no address yet: `kubectl -n %[1]s describe pod %[2]s` says what it "+
 			"waits for",
 			p.Namespace, p.Name)
 	}
@@ -131,18 +131,18 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 			w.lookWith("`kubectl get ingresses -A` lists all Ingresses"))
 	}
 	u := url.URL{Scheme: "http", Path: "/"}
-	if len(i.TLS) > 0 || cause.AsksPassthrough(i) {
+	if len(i.TLS) > 0 || cause.HasPassthroughAnnotation(i) {
 		u.Scheme = "https"
 	}
 	if len(i.Rules) > 0 {
 		if u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1); len(i.Rules[0].Paths) > 0 {
-			u.Path = PathExample(i, i.Rules[0].Paths[0].Path)
+			u.Path = ExamplePath(i, i.Rules[0].Paths[0].Path)
 		}
 	}
-	for _, p := range w.Routes("").CanaryPaths(i) {
-		if !p.Copied {
+	for _, p := range w.RoutePlan("").CanaryPaths(i) {
+		if !p.SameBackend {
 			u.Host = strings.Replace(p.Host, "*", "any", 1)
-			u.Path = PathExample(w.Snapshot.Ingress(p.Main), p.Path)
+			u.Path = ExamplePath(w.Snapshot.Ingress(p.MainIngress), p.Path)
 			break
 		}
 	}
@@ -154,9 +154,9 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 	return u.String(), nil
 }
 
-// PathExample returns the path of a request that a path of an Ingress is meant for.
-func PathExample(i *model.Ingress, path string) string {
-	if i.Regex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
+// ExamplePath returns the path of a request that a path of an Ingress is meant for.
+func ExamplePath(i *model.Ingress, path string) string {
+	if i.UseRegex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
 		return literalStart(path)
 	}
 	return path
@@ -171,17 +171,17 @@ func literalStart(expression string) string {
 	return expression
 }
 
-// Namespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without rights for
-// the whole cluster can try them.
-func Namespaces(q explain.Query) (all []string) {
+// CandidateNamespaces returns the namespaces that a question may be about, beside Query.Namespace. An account without
+// rights for the whole cluster can try them.
+func CandidateNamespaces(q explain.Query) (all []string) {
 	for _, text := range []string{q.From, q.To} {
 		text, _ = cutProtocol(text)
 		text, _, _ = strings.Cut(text, "=")
 		if _, rest := kindOf(text); strings.Contains(rest, "/") {
-			all = append(all, explain.ObjectName(rest).Namespace)
+			all = append(all, explain.ParseObjectName(rest).Namespace)
 		}
 	}
-	d, _ := reader{cause.New(explain.World{Snapshot: model.Empty()})}.destination(q) // Explain reports the error
+	d, _ := reader{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}.destination(q) // Explain reports the error
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
 		if at := slices.Index(labels, "svc"); at > 0 {
 			return append(all, labels[at-1])

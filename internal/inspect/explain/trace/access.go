@@ -14,7 +14,7 @@ import (
 // source is an address, or a range of them, that a proxy may see for the client.
 type source struct {
 	netip.Prefix
-	why string // as in explain.Choice
+	why string // as in explain.Backend
 }
 
 func (s source) String() string {
@@ -25,7 +25,7 @@ func (s source) String() string {
 }
 
 // denied reports whether the lists keep out all of its addresses.
-func (s source) denied(a *model.Access) bool {
+func (s source) denied(a *model.AccessControl) bool {
 	return s.IsValid() && !a.Admits(s.Addr()) && !slices.ContainsFunc(slices.Concat(a.Allow, a.Deny),
 		func(p netip.Prefix) bool { return p.Bits() > s.Bits() && p.Overlaps(s.Prefix) })
 }
@@ -34,10 +34,10 @@ func (s source) denied(a *model.Access) bool {
 func (t *trace) sourcesAtProxy() (all []source) {
 	one := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	ipv6 := cmp.Or(t.r.Addr.Addr(), t.from.Addr).Is6()
-	own := source{one(t.from.own(ipv6)), explain.Unchanged}
-	if n := t.Snapshot.NodeNamed(t.from.Node); t.Planned && t.from.Kind != explain.FromLAN {
+	own := source{one(t.from.own(ipv6)), explain.SourceUnchanged}
+	if n := t.Snapshot.NodeByName(t.from.Node); t.FromManifests && t.from.Kind != explain.FromLAN {
 		return []source{{}}
-	} else if n != nil && t.from.Assumed && (!t.Foreign || t.LocalDNS) {
+	} else if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
 				own.Prefix = cidr
@@ -45,17 +45,17 @@ func (t *trace) sourcesAtProxy() (all []source) {
 		}
 	}
 	for _, c := range t.r.Backends {
-		if seen, _ := netip.ParseAddr(c.Source); c.SourceWhy == explain.Unchanged && !seen.IsValid() {
+		if seen, _ := netip.ParseAddr(c.Source); c.SourceReason == explain.SourceUnchanged && !seen.IsValid() {
 			all = append(all, own)
 		} else {
-			all = append(all, source{one(seen), c.SourceWhy})
+			all = append(all, source{one(seen), c.SourceReason})
 		}
 	}
-	switch s, n := t.front, t.SomeNode(); {
+	switch s, n := t.front, t.DefaultNode(); {
 	case len(all) > 0:
 		return all
 	case s != nil && n != nil && s.ExternalTrafficPolicy == model.Cluster && s.Type == model.TypeLoadBalancer &&
-		!t.Planned:
+		!t.FromManifests:
 		return []source{{one(n.Addr(ipv6)), "masqueraded because externalTrafficPolicy of Service " + s.Name.String() +
 			" is Cluster"}}
 	}
@@ -71,7 +71,7 @@ func (t *trace) admitted(rule *table.Rule) {
 	login, sources := a.Basic != nil || a.External != nil, t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s source) bool { return !s.denied(a) })
 	lists := "the denylist has " + explain.Join(a.Deny)
-	if len(a.Allow) > 0 && (len(denied) == 0 || !model.Within(a.Deny, denied[0].Addr())) {
+	if len(a.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(a.Deny, denied[0].Addr())) {
 		lists = "the allowlist admits only " + explain.Join(a.Allow)
 	}
 	d := model.Finding{Code: model.SourceDenied,
@@ -81,7 +81,7 @@ func (t *trace) admitted(rule *table.Rule) {
 		lists = ""
 	}
 	switch {
-	case login && a.Any && lists != "":
+	case login && a.SatisfyAny && lists != "":
 		r.Notef("%s; clients that this keeps out must log in", lists)
 		return
 	case login:
@@ -90,29 +90,29 @@ func (t *trace) admitted(rule *table.Rule) {
 	if len(denied) == 0 {
 		if lists != "" {
 			r.Notef("%s", lists)
-			if t.Foreign || !sources[0].IsSingleIP() {
+			if t.APIOnly || !sources[0].IsSingleIP() {
 				t.forbidden = d.Fixf("allow the address that the proxy's log shows")
 			}
 		}
 		return
 	}
 	d.Text = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], lists)
-	if why := denied[0].why; why != explain.Unchanged {
+	if why := denied[0].why; why != explain.SourceUnchanged {
 		d.Text += "; the proxy sees this address, since the client's is " + why
 		d.Fix = "keep the client's address with externalTrafficPolicy: Local"
 	}
-	edge := cmp.Or(rule.Controller, new(model.Controller)).Edge
+	edge := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
 	// Behind a load balancer that explain does not see, the proxy may get another address.
 	if t.forbidden = d; len(denied) < len(sources) || edge.ProxyProtocol ||
-		t.Foreign && denied[0].why != explain.Unchanged && (edge.RealIP || t.front != nil &&
+		t.APIOnly && denied[0].why != explain.SourceUnchanged && (edge.UseRealIP || t.front != nil &&
 			len(t.front.LoadBalancerHosts) > 0) {
-		r.Suspect(d)
+		r.AddDoubt(d)
 		return
 	}
-	if edge.RealIP && model.Within(edge.Trusted, denied[0].Addr()) {
+	if edge.UseRealIP && model.PrefixesContain(edge.Ranges, denied[0].Addr()) {
 		r.Notef("if the client is a proxy itself, the address in its header counts instead")
 	}
 	r.Refuse(model.SourceDenied, "%s", explain.ForbiddenReason(d))
 	r.Advise("%s", d.Fix)
-	r.Blame(d)
+	r.SetRootCause(d)
 }

@@ -11,20 +11,20 @@ import (
 // looks up no name outside the cluster, and lets a few backends of a Service stand for all.
 type Tracer struct {
 	*cause.Cluster
-	facts *policy.Facts
+	facts *policy.Evaluator
 }
 
 // NewTracer needs a World with Pods.
 func NewTracer(w explain.World) Tracer {
-	w.Resolve, w.Denials = nil, nil
+	w.ResolveUpstream, w.Denials = nil, nil
 	c := cause.New(w)
 	c.Brief = true
-	return Tracer{c, policy.NewFacts(c)}
+	return Tracer{c, policy.NewEvaluator(c)}
 }
 
-// Follow explains a connection from a pod, to a destination with a name or an address.
-func (all Tracer) Follow(from model.Pod, to explain.Destination) (explain.Result, error) {
-	r := explain.Result{From: explain.OriginOfPod(from), Protocol: to.Protocol.String()}
+// Trace explains a connection from a pod, to a destination with a name or an address.
+func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, error) {
+	r := explain.Result{From: explain.PodOrigin(from), Protocol: to.Protocol.String()}
 	t := &trace{Cluster: all.Cluster, facts: all.facts, to: to, r: &r, followed: map[hop]outcome{},
 		from: client{Origin: r.From, world: all.Cluster, indirect: true}}
 	var err error
@@ -40,7 +40,7 @@ func (all Tracer) Follow(from model.Pod, to explain.Destination) (explain.Result
 	if t.translating == nil { // otherwise the Service has chosen the port, and has that finding
 		t.checkPrograms()
 	}
-	r.Settle()
+	r.Finalize()
 	return r, nil
 }
 

@@ -29,13 +29,13 @@ func (c client) unrouted() bool { return c.Kind == explain.FromLAN && c.enters =
 // own returns the origin's address of a family, invalid if unknown.
 func (c client) own(ipv6 bool) netip.Addr {
 	if c.Kind == explain.FromNode {
-		if n := c.world.Snapshot.NodeNamed(c.Node); n != nil {
+		if n := c.world.Snapshot.NodeByName(c.Node); n != nil {
 			return n.Addr(ipv6)
 		}
 	}
 	addrs := []netip.Addr{c.Addr}
 	if c.Name == explain.FromLAN {
-		addrs = c.world.LAN
+		addrs = c.world.LANAddrs
 	}
 	for _, a := range addrs {
 		if a.IsValid() && a.Is6() == ipv6 {
@@ -51,28 +51,28 @@ func (c client) source(s *model.Service, f model.Frontend, n *model.Node, backen
 	own, local := c.own(backend.Is6()), c.startsOn(n)
 	switch {
 	case slices.Contains(n.Addrs, backend): // replies pass through the node anyway
-		return c.address(backend.Is6()), explain.Unchanged
+		return c.address(backend.Is6()), explain.SourceUnchanged
 	case c.Kind == explain.FromNode && local:
-		why = explain.Unchanged
+		why = explain.SourceUnchanged
 	case own == backend && c.hairpins(s, n, backend):
 		why = "masqueraded because the pod reaches itself through the Service"
 	case f.Kind == model.ClusterIP && local && c.world.MasqueradesAll():
 		why = "masqueraded because the proxy has masqueradeAll"
 	case f.Kind == model.ClusterIP && !local:
 		why = "masqueraded because the connection does not start on " + n.Name
-	case f.Kind.External() && s.HasShares(f.PortName):
+	case f.Kind.IsExternal() && s.HasShares(f.PortName):
 		why = "masqueraded because a Gateway forwards TCP and UDP to the backends of all nodes"
-	case f.Kind.External() && s.ExternalTrafficPolicy == model.Cluster:
+	case f.Kind.IsExternal() && s.ExternalTrafficPolicy == model.Cluster:
 		why = "masqueraded because externalTrafficPolicy is Cluster"
-	case local && own != backend && c.world.OutsideCluster(backend):
-		why = explain.LeavesCluster
+	case local && own != backend && c.world.IsOutsideCluster(backend):
+		why = explain.SourceLeavesCluster
 	default:
-		return c.address(backend.Is6()), explain.Unchanged
+		return c.address(backend.Is6()), explain.SourceUnchanged
 	}
 	sees := n.Addr(backend.Is6())
-	if c.world.OutsideCluster(backend) {
+	if c.world.IsOutsideCluster(backend) {
 		if exit := c.exit(n, backend); exit != sees {
-			return exit.String(), explain.LeavesCluster
+			return exit.String(), explain.SourceLeavesCluster
 		}
 	}
 	if !sees.IsValid() {
@@ -87,8 +87,8 @@ func (c client) hairpins(likely *model.Service, n *model.Node, a netip.Addr) boo
 	adds := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
 			if b.Addr.Addr() == a {
-				p := nftables.PlanService(s, n, c.world.LocalDNS && s.Name == c.world.DNS)
-				return p != nil && slices.Contains(p.Hairpin, a)
+				p := nftables.PlanService(s, n, c.world.LocalDNS && s.Name == c.world.DNSService)
+				return p != nil && slices.Contains(p.HairpinIPs, a)
 			}
 		}
 		return false
@@ -111,14 +111,14 @@ func (c client) address(ipv6 bool) string {
 func (c client) outward(n *model.Node, to netip.Addr) (addr, why string) {
 	exit := c.exit(n, to)
 	if c.Kind == explain.FromNode && exit == n.Addr(to.Is6()) {
-		return exit.String(), explain.Unchanged
+		return exit.String(), explain.SourceUnchanged
 	}
-	return exit.String(), explain.LeavesCluster
+	return exit.String(), explain.SourceLeavesCluster
 }
 
 // exit returns the source address that machines outside the cluster see in connections from a node or its pods.
 func (c client) exit(n *model.Node, to netip.Addr) netip.Addr {
-	return cmp.Or(c.world.Nodes.Exit(to), n.Addr(to.Is6()))
+	return cmp.Or(c.world.Nodes.EgressAddr(to), n.Addr(to.Is6()))
 }
 
 // passesProxyRanges applies the source ranges of the Service in front to a client whose own address an Ingress proxy
@@ -133,7 +133,7 @@ func (c client) passesProxyRanges(r *explain.Result, class string) bool {
 		r.Notef("spec.loadBalancerSourceRanges of Service %s lets only %s in: --from ADDRESS says whether somebody is",
 			s.Name, explain.Join(s.SourceRanges))
 	}
-	if !from.IsValid() || c.world.Snapshot.FrontAdmits(s.Name, from) {
+	if !from.IsValid() || c.world.Snapshot.ProxyServiceAdmits(s.Name, from) {
 		return true
 	}
 	r.Refuse(model.SourceDenied,

@@ -13,36 +13,36 @@ import (
 // askDirect asks the node at which a connection from outside arrives about direct server return. Only that node knows
 // its kernel, its links and the heartbeats that it hears.
 func (t *trace) askDirect(s *model.Service, f model.Frontend, n *model.Node) {
-	if !s.DirectReturn || f.Kind != model.LoadBalancer || t.from.Kind != explain.FromLAN {
+	if !s.DSR || f.Kind != model.LoadBalancer || t.from.Kind != explain.FromLAN {
 		return
 	}
-	if !s.DirectPort(f) {
+	if !s.PortSupportsDSR(f) {
 		t.r.Notef("direct server return does not apply to this port: it is not for UDP, SCTP or TCPRoutes")
 		return
 	}
-	d, err := t.Nodes.Direct(n.Name,
+	d, err := t.Nodes.DSR(n.Name,
 		explain.Frontend{Service: s.Name, Scope: model.Outside, Addr: f.Addr, Protocol: f.Protocol})
 	switch {
-	case errors.Is(err, explain.ErrUnseen):
+	case errors.Is(err, explain.ErrNotVisible):
 		t.r.Uncheckedf("direct server return: if minato announces the address on layer 2, the pods of other nodes get " +
 			"connections too")
 	case err != nil:
 		t.r.Uncheckedf("direct server return, with which %s may pass the connection to another node: %v", n.Name, err)
 	default:
 		if len(d.Shares) == 0 {
-			d.Fallback = cmp.Or(d.Fallback, "it has not applied the annotation yet")
+			d.FallbackReason = cmp.Or(d.FallbackReason, "it has not applied the annotation yet")
 		}
-		t.r.Direct = &d
+		t.r.DSR = &d
 	}
 }
 
 // spread follows the connection to each node with a share, which treats it as with plain Local.
 func (t *trace) spread(s *model.Service, f model.Frontend) {
 	r := t.r
-	r.Policy, r.Verdict, r.Counted, t.kernelAsked = model.Local.String(), explain.Delivered, &explain.Counted{}, true
+	r.Policy, r.Verdict, r.Counters, t.kernelAsked = model.Local.String(), explain.Delivered, &explain.Counters{}, true
 	var failed *explain.Result
-	for i, share := range r.Direct.Shares {
-		n, second := cmp.Or(t.Snapshot.NodeNamed(share.Node), &model.Node{Name: share.Node}), *t
+	for i, share := range r.DSR.Shares {
+		n, second := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node}), *t
 		second.r = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
 		second.choose(s, f, n, model.Outside)
 		if i < explain.MaxLines { // on a cluster, each node costs a request
@@ -56,15 +56,15 @@ func (t *trace) spread(s *model.Service, f model.Frontend) {
 		}
 	}
 	t.leaveOutUnshared(s, f)
-	if t.Foreign {
+	if t.APIOnly {
 		r.Uncheckedf("whether switches and hypervisors let all these nodes reply from %s", f.Addr.Addr())
 	}
 	switch {
 	case failed == nil:
-	case slices.ContainsFunc(r.Backends, func(c explain.Choice) bool { return c.Verdict == explain.Delivered }):
-		r.Suspect(failed.Code.Findingf("some connections fail: %s", failed.Reason), failed.Advice...)
+	case slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered }):
+		r.AddDoubt(failed.Code.Findingf("some connections fail: %s", failed.Reason), failed.Advice...)
 	default:
-		r.End(failed.Verdict, failed.Code, "%s", failed.Reason)
+		r.SetVerdict(failed.Verdict, failed.Code, "%s", failed.Reason)
 		r.Advice = append(r.Advice, failed.Advice...)
 	}
 }
@@ -74,28 +74,29 @@ func addShare(r, node *explain.Result, fraction float64) {
 	for _, c := range node.Backends {
 		c.Probability *= fraction
 		if node.Fails() && c.Verdict == explain.Delivered {
-			c.Verdict, c.Beyond = node.Verdict, node.Reason
+			c.Verdict, c.OnwardPath = node.Verdict, node.Reason
 		}
 		r.Backends = append(r.Backends, c)
 	}
 	said := func(note string) bool { return slices.Contains(r.Notes, note) }
-	r.Notes, r.Kernel = append(r.Notes, slices.DeleteFunc(node.Notes, said)...), append(r.Kernel, node.Kernel...)
+	r.Notes, r.KernelDifferences = append(r.Notes, slices.DeleteFunc(node.Notes, said)...),
+		append(r.KernelDifferences, node.KernelDifferences...)
 	r.NotChecked.Add(node.NotChecked...)
-	if r.Counted == nil || node.Counted == nil { // a partial sum would mislead
-		r.Counted = nil
+	if r.Counters == nil || node.Counters == nil { // a partial sum would mislead
+		r.Counters = nil
 		return
 	}
-	r.Counted.Forwarded += node.Counted.Forwarded
-	r.Counted.Refused += node.Counted.Refused
-	r.Counted.Dropped += node.Counted.Dropped
+	r.Counters.Forwarded += node.Counters.Forwarded
+	r.Counters.Refused += node.Counters.Refused
+	r.Counters.Dropped += node.Counters.Dropped
 }
 
 // leaveOutUnshared lists the endpoints that no node has chosen. Policy Local is no longer a reason for that.
 func (t *trace) leaveOutUnshared(s *model.Service, f model.Frontend) {
-	for _, l := range model.Select(s, f, nil, model.Outside).LeftOut {
-		left := t.endpoints.LeftOut(l)
-		switch i := slices.IndexFunc(t.r.Direct.NotBy, func(n explain.NotEntry) bool { return n.Node == left.Node }); {
-		case slices.ContainsFunc(t.r.Backends, func(c explain.Choice) bool { return c.Addr == left.Addr }):
+	for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
+		left := t.endpoints.DescribeExcluded(l)
+		switch i := slices.IndexFunc(t.r.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == left.Node }); {
+		case slices.ContainsFunc(t.r.Backends, func(c explain.Backend) bool { return c.Addr == left.Addr }):
 			continue
 		case l.Reason != model.OtherNode:
 		case l.Backend.Terminating:
@@ -103,11 +104,11 @@ func (t *trace) leaveOutUnshared(s *model.Service, f model.Frontend) {
 		case !l.Backend.Ready:
 			left.Reason = model.NotReady.String()
 		case i >= 0:
-			left.Reason = "its node gets no share: " + t.r.Direct.NotBy[i].Reason
+			left.Reason = "its node gets no share: " + t.r.DSR.Excluded[i].Reason
 		default:
 			left.Reason = "its node gets no share from " + t.r.Node
 		}
-		t.r.LeftOut = append(t.r.LeftOut, left)
+		t.r.Excluded = append(t.r.Excluded, left)
 	}
 }
 
@@ -116,22 +117,22 @@ func (t *trace) leaveOutUnshared(s *model.Service, f model.Frontend) {
 func (t *trace) offerDirect() {
 	r := t.r
 	if r.From.Kind != explain.FromLAN || r.Kind != model.LoadBalancer.String() || r.Fails() || r.Doubt != "" ||
-		r.BGP != nil || t.Foreign && !(t.AgentsAnnounce && t.kernelAsked) {
+		r.BGP != nil || t.APIOnly && !(t.AgentsAnnounce && t.kernelAsked) {
 		return
 	}
 	s, f, ok := t.FrontendAt(r.Addr, t.to.Protocol)
-	a := t.Announcements().Of(r.Addr.Addr())
-	if !ok || a == nil || s.DirectReturn || !s.DirectPort(f) || s.DirectObstacle().Text != "" ||
-		!slices.ContainsFunc(nodesOf(model.Select(s, f, nil, model.Outside).LeftOut), a.Able) {
+	a := t.AnnouncePlan().Lookup(r.Addr.Addr())
+	if !ok || a == nil || s.DSR || !s.PortSupportsDSR(f) || s.DSRBlocker().Text != "" ||
+		!slices.ContainsFunc(nodesOf(model.Select(s, f, nil, model.Outside).Excluded), a.CanForward) {
 		return
 	}
-	idle, how := "pods", "annotate Service "+s.Name.String()+" with "+model.DirectAnnotation+"=true"
+	idle, how := "pods", "annotate Service "+s.Name.String()+" with "+model.DSRAnnotation+"=true"
 	switch {
 	case s.GatewayUID != "":
-		idle, how = "proxies", "add "+model.DirectAnnotation+`: "true" to the Gateway's spec.infrastructure.annotations`
+		idle, how = "proxies", "add "+model.DSRAnnotation+`: "true" to the Gateway's spec.infrastructure.annotations`
 	case t.through == s && strings.HasPrefix(s.Name.Name, model.IngressService.Name): // also of a further class
 		idle = "proxies"
-		if t.Foreign {
+		if t.APIOnly {
 			how = "set the Helm value ingress.service.directServerReturn=true"
 		}
 	}

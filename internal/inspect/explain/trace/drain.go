@@ -10,23 +10,24 @@ import (
 )
 
 // noteDraining says what becomes of the connections that a node has forwarded to earlier backends of a Service.
-func (t *trace) noteDraining(s *model.Service, node string, old []model.OldBackend) {
+func (t *trace) noteDraining(s *model.Service, node string, old []model.DrainingBackend) {
 	if s.DrainTimeout != nil {
 		t.r.Notef("%s: minato ends a connection %s after its backend stops getting new ones", model.DrainAnnotation,
 			s.DrainTimeout)
 	}
 	var lines []string
 	for _, b := range old {
-		what := fmt.Sprintf("%s to %s%s", plural.Of(b.Open+b.Ended, "connection"), b.Addr, model.Prefixed(" of pod ", b.Pod))
+		what := fmt.Sprintf("%s to %s%s", plural.Count(b.Open+b.Ended, "connection"), b.Addr,
+			model.PrefixIfNotEmpty(" of pod ", b.Pod))
 		fate := "the annotation " + model.DrainAnnotation + " would end such connections"
 		if b.Reason != "" {
-			fate = fmt.Sprintf("this ends in %s %s", b.Left.Round(time.Second), b.Reason.Because())
+			fate = fmt.Sprintf("this ends in %s %s", b.Left.Round(time.Second), b.Reason.Description())
 		}
 		if b.Ended > 0 {
-			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, what, b.Reason.Because()))
+			lines = append(lines, fmt.Sprintf("%s has recently ended %s %s", node, what, b.Reason.Description()))
 		} else {
 			lines = append(lines, fmt.Sprintf("%s still forwards %s, which gets no new ones; %s", node, what, fate))
 		}
 	}
-	t.r.Notes = append(t.r.Notes, plural.Few(lines, explain.MaxLines)...)
+	t.r.Notes = append(t.r.Notes, plural.Truncate(lines, explain.MaxLines)...)
 }

@@ -14,8 +14,8 @@ import (
 
 // unallocated notes why a Service that wants a load balancer address has none.
 func (t *trace) unallocated(s *model.Service) {
-	if s.Type == model.TypeLoadBalancer && len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 && !t.Planned {
-		why, _ := t.Balancers().Pending(s)
+	if s.Type == model.TypeLoadBalancer && len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 && !t.FromManifests {
+		why, _ := t.LoadBalancers().DiagnosePending(s)
 		t.r.Notef("Service %s has no load balancer address: %s", s.Name, why)
 	}
 }
@@ -64,7 +64,7 @@ func (t *trace) outerPort(s *model.Service, number uint16) (found model.Port, ok
 		case p.Port != number && p.NodePort != number:
 		case p.Protocol == t.to.Protocol:
 			return p, true
-		case t.to.Guessed:
+		case t.to.ProtocolGuessed:
 			found, ok = p, true
 		}
 	}
@@ -76,7 +76,7 @@ func (t *trace) outerPort(s *model.Service, number uint16) (found model.Port, ok
 func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 	t.r.Service = s.Name.String()
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
-		why, advice := t.Balancers().Pending(s)
+		why, advice := t.LoadBalancers().DiagnosePending(s)
 		t.r.Advice = nil
 		t.r.Drop(model.AddressMissing, "Service %s has no load balancer address: %s", s.Name, why)
 		if t.r.Advice = advice; len(advice) == 0 {
@@ -89,17 +89,17 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 	if p.NodePort != 0 {
 		return true
 	}
-	t.endpoints, t.translating = t.EndpointsOf(s, t.r), s
+	t.endpoints, t.translating = t.ServiceEndpoints(s, t.r), s
 	for b := range s.Backends(p.Name, p.Protocol) {
 		if b.Ready {
 			t.direct(b.Addr, b)
 		}
 	}
-	t.r.Even()
+	t.r.EqualizeProbabilities()
 	t.r.Deliver("Service %s has no NodePort, so its load balancer connects to the pods themselves", s.Name)
 	if len(t.r.Backends) == 0 {
 		t.r.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, p.Port, p.Protocol)
-		t.r.Blame(t.Diagnose(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol}, t.endpoints, t.r))
+		t.r.SetRootCause(t.DiagnoseNoBackends(s, &model.Frontend{PortName: p.Name, Protocol: p.Protocol}, t.endpoints, t.r))
 	}
 	return false
 }
@@ -107,26 +107,26 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 // nodeWithBackend returns a node that a load balancer's health checks would choose.
 func (t *trace) nodeWithBackend(s *model.Service) *model.Node {
 	for b := range s.AllBackends() {
-		if n := t.Snapshot.NodeNamed(b.NodeName); b.Ready && n != nil && s.ExternalTrafficPolicy == model.Local {
+		if n := t.Snapshot.NodeByName(b.NodeName); b.Ready && n != nil && s.ExternalTrafficPolicy == model.Local {
 			return n
 		}
 	}
-	return t.SomeNode()
+	return t.DefaultNode()
 }
 
 // arrival returns the node at which a connection from the LAN arrives for an address that no Node object has. If it
 // returns nil, the explanation has ended.
 func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 	a := f.Addr.Addr()
-	if of := t.Announcements().Of(a); t.r.BGP != nil {
+	if of := t.AnnouncePlan().Lookup(a); t.r.BGP != nil {
 		if n, known := t.routed(s, f, of); known {
 			return n
 		}
-	} else if of != nil && !cause.ByOthers(of) {
+	} else if of != nil && !cause.IsAnnouncedExternally(of) {
 		return t.announcer(s, f, of)
 	}
-	if holder, err := t.Nodes.Holder(a); err == nil {
-		if n := t.Snapshot.NodeNamed(holder); n != nil {
+	if holder, err := t.Nodes.NodeWithAddr(a); err == nil {
+		if n := t.Snapshot.NodeByName(holder); n != nil {
 			return n
 		}
 		if f.Kind == model.ExternalIP && t.routesKnown() {
@@ -143,66 +143,67 @@ func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 	}
 	t.r.Notef("which node gets packets for %s is not known here: this is as seen by %s", a, n.Name)
 	if f.Kind == model.ExternalIP {
-		t.r.SuspectOnly(model.AddressUnreachable.Findingf(
+		t.r.AddDoubtWithoutAdvice(model.AddressUnreachable.Findingf(
 			"no Node has the address %s, and Kubernetes does not announce externalIPs", a).
 			Fixf("route that address to a node, or make the Service `type: LoadBalancer`"))
 		t.r.Uncheckedf("whether your network routes %s to a node", a)
-	} else if !t.Planned {
+	} else if !t.FromManifests {
 		t.r.Uncheckedf("whether the load balancer brings connections for %s to a node", a)
 	}
 	return n
 }
 
 // routesKnown reports whether the client is the machine whose routes explain can see.
-func (t *trace) routesKnown() bool { return slices.Contains(t.LAN, t.from.Addr) }
+func (t *trace) routesKnown() bool { return slices.Contains(t.LANAddrs, t.from.Addr) }
 
 // announcer returns the node that answers on the LAN for a load balancer address, nil if there is none.
 func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announcement) *model.Node {
 	if a.Node == "" {
-		for _, l := range model.Select(s, f, nil, model.Outside).LeftOut {
-			t.r.LeftOut = append(t.r.LeftOut, t.endpoints.LeftOut(l))
+		for _, l := range model.Select(s, f, nil, model.Outside).Excluded {
+			t.r.Excluded = append(t.r.Excluded, t.endpoints.DescribeExcluded(l))
 		}
 	}
-	if a.Why == announce.NoEndpoint {
-		t.r.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend", t.Balancers().NobodyAnnounces(a), s.Name)
-		t.r.Blame(t.Diagnose(s, &f, t.endpoints, t.r))
+	if a.Reason == announce.NoEndpoint {
+		t.r.Drop(model.NoEndpoints, "%s, because Service %s has no ready backend",
+			t.LoadBalancers().UnannouncedPrefix(a), s.Name)
+		t.r.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.r))
 		return nil
 	}
-	if dark := t.Balancers().Unreached(s, f, a); dark.Text != "" {
+	if dark := t.LoadBalancers().DiagnoseSharedAddress(s, f, a); dark.Text != "" {
 		t.r.Drop(dark.Code, "%s", dark.Text)
 		t.r.Advice = append(t.r.Advice, dark.Fix)
 		return nil
 	}
 
-	why, advice, certain := t.Balancers().Unreachable(s, a)
+	why, advice, certain := t.LoadBalancers().DiagnoseUnreachable(s, a)
 	switch {
 	case certain || why != "" && t.routesKnown():
 		t.r.Drop(model.AddressUnreachable, "%s", why)
 		t.r.Advice = append(t.r.Advice, advice...)
 		return nil
 	case why != "":
-		t.r.Suspect(model.AddressUnreachable.With(why, ""), advice...)
+		t.r.AddDoubt(model.AddressUnreachable.Finding(why, ""), advice...)
 		t.r.Uncheckedf("whether packets for %s get to a node all the same", a.Addr)
-	case t.Foreign && !t.Planned:
+	case t.APIOnly && !t.FromManifests:
 		t.r.Uncheckedf("whether the ARP or NDP answers of %s reach the client, which must be in the same network", a.Node)
 	}
 	only := ""
 	if a.Interfaces != nil {
 		only = ", only at its interface " + strings.Join(a.Interfaces, " or ")
 	}
-	if n := t.Snapshot.NodeNamed(a.Node); why == "" || !n.NoLoadBalancers {
+	if n := t.Snapshot.NodeByName(a.Node); why == "" || !n.NoLoadBalancers {
 		t.r.Notef("%s announces %s on the LAN (pool %s)%s", a.Node, a.Addr, a.Pool, only)
 	}
-	if t.Foreign {
+	if t.APIOnly {
 		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
 		t.r.Notes = append(t.r.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", s.Name), outdated)...)
 	}
-	return t.Snapshot.NodeNamed(a.Node)
+	return t.Snapshot.NodeByName(a.Node)
 }
 
 // unrouted returns the outcome of a connection to a virtual address that no machine has.
 func (t *trace) unrouted(a netip.Addr) (v explain.Verdict, how string) {
-	switch refuses, err := t.Outside.Refuses(a); {
+	switch refuses, err := t.LANClient.Refuses(a); {
 	case err != nil:
 		return explain.Dropped, "nothing there answers"
 	case refuses:
@@ -216,11 +217,11 @@ func (t *trace) entry(a netip.Addr) *model.Node {
 	if t.from.Kind != explain.FromLAN || !t.routesKnown() {
 		return nil
 	}
-	if !t.InServiceRange(a) && !t.OfPods(a) && t.Owner(a) == nil {
+	if !t.InServiceRange(a) && !t.InPodRange(a) && t.ServiceByAddr(a) == nil {
 		return nil
 	}
-	if gateway := t.Outside.Gateway(a); gateway.IsValid() {
-		return t.Snapshot.LocalNode(gateway)
+	if gateway := t.LANClient.NextHop(a); gateway.IsValid() {
+		return t.Snapshot.NodeByAddr(gateway)
 	}
 	return nil
 }
@@ -229,7 +230,8 @@ func (t *trace) entry(a netip.Addr) *model.Node {
 func (t *trace) endUnrouted(what string) {
 	a := t.r.Addr.Addr()
 	verdict, how := t.unrouted(a)
-	t.r.End(verdict, model.AddressInternal, "%s is %s: only pods and nodes of the cluster can reach it, and %s", a, what,
+	t.r.SetVerdict(verdict, model.AddressInternal, "%s is %s: only pods and nodes of the cluster can reach it, and %s",
+		a, what,
 		how)
 }
 

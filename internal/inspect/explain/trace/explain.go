@@ -1,7 +1,7 @@
 // Package trace follows one connection through a snapshot, and says where it ends.
 //
-// The snapshot holds the intended state. explain.Nodes reads the node's kernel for the connection in question. This
-// shows differences from the intended state, and the backend at which session affinity keeps the client.
+// The snapshot holds the intended state. explain.NodeSource reads the node's kernel for the connection in question.
+// This shows differences from the intended state, and the backend at which session affinity keeps the client.
 package trace
 
 import (
@@ -28,8 +28,8 @@ var stages = [...]func(*trace){
 	(*trace).detour,
 }
 
-// Explain answers q. An error always wraps explain.ErrQuestion and asks the user to correct the question. Every other
-// outcome is a Result.
+// Explain answers q. An error always wraps explain.ErrInvalidQuery and asks the user to correct the question. Every
+// other outcome is a Result.
 func Explain(w explain.World, q explain.Query) (explain.Result, error) {
 	r, err := answer(w, q)
 	checkFix(w, q, r.NetworkPolicies)
@@ -50,12 +50,12 @@ func answer(w explain.World, q explain.Query) (explain.Result, error) {
 // run takes one connection through all stages.
 func run(w explain.World, q explain.Query) (*trace, error) {
 	c := cause.New(w)
-	from, to, err := question.Read(c, q)
+	from, to, err := question.Parse(c, q)
 	if err != nil {
 		return nil, err
 	}
 	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
-	w.Snapshot = c.Ingresses().OfOneClass(to)
+	w.Snapshot = c.Ingresses().SingleClassSnapshot(to)
 	c = cause.New(w)
 	t := &trace{Cluster: c, from: client{Origin: from, world: c}, to: to, r: &r, followed: map[hop]outcome{}}
 	for _, stage := range stages {
@@ -81,10 +81,10 @@ func (t *trace) follow() error {
 	case t.endUnclaimed():
 		return nil
 	case t.to.Ingress != nil && t.to.Ingress.Served && t.to.Ingress.Canary != nil &&
-		len(t.Ingresses().ClassesWith(t.to)) == 0,
-		(t.Front.Name == "" || t.Foreign) && t.to.URL != nil &&
-			(t.to.Ingress != nil || t.Planned && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.ofServiceOnly() ||
-				t.Routes("").Explain(t.to.URL.Hostname(), "/", t.to.TLS()).Host != ""):
+		len(t.Ingresses().ClassesServingHost(t.to)) == 0,
+		(t.ProxyService.Name == "" || t.APIOnly) && t.to.URL != nil &&
+			(t.to.Ingress != nil || t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.ofServiceOnly() ||
+				t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""):
 		t.r.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
 		t.followRequest()
 		return nil
@@ -98,7 +98,7 @@ func (t *trace) follow() error {
 
 // applyPolicies gives package policy the Services whose pods are backends, and a means to follow the queries for DNS.
 func (t *trace) applyPolicies() {
-	services := []*model.Service{t.Snapshot.Service(explain.ObjectName(t.r.Service)), t.translating}
+	services := []*model.Service{t.Snapshot.Service(explain.ParseObjectName(t.r.Service)), t.translating}
 	for _, part := range t.parts {
 		services = append(services, part.service)
 	}
@@ -108,7 +108,7 @@ func (t *trace) applyPolicies() {
 	}
 	if t.Pods != nil {
 		if t.facts == nil {
-			t.facts = policy.NewFacts(t.Cluster)
+			t.facts = policy.NewEvaluator(t.Cluster)
 		}
 		policy.Apply(t.facts, t.r, t.to, services, follow)
 	}
@@ -117,23 +117,23 @@ func (t *trace) applyPolicies() {
 // describeClient records what a real client would ask for, so that a probe can do the same.
 func (t *trace) describeClient() {
 	r := t.r
-	r.Asked = explain.Asked{Name: t.to.Name, Port: t.to.Port, URL: t.to.URL, Shortcut: t.shortcut(),
-		Hop: t.hop, Own: !t.Foreign, Inside: t.staysInside, SignInLoop: t.signInLoop, H2C: t.h2c,
+	r.Target = explain.ClientTarget{Name: t.to.Name, Port: t.to.Port, URL: t.to.URL, AlternateNodePort: t.shortcut(),
+		LastHop: t.hop, IsInstance: !t.APIOnly, IsInCluster: t.staysInside, SignInLoop: t.signInLoop, H2C: t.h2c,
 		Forbidden: t.forbidden}
 	if t.to.URL != nil {
-		r.Asked.Location, r.Asked.Knows = explain.Redirected(t.to.URL, t.location), t.knows
-		r.Asked.ForcesTLS = func() string {
-			if e := t.Routes("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), false); e.Redirect {
+		r.Target.RedirectURL, r.Target.IsKnownHost = explain.ResolveRedirect(t.to.URL, t.location), t.knows
+		r.Target.TLSRedirectIngress = func() string {
+			if e := t.RoutePlan("").Explain(t.to.URL.Hostname(), t.to.URL.EscapedPath(), false); e.RedirectsToHTTPS {
 				return e.Rule.Source.String()
 			}
 			return ""
 		}
 	}
 	if g := t.to.Gateway; g != nil {
-		r.Asked.AtGateway = "gateway/" + g.Ref.ObjectName.String() + "="
-		r.Asked.Gateway, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...)) // it may be a host name, or none
+		r.Target.GatewayQueryPrefix = "gateway/" + g.Ref.ObjectName.String() + "="
+		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...)) // it may be a host name, or none
 	}
-	if s := t.Snapshot.Service(t.DNS); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {
-		r.Asked.Servers = s.ClusterIPs
+	if s := t.Snapshot.Service(t.DNSService); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {
+		r.Target.DNSServers = s.ClusterIPs
 	}
 }

@@ -25,14 +25,14 @@ func (t *trace) reportedFailures() {
 		return
 	}
 	for _, f := range t.Workloads.Failures(source) {
-		same := func(c explain.Choice) bool { return c.Addr == f.Backend }
+		same := func(c explain.Backend) bool { return c.Addr == f.Backend }
 		if age := t.Now.Sub(f.At); age < recentFailure &&
 			(!f.Backend.IsValid() || len(backends) == 0 || slices.ContainsFunc(backends, same)) {
 			if r.Doubt != "" { // a report comes before a guess
 				r.Notef("%s", r.Doubt)
 				r.Doubt = ""
 			}
-			r.Suspect(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
+			r.AddDoubt(model.BackendFailing.Findingf("a proxy reported %s ago that %s", max(age, 0).Round(time.Second), f.Text).
 				Fixf("%s", "correct the backend or its settings in "+source.String()+"; --probe shows whether it still fails"))
 			return
 		}

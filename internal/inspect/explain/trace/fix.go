@@ -11,40 +11,40 @@ import (
 
 // checkFix asks again in a world that has the suggested changes, and records what stops the connection there.
 func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
-	if fix == nil || fix.Allow+fix.Local == "" {
+	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
 		return
 	}
-	w.Pods, w.Enforced, w.Denials = withPolicies{w.Pods, fix.Allowing}, true, nil
+	w.Pods, w.PoliciesEnforced, w.Denials = withPolicies{w.Pods, fix.SuggestedPolicies}, true, nil
 	w.Nodes, w.Workloads = unprogrammed{cause.New(w).Nodes}, nil
-	if s := w.Snapshot.Service(explain.ObjectName(fix.Local)); s != nil {
+	if s := w.Snapshot.Service(explain.ParseObjectName(fix.NeedsLocalPolicy)); s != nil {
 		local := *s
 		local.ExternalTrafficPolicy = model.Local
-		w.Snapshot = w.Snapshot.With(func(e *model.Edit) { e.SetService(&local) })
+		w.Snapshot = w.Snapshot.Edit(func(e *model.Editor) { e.SetService(&local) })
 	}
 	switch r, err := answer(w, q); {
 	case err != nil:
-		fix.Next = err.Error()
+		fix.NextObstacle = err.Error()
 	case r.Fails():
-		fix.Next = string(r.Verdict) + ": " + r.Cause
-	case r.Doubt != "" && r.Cause != r.Gap.Text: // the answer has that gap already
-		fix.Next = "doubtful: " + r.Cause
+		fix.NextObstacle = string(r.Verdict) + ": " + r.Cause
+	case r.Doubt != "" && r.Cause != r.Unknown.Text: // the answer has that gap already
+		fix.NextObstacle = "doubtful: " + r.Cause
 	}
 }
 
 // withPolicies is a cluster with further NetworkPolicies.
 type withPolicies struct {
-	explain.Pods
+	explain.PodSource
 	more []model.NetworkPolicy
 }
 
 func (w withPolicies) NetworkPolicies(namespace string) []model.NetworkPolicy {
-	return slices.DeleteFunc(slices.Concat(w.Pods.NetworkPolicies(namespace), w.more),
+	return slices.DeleteFunc(slices.Concat(w.PodSource.NetworkPolicies(namespace), w.more),
 		func(p model.NetworkPolicy) bool { return p.Namespace != namespace })
 }
 
 // unprogrammed hides the kernels of nodes, which do not have the changes.
-type unprogrammed struct{ explain.Nodes }
+type unprogrammed struct{ explain.NodeSource }
 
-func (unprogrammed) Held(string, explain.Frontend, netip.Addr) (explain.Held, error) {
-	return explain.Held{}, explain.ErrUnseen
+func (unprogrammed) KernelState(string, explain.Frontend, netip.Addr) (explain.KernelState, error) {
+	return explain.KernelState{}, explain.ErrNotVisible
 }

@@ -13,7 +13,7 @@ import (
 // connection goes to the port that the client asks for.
 func (t *trace) headless(s *model.Service) {
 	t.r.Service = s.Name.String()
-	t.endpoints = t.EndpointsOf(s, t.r)
+	t.endpoints = t.ServiceEndpoints(s, t.r)
 	routed := false
 	for b := range s.AllBackends() {
 		routed = routed || t.entry(b.Addr.Addr()) != nil
@@ -25,10 +25,10 @@ func (t *trace) headless(s *model.Service) {
 		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
 		return
 	}
-	port, named := explain.Number(t.to.Port), t.to.Port
+	port, named := explain.ParsePort(t.to.Port), t.to.Port
 	ready := map[netip.Addr]*model.Backend{}
 	all := 0
-	unheard := s.Unheard(nil, s.AllBackends())
+	unheard := s.DeadNodeFilter(nil, s.AllBackends())
 	for b := range s.AllBackends() {
 		a := b.Addr.Addr()
 		if old := ready[a]; b.Ready && !unheard(b) && (old == nil || old.PortName != named && b.PortName == named) {
@@ -51,19 +51,19 @@ func (t *trace) headless(s *model.Service) {
 			}
 			continue
 		}
-		l := t.endpoints.LeftOut(model.LeftOut{Backend: b, Reason: model.NotReady})
+		l := t.endpoints.DescribeExcluded(model.ExcludedBackend{Backend: b, Reason: model.NotReady})
 		switch {
 		case b.Ready:
-			l.Reason = model.NodeSilent.String()
+			l.Reason = model.NodeDead.String()
 		case b.Terminating:
 			l.Reason = "terminating, and names resolve only to ready endpoints"
 		}
-		t.r.LeftOut = append(t.r.LeftOut, l)
+		t.r.Excluded = append(t.r.Excluded, l)
 	}
-	t.r.Even()
+	t.r.EqualizeProbabilities()
 	if len(t.r.Backends) == 0 {
-		t.r.NoName(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
-		t.r.Blame(t.Diagnose(s, nil, t.endpoints, t.r))
+		t.r.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address", s.Name, readiness(all))
+		t.r.SetRootCause(t.DiagnoseNoBackends(s, nil, t.endpoints, t.r))
 		if all > 0 && !s.PublishNotReady {
 			t.r.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")
 		}
@@ -75,12 +75,12 @@ func (t *trace) headless(s *model.Service) {
 	}
 	t.r.Deliver("a headless Service has no address of its own; its name resolves to its pods, and ports are " +
 		"not translated")
-	t.r.Unanswered()
+	t.r.FailIfNoBackendAnswers()
 }
 
 func readiness(n int) string {
 	if n == 0 {
 		return "has no endpoint"
 	}
-	return "has " + plural.Of(n, "endpoint") + ", none ready"
+	return "has " + plural.Count(n, "endpoint") + ", none ready"
 }

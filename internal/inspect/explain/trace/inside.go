@@ -9,7 +9,7 @@ import (
 	"minato/internal/model"
 )
 
-// staysInside computes explain.Asked.Inside. Whatever is not known to be the cluster's counts as outside.
+// staysInside computes explain.ClientTarget.Inside. Whatever is not known to be the cluster's counts as outside.
 func (t *trace) staysInside() bool {
 	r := t.r
 	if q := r.HTTP; q != nil {
@@ -19,22 +19,22 @@ func (t *trace) staysInside() bool {
 			return false
 		}
 	}
-	s := t.Snapshot.Service(explain.ObjectName(r.Service))
+	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	switch a := r.Addr.Addr(); {
 	case !a.IsValid():
 		return r.HTTP != nil && len(r.Backends) == 0 || len(r.Backends) > 0 && t.arePods(r.Backends, s, false)
 	case !a.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	case len(r.Backends) == 0:
-		return r.Kind == "" && t.Snapshot.LocalNode(a) != nil && t.toProxy(r.Addr.Port())
+		return r.Kind == "" && t.Snapshot.NodeByAddr(a) != nil && t.toProxy(r.Addr.Port())
 	}
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
 	if r.Kind != "" && s != nil &&
-		(s.Name == t.Front || s.GatewayUID != "" && proxied || t.Snapshot.ClassBehind(s.Name) != "") {
+		(s.Name == t.ProxyService || s.GatewayUID != "" && proxied || t.Snapshot.ClassOfService(s.Name) != "") {
 		// minato's proxies run on the nodes.
-		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Choice) bool {
-			return !c.PassesOn && t.Snapshot.LocalNode(c.Addr.Addr()) != nil
+		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
+			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
 		})
 	}
 	return t.arePods(backends, s, r.Kind != "")
@@ -42,19 +42,19 @@ func (t *trace) staysInside() bool {
 
 // arePods asks the API whether each backend has the address of its pod, because an EndpointSlice can name any pod. A
 // pod in its node's network counts only if a Service selects it and has chosen the port. s may be nil.
-func (t *trace) arePods(all []explain.Choice, s *model.Service, portOfService bool) bool {
+func (t *trace) arePods(all []explain.Backend, s *model.Service, portOfService bool) bool {
 	if len(all) == 0 {
 		return true
 	}
-	pods := t.PodsOf(s)
-	return !slices.ContainsFunc(all, func(c explain.Choice) bool {
+	pods := t.PodLookup(s)
+	return !slices.ContainsFunc(all, func(c explain.Backend) bool {
 		p, ok := pods(c.Pod)
 		a, selected := c.Addr.Addr(), portOfService && s != nil && s.Selector != "" && p.Matches(s.Selector)
-		return !ok || p.AddrOf(a.Is6()) != a || p.HostNetwork && !selected
+		return !ok || p.AddrOfFamily(a.Is6()) != a || p.HostNetwork && !selected
 	})
 }
 
-// knows is explain.Asked.Knows.
+// knows is explain.ClientTarget.Knows.
 func (t *trace) knows(host string) bool {
-	return cause.IsAddress(host) || t.hasRules(host) || lookup.InCluster(t.Cluster, t.from.Origin, host)
+	return cause.IsAddress(host) || t.hasRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
 }

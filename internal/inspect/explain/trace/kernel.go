@@ -16,7 +16,7 @@ import (
 // forward follows the connection through a frontend of a Service.
 func (t *trace) forward(s *model.Service, f model.Frontend) {
 	t.r.Service, t.r.Kind, t.r.Port = s.Name.String(), f.Kind.String(), f.PortName
-	t.endpoints = t.EndpointsOf(s, t.r)
+	t.endpoints = t.ServiceEndpoints(s, t.r)
 	t.addShareEndpoints(s, f)
 	t.unallocated(s)
 	if f.Kind == model.ClusterIP && t.from.unrouted() {
@@ -24,11 +24,11 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		adviseOutside(t.r, s)
 		return
 	}
-	if t.Planned && s.IsInternalFront() {
+	if t.FromManifests && s.IsInternalGatewayService() {
 		t.toPlannedGateway(s, f)
 		return
 	}
-	if t.LocalDNS && s.Name == t.DNS && (t.from.Node != "" || t.from.enters != nil) {
+	if t.LocalDNS && s.Name == t.DNSService && (t.from.Node != "" || t.from.enters != nil) {
 		if t.r.Node = t.from.Node; t.r.Node == "" {
 			t.r.Node = t.from.enters.Name
 		}
@@ -40,12 +40,12 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 	if n == nil {
 		if t.r.Verdict == "" {
 			t.r.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.r.Addr)
-			t.r.Advise("%s", t.Kubectl("`kubectl get nodes` shows all nodes"))
+			t.r.Advise("%s", t.KubectlAdvice("`kubectl get nodes` shows all nodes"))
 		}
 		t.throughGateway(s, f)
 		return
 	}
-	if !t.Foreign && t.Snapshot.LacksAgent(n.Name) { // on a cluster, another proxy may run there
+	if !t.APIOnly && t.Snapshot.LacksAgent(n.Name) { // on a cluster, another proxy may run there
 		t.r.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there", n.Name)
 		t.r.Advise("use one of the nodes that `minato node list` shows")
 		return
@@ -59,19 +59,19 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		return
 	}
 	t.askDirect(s, f, n)
-	if t.r.Spreads() {
+	if t.r.UsesDSR() {
 		t.spread(s, f)
 	} else {
 		t.choose(s, f, n, scope)
 		t.compareKernel(s, f, n, scope)
 	}
 	t.translating = translator(s, f)
-	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsFront(s) {
+	if t.Brief || t.throughGateway(s, f) || !t.Ingresses().IsProxyService(s) {
 		return
 	}
 	t.through = s
 	masqueraded := slices.ContainsFunc(t.r.Backends,
-		func(c explain.Choice) bool { return c.SourceWhy != explain.Unchanged })
+		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
 	if f.Kind == model.LoadBalancer || masqueraded || t.r.Verdict != explain.Delivered ||
 		t.from.passesProxyRanges(t.r, t.class()) {
 		if !t.followStream(s, f) {
@@ -85,15 +85,16 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 	sel := model.Select(s, f, n, scope)
 	t.r.Policy = sel.Policy.String()
 	if t.Brief {
-		sel.Backends, sel.LeftOut = sample(sel.Backends), nil
+		sel.Backends, sel.Excluded = sample(sel.Backends), nil
 	}
 	for _, b := range sel.Backends {
-		c := t.endpoints.Choice(b.Addr, b)
-		c.Source, c.SourceWhy = t.from.source(s, f, n, b.Addr.Addr())
-		c.Verdict, c.Beyond = t.onward(n, b, c.SourceWhy == explain.Unchanged)
-		c.PassesOn = c.Verdict == explain.Delivered && c.Beyond != ""
-		if a := b.Addr.Addr(); t.from.Kind == explain.FromPod && a == t.from.Addr && c.SourceWhy == explain.Unchanged {
-			c.Verdict, c.Beyond = explain.Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own "+
+		c := t.endpoints.DescribeBackend(b.Addr, b)
+		c.Source, c.SourceReason = t.from.source(s, f, n, b.Addr.Addr())
+		c.Verdict, c.OnwardPath = t.onward(n, b, c.SourceReason == explain.SourceUnchanged)
+		c.ForwardsToService = c.Verdict == explain.Delivered && c.OnwardPath != ""
+		if a := b.Addr.Addr(); t.from.Kind == explain.FromPod && a == t.from.Addr &&
+			c.SourceReason == explain.SourceUnchanged {
+			c.Verdict, c.OnwardPath = explain.Dropped, fmt.Sprintf("it is the client itself, and drops packets from its own "+
 				"address; "+
 				"%s masquerades them only for its own endpoints", n.Name)
 			t.r.Notef("kube-proxy's nftables mode drops a pod's connection to itself here too; its iptables mode delivers it")
@@ -101,11 +102,11 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 		}
 		t.r.Backends = append(t.r.Backends, c)
 	}
-	t.r.Even()
-	for _, l := range sel.LeftOut {
-		t.r.LeftOut = append(t.r.LeftOut, t.endpoints.LeftOut(l))
+	t.r.EqualizeProbabilities()
+	for _, l := range sel.Excluded {
+		t.r.Excluded = append(t.r.Excluded, t.endpoints.DescribeExcluded(l))
 	}
-	for _, node := range s.Silent {
+	for _, node := range s.DeadNodes {
 		if slices.ContainsFunc(sel.Backends, func(b *model.Backend) bool { return b.NodeName == node }) {
 			t.r.Notef("no heartbeats come from %s, so its backends may not answer", node)
 		}
@@ -124,17 +125,17 @@ func (t *trace) concludeBackends(s *model.Service, f model.Frontend, n *model.No
 	switch sel.Verdict {
 	case model.Forward:
 		t.r.Verdict = explain.Delivered
-		t.r.Unanswered()
+		t.r.FailIfNoBackendAnswers()
 	case model.Reject:
 		t.r.Refuse(model.NoEndpoints, "Service %s has no ready backend for port %d/%s", s.Name, t.r.Addr.Port(), f.Protocol)
-		t.r.Blame(t.Diagnose(s, &f, t.endpoints, t.r))
+		t.r.SetRootCause(t.DiagnoseNoBackends(s, &f, t.endpoints, t.r))
 	case model.Drop:
 		field := "internalTrafficPolicy"
-		if f.Kind.External() {
+		if f.Kind.IsExternal() {
 			field = "externalTrafficPolicy"
 		}
 		t.r.Drop(model.NoLocalEndpoint, "%s is Local, and no backend is on %s", field, n.Name)
-		if where := nodesOf(sel.LeftOut); len(where) > 0 && f.Kind.External() {
+		if where := nodesOf(sel.Excluded); len(where) > 0 && f.Kind.IsExternal() {
 			t.r.Advise("connect to a node that has one: %s", strings.Join(where, ", "))
 		}
 		t.r.Advise("set %s: Cluster, to use the backends of all nodes", field)
@@ -146,17 +147,17 @@ func (t *trace) concludeBackends(s *model.Service, f model.Frontend, n *model.No
 // untranslated.
 func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node {
 	if t.from.Kind == explain.FromLAN && f.Kind == model.LoadBalancer {
-		t.r.BGP = t.Balancers().Routing(t.Announcements().Of(f.Addr.Addr()))
+		t.r.BGP = t.LoadBalancers().BGPRouting(t.AnnouncePlan().Lookup(f.Addr.Addr()))
 	}
 	if t.from.enters != nil {
 		return t.from.enters
 	}
-	owner := t.Snapshot.LocalNode(t.r.Addr.Addr())
+	owner := t.Snapshot.NodeByAddr(t.r.Addr.Addr())
 	if f.Kind == model.NodePort || owner != nil && t.from.Kind == explain.FromLAN {
 		return owner
 	}
 	if t.from.Node != "" {
-		return t.Snapshot.NodeNamed(t.from.Node)
+		return t.Snapshot.NodeByName(t.from.Node)
 	}
 	return t.arrival(s, f)
 }
@@ -164,7 +165,7 @@ func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node 
 // allowed applies loadBalancerSourceRanges. They protect load balancer addresses only, but from all clients, inside and
 // outside.
 func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
-	ranges := s.Clients(f, nil)
+	ranges := s.AllowedSourceRanges(f, nil)
 	if len(ranges) == 0 {
 		return true
 	}
@@ -174,7 +175,7 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 			explain.Join(ranges))
 		return true
 	}
-	if model.Within(ranges, from) {
+	if model.PrefixesContain(ranges, from) {
 		return true
 	}
 	t.r.Drop(model.SourceDenied, "spec.loadBalancerSourceRanges of Service %s lets only %s in, and %s is not in there",
@@ -190,28 +191,28 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 // direct adds a backend that is reached without a frontend of its own Service. If its address belongs to no pod, direct
 // follows the connection further, since another Service may answer there.
 func (t *trace) direct(a netip.AddrPort, b *model.Backend) {
-	c := t.endpoints.Choice(a, b)
-	c.Source, c.SourceWhy = t.from.address(a.Addr().Is6()), explain.Unchanged
-	if !t.OfPods(a.Addr()) && a.Port() != 0 && t.hops == 0 {
-		seen, _ := t.Nodes.SeesSockets()
+	c := t.endpoints.DescribeBackend(a, b)
+	c.Source, c.SourceReason = t.from.address(a.Addr().Is6()), explain.SourceUnchanged
+	if !t.InPodRange(a.Addr()) && a.Port() != 0 && t.hops == 0 {
+		seen, _ := t.Nodes.CanReadSockets()
 		if r, err := t.next(client{Origin: t.from.Origin, world: t.Cluster}, a, t.to.Protocol); err == nil &&
-			(b.Target == "" || r.Service != "" || seen) { // else only a guess about a pod in its node's network
-			c.Verdict, c.Beyond = r.Verdict, r.Reason
-			if r.Service == "" && c.Verdict == explain.Delivered && (b.Target != "" || t.OutsideCluster(a.Addr())) {
-				c.Beyond = ""
+			(b.Pod == "" || r.Service != "" || seen) { // else only a guess about a pod in its node's network
+			c.Verdict, c.OnwardPath = r.Verdict, r.Reason
+			if r.Service == "" && c.Verdict == explain.Delivered && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
+				c.OnwardPath = ""
 			}
 			if r.Service != "" && c.Verdict == explain.Delivered {
-				c.PassesOn, c.Beyond = true, "goes on through Service "+r.Service+", "+r.Arrival()
+				c.ForwardsToService, c.OnwardPath = true, "goes on through Service "+r.Service+", "+r.ArrivalText()
 			}
 		}
-		if n := t.Snapshot.NodeNamed(t.from.Node); n != nil && t.OutsideCluster(a.Addr()) {
-			c.Source, c.SourceWhy = t.from.outward(n, a.Addr())
+		if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.IsOutsideCluster(a.Addr()) {
+			c.Source, c.SourceReason = t.from.outward(n, a.Addr())
 		}
 	}
 	t.r.Backends = append(t.r.Backends, c)
 }
 
-func nodesOf(left []model.LeftOut) []string {
+func nodesOf(left []model.ExcludedBackend) []string {
 	var names []string
 	for _, l := range left {
 		if l.Reason == model.OtherNode && l.Backend.Ready && !slices.Contains(names, l.Backend.NodeName) {
@@ -224,7 +225,7 @@ func nodesOf(left []model.LeftOut) []string {
 
 // adviseOutside lists the addresses at which a Service can be reached from outside the cluster.
 func adviseOutside(r *explain.Result, s *model.Service) {
-	if s.IsInternalFront() {
+	if s.IsInternalGatewayService() {
 		adviseInternal(r)
 		return
 	}
@@ -246,7 +247,7 @@ func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
 			t.endpoints = maps.Clone(t.endpoints) // other questions may have them too
-			maps.Copy(t.endpoints, t.EndpointsOf(share.Target, t.r))
+			maps.Copy(t.endpoints, t.ServiceEndpoints(share.Target, t.r))
 		}
 	}
 }
@@ -270,24 +271,24 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 		}
 		first = cmp.Or(first, fmt.Sprintf("Service %s has no ready backend", share.Service))
 		port := &model.Frontend{PortName: share.PortName, Protocol: f.Protocol}
-		root = cmp.Or(root, t.Diagnose(share.Target, port, t.endpoints, t.r))
+		root = cmp.Or(root, t.DiagnoseNoBackends(share.Target, port, t.endpoints, t.r))
 	}
 	for i, c := range r.Backends {
 		r.Backends[i].Probability = probability[c.Addr.String()]
 	}
 	switch why := cmp.Or(first, "no backend has a weight"); {
-	case len(r.Backends) == 0 && model.Unserved(f.Protocol) == model.Reject:
+	case len(r.Backends) == 0 && model.NoBackendVerdict(f.Protocol) == model.Reject:
 		r.Refuse(model.NoEndpoints, "%s", why)
 	case len(r.Backends) == 0:
 		r.Drop(model.NoEndpoints, "%s", why)
 	default:
 		r.Verdict = explain.Delivered
-		if r.Unanswered(); failed > 0 {
-			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.Percent(failed), first)
+		if r.FailIfNoBackendAnswers(); failed > 0 {
+			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first)
 			root.Code = cmp.Or(root.Code, model.BackendInvalid)
 		}
 	}
-	r.Blame(root)
+	r.SetRootCause(root)
 }
 
 // translator returns the Service whose targetPort has chosen the port of a frontend's backends.

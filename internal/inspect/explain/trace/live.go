@@ -17,22 +17,22 @@ import (
 // kernel, because the packets do too.
 func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
 	client, nodePort := t.from.own(t.r.Addr.Addr().Is6()), f.Kind == model.NodePort
-	held, err := explain.Held{}, explain.ErrUnseen
+	held, err := explain.KernelState{}, explain.ErrNotVisible
 	if !t.from.indirect {
 		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
-		held, err = t.Nodes.Held(n.Name, at, client)
+		held, err = t.Nodes.KernelState(n.Name, at, client)
 	}
-	if t.kernelAsked = !errors.Is(err, explain.ErrUnseen); t.kernelAsked && err != nil {
+	if t.kernelAsked = !errors.Is(err, explain.ErrNotVisible); t.kernelAsked && err != nil {
 		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
 		return
 	}
 	if t.kernelAsked {
 		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
 		if n = cmp.Or(held.Node, n); nodePort && n.Proxy != nil {
-			key = key.AtAllAddrs()
+			key = key.WithUnspecifiedAddr()
 		}
 		if held.Found {
-			t.r.Counted = &held.Counted
+			t.r.Counters = &held.Counted
 		}
 		if plan, pool, ok := nftables.PlanService(s, n, false).Frontend(key); ok {
 			differences(t.r, n.Name, plan, pool, held)
@@ -45,22 +45,24 @@ func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node,
 }
 
 // differences notes where a node's kernel differs from the plan.
-func differences(r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, held explain.Held) {
-	all := held.Differences(plan, pool)
+func differences(
+	r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, held explain.KernelState,
+) {
+	all := held.Diff(plan, pool)
 	if len(all) == 0 {
 		return
 	}
 	for i, d := range all {
 		all[i] = "that of " + node + " " + d
 	}
-	r.Kernel = append(r.Kernel, plural.Few(all, explain.MaxLines)...)
+	r.KernelDifferences = append(r.KernelDifferences, plural.Truncate(all, explain.MaxLines)...)
 	verdicts := map[model.Verdict]explain.Verdict{model.Forward: explain.Delivered, model.Reject: explain.Refused,
 		model.Drop: explain.Dropped}
 	switch {
 	case !held.Found:
 		r.Drop(model.KernelDiffers, "the kernel of %s lacks this address, so nothing is translated", node)
 	case held.Verdict != pool.Class.Verdict:
-		r.End(verdicts[held.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
+		r.SetVerdict(verdicts[held.Verdict], model.KernelDiffers, "the kernel of %s differs from the expected rules", node)
 	}
 	r.Advise("wait two seconds and ask again, because differences are repaired; if it stays, see `minato status` and "+
 		"`minato diff --node %s`", node)
@@ -68,20 +70,20 @@ func differences(r *explain.Result, node string, plan nftables.Frontend, pool *n
 
 // affinity names the backend at which session affinity keeps the client. If there is none yet, it says that the client
 // will keep the first one that it gets. known says that pin was read from the kernel.
-func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.Pin, known bool) {
-	i := slices.IndexFunc(r.Backends, func(c explain.Choice) bool { return c.Addr == pin.Backend })
+func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explain.AffinityPin, known bool) {
+	i := slices.IndexFunc(r.Backends, func(c explain.Backend) bool { return c.Addr == pin.Backend })
 	switch {
 	case i >= 0:
 		r.Pinned = &pin
 		for _, c := range slices.Delete(slices.Clone(r.Backends), i, i+1) {
-			r.LeftOut = append(r.LeftOut, explain.LeftOut{Addr: c.Addr, Pod: c.Pod, Node: c.Node, Slice: c.Slice,
+			r.Excluded = append(r.Excluded, explain.ExcludedBackend{Addr: c.Addr, Pod: c.Pod, Node: c.Node, Slice: c.Slice,
 				Reason: "session affinity keeps the client at " + pin.Backend.String()})
 		}
 		r.Backends = r.Backends[i : i+1]
-		r.Even()
-		r.Unanswered()
+		r.EqualizeProbabilities()
+		r.FailIfNoBackendAnswers()
 		r.Notef("session affinity: %s keeps %s for %s more, and for %s after each new connection",
-			client, pin.Backend, pin.Left.Round(time.Second), s.SessionAffinity)
+			client, pin.Backend, pin.TTL.Round(time.Second), s.SessionAffinity)
 	case known && client.IsValid():
 		r.Notef("session affinity: %s has no backend yet; it keeps the one that it gets until %s after its last connection",
 			client, s.SessionAffinity)

@@ -13,7 +13,7 @@ const kubeletPort = 10250
 func (t *trace) onNode(n *model.Node) {
 	a := t.r.Addr
 	t.r.Node = n.Name
-	if t.hostPort(n) || model.IsClassTarget(int(a.Port())) && t.classTarget(n) {
+	if t.hostPort(n) || model.IsClassTargetPort(int(a.Port())) && t.classTarget(n) {
 		return
 	}
 	if t.toProxy(a.Port()) {
@@ -25,9 +25,9 @@ func (t *trace) onNode(n *model.Node) {
 	}
 	listens, known := t.nodeListens(n, a)
 	for _, p := range model.SystemPorts() {
-		if p.Port == a.Port() && p.Protocol == t.to.Protocol && (listens || !known) && !t.Foreign {
+		if p.Port == a.Port() && p.Protocol == t.to.Protocol && (listens || !known) && !t.APIOnly {
 			t.r.Deliver("%s/%s belongs to the cluster itself, for %s: no Service can have it", a, p.Protocol, p.Owner)
-			t.toMachine(t.from.address(a.Addr().Is6()), explain.Unchanged)
+			t.toMachine(t.from.address(a.Addr().Is6()), explain.SourceUnchanged)
 			return
 		}
 	}
@@ -35,7 +35,7 @@ func (t *trace) onNode(n *model.Node) {
 	case listens:
 		t.r.Deliver("no Service has NodePort %d/%s, but a program on %s itself listens there", a.Port(),
 			t.r.Protocol, n.Name)
-		t.toMachine(t.from.address(a.Addr().Is6()), explain.Unchanged)
+		t.toMachine(t.from.address(a.Addr().Is6()), explain.SourceUnchanged)
 		t.hostNetwork(n)
 		return
 	case known:
@@ -44,14 +44,14 @@ func (t *trace) onNode(n *model.Node) {
 		if t.onlyAtLoopback(n) {
 			return
 		}
-	case a.Port() == kubeletPort || t.Backend(func(b *model.Backend) bool { return b.Addr == a }) != nil:
+	case a.Port() == kubeletPort || t.FindBackend(func(b *model.Backend) bool { return b.Addr == a }) != nil:
 		t.r.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself", a.Port(), t.r.Protocol, n.Name)
-		t.toMachine(t.from.address(a.Addr().Is6()), explain.Unchanged)
+		t.toMachine(t.from.address(a.Addr().Is6()), explain.SourceUnchanged)
 		return
 	case t.hostNetwork(n):
 		t.r.Deliver("no Service has NodePort %d/%s, but a pod in the network of %s declares the port", a.Port(),
 			t.r.Protocol, n.Name)
-		t.toMachine(t.from.address(a.Addr().Is6()), explain.Unchanged)
+		t.toMachine(t.from.address(a.Addr().Is6()), explain.SourceUnchanged)
 		return
 	case t.noController():
 		return
@@ -66,7 +66,7 @@ func (t *trace) onNode(n *model.Node) {
 		t.adviseInnerServices()
 	}
 	if len(t.r.Advice) == 0 {
-		t.r.Advise("%s", t.Kubectl("`kubectl get services -A` lists the addresses and NodePorts of all Services"))
+		t.r.Advise("%s", t.KubectlAdvice("`kubectl get services -A` lists the addresses and NodePorts of all Services"))
 	}
 }
 
@@ -77,20 +77,20 @@ func (t *trace) hostPort(n *model.Node) bool {
 		return false
 	}
 	a := t.r.Addr
-	for _, p := range t.Pods.On(n.Name) {
+	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		for _, h := range p.HostPorts {
 			at := !h.Addr.IsValid() || h.Addr.IsUnspecified() || h.Addr == a.Addr()
 			if p.HostNetwork || !p.Addr.IsValid() || !at || h.Port != a.Port() || h.Protocol != t.to.Protocol {
 				continue
 			}
-			t.direct(netip.AddrPortFrom(p.AddrOf(a.Addr().Is6()), h.PodPort), &model.Backend{
-				Addr: a, NodeName: n.Name, Target: p.Namespace + "/" + p.Name, Ready: true, Serving: true,
+			t.direct(netip.AddrPortFrom(p.AddrOfFamily(a.Addr().Is6()), h.PodPort), &model.Backend{
+				Addr: a, NodeName: n.Name, Pod: p.Namespace + "/" + p.Name, Ready: true, Serving: true,
 			})
 			if c := &t.r.Backends[0]; c.Addr.Addr() == t.from.own(a.Addr().Is6()) {
-				c.Source, c.SourceWhy = n.Addr(a.Addr().Is6()).String(),
+				c.Source, c.SourceReason = n.Addr(a.Addr().Is6()).String(),
 					"masqueraded because the pod reaches itself through a port of its node"
 			}
-			t.r.Even()
+			t.r.EqualizeProbabilities()
 			t.r.Deliver("pod %s/%s has port %d of %s, by its hostPort", p.Namespace, p.Name, h.Port, n.Name)
 			t.requestTo(p)
 			return true
@@ -104,7 +104,7 @@ func (t *trace) hostNetwork(n *model.Node) (found bool) {
 	if t.Pods == nil {
 		return false
 	}
-	for _, p := range t.Pods.On(n.Name) {
+	for _, p := range t.Pods.PodsOnNode(n.Name) {
 		declares := func(c model.Port) bool { return c.Port == t.r.Addr.Port() && c.Protocol == t.to.Protocol }
 		if p.HostNetwork && slices.ContainsFunc(p.Ports, declares) {
 			t.r.Notef("pod %s/%s is in the network of %s and declares port %d", p.Namespace, p.Name, n.Name, t.r.Addr.Port())
@@ -116,22 +116,22 @@ func (t *trace) hostNetwork(n *model.Node) (found bool) {
 
 // toProxy reports whether the Ingress proxy answers at this port of the nodes.
 func (t *trace) toProxy(port uint16) bool {
-	if t.Front.Name == "" || t.FrontInPods || t.to.Protocol != model.TCP || port != 80 && port != 443 {
+	if t.ProxyService.Name == "" || t.ProxiesInPods || t.to.Protocol != model.TCP || port != 80 && port != 443 {
 		return false
 	}
-	return !t.Routes("").Empty()
+	return !t.RoutePlan("").Empty()
 }
 
 // atLoopback ends a connection of the client to itself.
 func (t *trace) atLoopback() {
 	a := t.r.Addr
-	if n := t.Snapshot.NodeNamed(t.from.Node); n != nil && t.from.Kind == explain.FromNode {
+	if n := t.Snapshot.NodeByName(t.from.Node); n != nil && t.from.Kind == explain.FromNode {
 		if a.Addr().Is4() && t.hostPort(n) { // the kernel routes ::1 nowhere else
 			return
 		}
 		if listens, _ := t.nodeListens(n, a); listens {
 			t.r.Deliver("a program on %s itself listens there", n.Name)
-			t.toMachine(a.Addr().String(), explain.Unchanged)
+			t.toMachine(a.Addr().String(), explain.SourceUnchanged)
 			return
 		}
 	}
@@ -153,14 +153,14 @@ func (t *trace) ownPort() bool {
 		return false
 	}
 	declares := func(c model.Port) bool { return c.Port == a.Port() && c.Protocol == t.to.Protocol }
-	l := t.ProgramAt(p, a, t.to.Protocol)
-	if l.Local && t.to.Name != "" { // the name has an address of each family
-		l = t.ProgramAt(p, netip.AddrPortFrom(netip.IPv6Loopback(), a.Port()), t.to.Protocol)
+	l := t.InspectPodPort(p, a, t.to.Protocol)
+	if l.LoopbackOnly && t.to.Name != "" { // the name has an address of each family
+		l = t.InspectPodPort(p, netip.AddrPortFrom(netip.IPv6Loopback(), a.Port()), t.to.Protocol)
 	}
-	if !l.Seen && l.Absent == "" {
-		t.r.Uncheckedf("whether a program in the pod itself listens at port %d%s", a.Port(), probeHint(t.Planned))
+	if !l.Listening && l.RefusalReason == "" {
+		t.r.Uncheckedf("whether a program in the pod itself listens at port %d%s", a.Port(), probeHint(t.FromManifests))
 	}
-	if !l.Seen && (l.Absent != "" || !slices.ContainsFunc(p.Ports, declares)) {
+	if !l.Listening && (l.RefusalReason != "" || !slices.ContainsFunc(p.Ports, declares)) {
 		return false
 	}
 	t.r.Deliver("%s is the client's own pod, and one of its containers has port %d", a.Addr(), a.Port())
@@ -170,9 +170,9 @@ func (t *trace) ownPort() bool {
 // classTarget explains a connection to the port at which the proxy of a node listens for a class. It returns false for
 // other ports.
 func (t *trace) classTarget(n *model.Node) bool {
-	plan, port := t.Routes(""), t.r.Addr.Port()
+	plan, port := t.RoutePlan(""), t.r.Addr.Port()
 	for _, class := range plan.Classes() {
-		if at := plan.Targets(class); t.to.Protocol != model.TCP || port != at.HTTP && port != at.HTTPS {
+		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || port != at.HTTP && port != at.HTTPS {
 			continue
 		}
 		front := model.ClassService(class)
@@ -197,14 +197,14 @@ func (t *trace) onlyAtLoopback(n *model.Node) bool {
 	if t.Pods == nil {
 		return false
 	}
-	for _, p := range t.Pods.On(n.Name) {
-		if p.HostNetwork && !p.Ended() {
-			program := t.ProgramAt(&p, t.r.Addr, t.to.Protocol)
-			if program.Local {
+	for _, p := range t.Pods.PodsOnNode(n.Name) {
+		if p.HostNetwork && !p.IsTerminated() {
+			program := t.InspectPodPort(&p, t.r.Addr, t.to.Protocol)
+			if program.LoopbackOnly {
 				t.r.Advise("let the program listen at all addresses (0.0.0.0 or ::), or at that of the node")
-				t.r.Blame(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + program.Absent})
+				t.r.SetRootCause(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + program.RefusalReason})
 			}
-			return program.Local
+			return program.LoopbackOnly
 		}
 	}
 	return false

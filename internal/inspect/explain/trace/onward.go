@@ -17,15 +17,15 @@ const maxHops = 4
 func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Verdict, why string) {
 	a, to := b.Addr, b.Addr.Addr()
 	// Many pod networks ignore the ranges of the Node objects.
-	local := n.IsLocal(to) || t.Foreign && b.NodeName == n.Name && b.Target != ""
-	if kept && !local && (!t.Foreign || b.NodeName == n.Name) && !t.from.startsOn(n) {
+	local := n.IsLocal(to) || t.APIOnly && b.NodeName == n.Name && b.Pod != ""
+	if kept && !local && (!t.APIOnly || b.NodeName == n.Name) && !t.from.startsOn(n) {
 		return explain.Dropped, fmt.Sprintf("it is not on %s, and its replies do not come back through there, because "+
 			"externalTrafficPolicy Local keeps the client's address", n.Name)
 	}
-	if t.OfPods(to) {
+	if t.InPodRange(to) {
 		return explain.Delivered, ""
 	}
-	switch m := t.Snapshot.LocalNode(to); {
+	switch m := t.Snapshot.NodeByAddr(to); {
 	case m == n:
 		listens, known := t.nodeListens(n, a)
 		if s, _, ok := t.FrontendAt(a, t.to.Protocol); ok && !listens {
@@ -39,17 +39,17 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 	case m != nil:
 		return t.enter(n, m, a)
 	}
-	switch owner := t.Owner(to); {
+	switch owner := t.ServiceByAddr(to); {
 	case owner != nil && slices.Contains(owner.LoadBalancerAddrs, to):
 		// Nodes do not forward to such an address. Only a connection that starts on the node itself can reach the node that
 		// announces it.
-		if of := t.Announcements().Of(to); of != nil && t.from.Kind == explain.FromNode && t.from.Node == n.Name {
-			if m := t.Snapshot.NodeNamed(of.Node); m != nil && m != n {
+		if of := t.AnnouncePlan().Lookup(to); of != nil && t.from.Kind == explain.FromNode && t.from.Node == n.Name {
+			if m := t.Snapshot.NodeByName(of.Node); m != nil && m != n {
 				return t.enter(n, m, a)
 			}
-			for _, e := range t.Balancers().Routing(of).Usable() {
+			for _, e := range t.LoadBalancers().BGPRouting(of).UsableEntries() {
 				if of.Node == "" && e.Node != n.Name { // through the router
-					return t.enter(n, t.Snapshot.NodeNamed(e.Node), a)
+					return t.enter(n, t.Snapshot.NodeByName(e.Node), a)
 				}
 			}
 		}
@@ -64,7 +64,7 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 		v, _ := t.unrouted(to)
 		return v, "it is in the range of ClusterIPs, and an endpoint must be the address of a pod or a machine"
 	case len(n.Addrs) > 0 && !n.Addr(to.Is6()).IsValid():
-		return explain.Refused, fmt.Sprintf("%s has no address of %s to go there", n.Name, explain.FamilyOf(to))
+		return explain.Refused, fmt.Sprintf("%s has no address of %s to go there", n.Name, explain.FamilyName(to))
 	}
 	return explain.Delivered, ""
 }
@@ -105,7 +105,7 @@ func (t *trace) enter(from, into *model.Node, a netip.AddrPort) (v explain.Verdi
 		return r.Verdict, r.Reason
 	}
 	if r.Verdict == explain.Delivered {
-		return explain.Delivered, fmt.Sprintf("goes on through Service %s, %s", r.Service, r.Arrival())
+		return explain.Delivered, fmt.Sprintf("goes on through Service %s, %s", r.Service, r.ArrivalText())
 	}
 	return r.Verdict, fmt.Sprintf("it is an address of Service %s: %s", r.Service, r.Reason)
 }

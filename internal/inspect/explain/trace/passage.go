@@ -32,24 +32,25 @@ type passage struct {
 // followGateway follows a connection from the port of a Gateway. If a proxy takes it, the verdict is then that of the
 // request.
 func (t *trace) followGateway(g *model.Gateway, port uint16) {
-	p := passage{t, t.Conditions(), g, t.Gateways().ListenerFor(g, port, t.to.Protocol, t.to.Host()),
+	p := passage{t, t.Conditions(), g, t.Gateways().FindListener(g, port, t.to.Protocol, t.to.Host()),
 		&explain.GatewayPath{Name: g.Ref.ObjectName.String(), Class: g.Class, Controller: g.Controller}}
 	t.r.Gateway = p.path
 	defer p.notAttached()
 	p.assumptions(g.Ref)
 	if p.l != nil {
-		p.path.Listener, p.path.ListenerText = p.l.Ref.Name, route.ListenerText(p.l)
+		p.path.Listener, p.path.ListenerText = p.l.Ref.Name, route.DescribeListener(p.l)
 	}
-	byKernel := p.l != nil && !p.l.Protocol.Proxied() && p.api.Own(g) && t.r.Addr.IsValid() && t.r.Kind != ""
+	byKernel := p.l != nil && !p.l.Protocol.IsProxied() && p.api.IsManaged(g) && t.r.Addr.IsValid() && t.r.Kind != ""
 	p.path.Proxied = !byKernel
-	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.Own(g) { // so its Service has no endpoints
-		why, advice, refused := p.api.Unaccepted(g)
+	// so its Service has no endpoints
+	if t.r.Verdict != explain.Delivered && p.l != nil && !p.l.Valid && p.api.IsManaged(g) {
+		why, advice, refused := p.api.DiagnoseGatewayStatus(g)
 		if !refused {
-			why, advice = p.api.InvalidListener(g, p.l)
+			why, advice = p.api.DiagnoseListener(g, p.l)
 		}
-		t.r.End(t.r.Verdict, model.ListenerInvalid, "%s", why)
+		t.r.SetVerdict(t.r.Verdict, model.ListenerInvalid, "%s", why)
 		t.r.Advice = advice
-		t.r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
+		t.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
 		return
 	}
 	if t.r.Verdict != explain.Delivered && !byKernel || !p.accepted() || !p.listens(port) || p.endDisplaced() {
@@ -57,19 +58,19 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	}
 	u := cmp.Or(t.to.URL, &url.URL{Host: t.to.Host()})
 	node := t.proxyNode()
-	e := t.Routes(node).ExplainGateway(g, p.l, u, t.to.GRPC())
+	e := t.RoutePlan(node).ExplainGateway(g, p.l, u, t.to.IsGRPC())
 	if e.Rule != nil {
 		p.path.Source, p.path.Route, p.path.Rule = e.Rule.Source, e.Rule.Source.String(), &e.Rule.Index
-		p.path.Filters, p.path.Location, p.path.Path = route.Filters(e.Rule.Spec), e.Location, e.Path
+		p.path.Filters, p.path.Location, p.path.Path = route.DescribeFilters(e.Rule.Spec), e.Location, e.Path
 		p.assumptions(e.Rule.Source)
 	}
 	if byKernel {
 		p.forwarded(e)
 		return
 	}
-	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), Others: e.Others, Rewritten: e.Path}
-	if c := g.Parameters; c != nil && c.Edge.ProxyProtocol {
-		t.r.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.Edge.Trusted)
+	t.r.HTTP = &explain.Request{Host: t.to.Host(), Path: u.EscapedPath(), UnusedRules: e.OtherRules, RewrittenPath: e.Path}
+	if c := g.Parameters; c != nil && c.TrustedProxies.ProxyProtocol {
+		t.r.Uncheckedf("whether the client is one of %v; these must begin with the PROXY protocol", c.TrustedProxies.Ranges)
 	}
 	p.certificate()
 	p.answer(e, node)
@@ -86,19 +87,19 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 
 // listens ends the explanation and returns false unless a valid listener can read what the client sends.
 func (p passage) listens(port uint16) bool {
-	r, all, host := p.r, cause.ListenersAt(p.g, port, p.to.Protocol), p.to.Host()
+	r, all, host := p.r, cause.ListenersOnPort(p.g, port, p.to.Protocol), p.to.Host()
 	readsRequests := p.l != nil && p.l.Valid && slices.Contains(p.l.Protocol.RouteKinds(), model.KindHTTPRoute)
 	switch {
 	case p.to.Protocol == model.UDP &&
 		slices.ContainsFunc(p.g.Ports, func(at model.GatewayPort) bool { return at.HTTP3 && at.Number == port }):
-		p.path.Serves = true
+		p.path.HasListener = true
 		r.Reason = fmt.Sprintf("%s answers HTTP/3 at port %d, with the routes of HTTPS", p.g.Ref, port)
 	case len(all) == 0:
 		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", p.g.Ref, port, r.Protocol)
-		r.Advise("its listeners are %s", cause.ListenerList(p.g))
-		r.Blame(model.Finding{Fix: "add a listener for the port, or use one of " + cause.ListenerList(p.g)})
-	case p.to.URL == nil && all[0].Valid && all[0].Protocol.Proxied() && (p.l == nil || host == "" || readsRequests):
-		p.path.Serves = true
+		r.Advise("its listeners are %s", cause.FormatListeners(p.g))
+		r.SetRootCause(model.Finding{Fix: "add a listener for the port, or use one of " + cause.FormatListeners(p.g)})
+	case p.to.URL == nil && all[0].Valid && all[0].Protocol.IsProxied() && (p.l == nil || host == "" || readsRequests):
+		p.path.HasListener = true
 		r.Reason = fmt.Sprintf("%s answers at port %d", p.g.Ref, port)
 		r.Notef("`minato explain gateway/%s=URL` follows a request on to its backends", p.g.Ref.ObjectName)
 	case p.l == nil:
@@ -108,23 +109,23 @@ func (p passage) listens(port uint16) bool {
 		}
 		r.Refuse(model.ListenerMissing, "%s: no listener of %s at port %d is for host %s", failure, p.g.Ref, port,
 			cmp.Or(host, "(none)"))
-		r.Advise("its listeners are %s", cause.ListenerList(p.g))
-		r.Blame(model.Finding{Fix: "add a listener for the host; there are only " + cause.ListenerList(p.g)})
-	case !p.l.Valid && p.api.VendorListener(p.g, p.l):
+		r.Advise("its listeners are %s", cause.FormatListeners(p.g))
+		r.SetRootCause(model.Finding{Fix: "add a listener for the host; there are only " + cause.FormatListeners(p.g)})
+	case !p.l.Valid && p.api.IsThirdPartyListener(p.g, p.l):
 		r.Deliver("%s has the protocol %s, which only its controller knows", p.l.Ref, p.l.Protocol)
 		r.Uncheckedf("the routes of that listener")
 	case !p.l.Valid:
-		why, advice := p.api.InvalidListener(p.g, p.l)
+		why, advice := p.api.DiagnoseListener(p.g, p.l)
 		r.Refuse(model.ListenerInvalid, "%s", why)
 		r.Advice = append(r.Advice, advice...)
-		r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
-	case p.to.URL != nil && p.l.Protocol.Proxied() && p.to.TLS() == (p.l.Protocol == model.ListenHTTP):
-		scheme := map[bool]string{true: "http", false: "https"}[p.to.TLS()]
+		r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
+	case p.to.URL != nil && p.l.Protocol.IsProxied() && p.to.UsesTLS() == (p.l.Protocol == model.ListenHTTP):
+		scheme := map[bool]string{true: "http", false: "https"}[p.to.UsesTLS()]
 		r.Refuse(model.BackendProtocol, "%s expects %s, not %s", p.l.Ref, p.l.Protocol, strings.ToUpper(p.to.URL.Scheme))
 		r.Advise("ask for %s://%s:%d%s", scheme, host, port, p.to.URL.EscapedPath())
 		r.Fault = explain.FaultProtocol
 	default:
-		p.path.Serves = true
+		p.path.HasListener = true
 		return true
 	}
 	return false
@@ -133,7 +134,7 @@ func (p passage) listens(port uint16) bool {
 // certificate describes what a client of TLS gets to see, and what it must show.
 func (p passage) certificate() {
 	q := p.r.HTTP
-	if c := p.l.Clients; c != nil && !c.Optional {
+	if c := p.l.ClientValidation; c != nil && !c.Optional {
 		p.path.ClientCertificate = true
 		p.r.Uncheckedf("whether the client has a certificate that %s accepts", p.l.Ref)
 	}
@@ -142,14 +143,14 @@ func (p passage) certificate() {
 	case p.l.Protocol != model.ListenHTTPS && p.l.Protocol != model.ListenTLS:
 	case p.l.Passthrough:
 		q.Certificate = "that of the backend, which terminates TLS itself"
-	case p.Foreign || len(p.l.Certificates) == 0:
+	case p.APIOnly || len(p.l.Certificates) == 0:
 		p.r.Uncheckedf("the certificate for %s, because explain reads no Secrets", q.Host)
-		p.assumptions(model.ListenerSubject(p.l.Ref))
+		p.assumptions(model.ListenerAssumptionKey(p.l.Ref))
 	default:
 		q.Certificate = "a certificate for " + strings.Join(p.l.Certificates[max(i, 0)].Names, ", ")
 		switch {
 		case i >= 0:
-			p.trace.certificate = p.Expired(p.l.Certificates[i], "the certificate of "+p.l.Ref.String())
+			p.trace.certificate = p.DiagnoseExpiry(p.l.Certificates[i], "the certificate of "+p.l.Ref.String())
 		case p.to.Name != "": // the question may have no host, or an address
 			p.trace.certificate = model.Finding{Text: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
 				Fix: fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host)}
@@ -186,13 +187,13 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 		r.Deliver("the Gateway answers: redirected (%d) to %s by %s", e.Rule.Spec.Policy.Redirect.Status,
 			e.Location, e.Rule.Name())
 		r.Advise("ask for %s to see where that goes", e.Location)
-	case e.Rule.Spec.Problem != "" && !p.api.Own(p.g):
+	case e.Rule.Spec.Problem != "" && !p.api.IsManaged(p.g):
 		r.Deliver("the Gateway's controller decides what %s does", e.Rule.Name())
-		r.SuspectOnly(model.RuleInvalid.With("minato could not apply that rule: "+e.Failure,
+		r.AddDoubtWithoutAdvice(model.RuleInvalid.Finding("minato could not apply that rule: "+e.Failure,
 			"check that the controller supports the rule"))
 	case e.Failure != "":
 		p.fail(model.RuleInvalid, 500, e.Rule.Name()+": "+e.Failure)
-		if spec := e.Rule.Spec; spec.Problem == "" && p.Routes(node).AuthFailure(spec) != "" {
+		if spec := e.Rule.Spec; spec.Problem == "" && p.RoutePlan(node).AuthFailure(spec) != "" {
 			r.Code = model.AuthUnreachable
 			r.Advise("`minato explain %s.%s:%d` says why", spec.Auth.Service.Name, spec.Auth.Service.Namespace, spec.Auth.Port)
 		} else {
@@ -213,9 +214,9 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	var first string
 	var root model.Finding
 	for _, s := range e.Shares {
-		share := explain.Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+		share := explain.BackendShare{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
 			Invalid: s.Problem}
-		if why := p.api.UnknownBackend(p.api.Own(p.g), s.RouteBackend); why != "" {
+		if why := p.api.UnknownBackendReason(p.api.IsManaged(p.g), s.RouteBackend); why != "" {
 			elsewhere = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
 		} else if problem, d := p.addBackends(e.Rule.Source, s, node); problem != "" {
@@ -234,17 +235,17 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	switch {
 	case len(q.Backends) == 0 && elsewhere == "":
 		p.fail(model.BackendInvalid, status, e.Rule.Name()+": "+first)
-		r.Blame(root)
+		r.SetRootCause(root)
 		return
 	case len(q.Backends) == 0:
 		to = elsewhere
 	case len(q.Backends) == 1 && elsewhere == "":
 		to = q.Backends[0].Addr.String()
 	}
-	r.Deliver("the Gateway forwards it by %s, to %s%s", e.Rule.Name(), to, model.Prefixed(", as ", e.Path))
+	r.Deliver("the Gateway forwards it by %s, to %s%s", e.Rule.Name(), to, model.PrefixIfNotEmpty(", as ", e.Path))
 	if failed > 0 {
-		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.Percent(failed), first))
-		r.Blame(root)
+		r.Doubt = cmp.Or(r.Doubt, fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first))
+		r.SetRootCause(root)
 	}
 	if e.Path == "" && e.Rule.Type == model.PathPrefix && e.Rule.Path != "" && e.Rule.Source.Kind == model.KindHTTPRoute {
 		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
@@ -253,9 +254,11 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 }
 
 // addBackends adds the endpoints of one share. If it has none, it advises, and returns the reason.
-func (p passage) addBackends(source model.ObjectRef, s route.Share, node string) (problem string, d model.Finding) {
+func (p passage) addBackends(
+	source model.ObjectRef, s route.BackendShare, node string,
+) (problem string, d model.Finding) {
 	if s.Pool == nil {
-		why, advice := p.api.InvalidBackend(source, s.RouteBackend)
+		why, advice := p.api.DiagnoseBackend(source, s.RouteBackend)
 		p.r.Advice = append(p.r.Advice, advice...)
 		return why, invalidBackend(source, s.RouteBackend, why, advice)
 	}
@@ -263,63 +266,67 @@ func (p passage) addBackends(source model.ObjectRef, s route.Share, node string)
 	if s.Pool.Problem != nil || service == nil {
 		return s.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
-	q, endpoints := p.r.HTTP, p.EndpointsOf(service, p.r)
+	q, endpoints := p.r.HTTP, p.ServiceEndpoints(service, p.r)
 	p.parts = append(p.parts, part{service, len(q.Backends), len(q.Backends) + len(s.Pool.Backends), p.hopTo(source, s)})
 	p.hop = p.parts[0].hop
 	for _, b := range s.Pool.Backends {
-		c := endpoints.Choice(b.Addr, b)
+		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = s.Fraction / float64(len(s.Pool.Backends))
-		c.Source, c.SourceWhy = "an address of the Gateway", "replaced"
-		if proxy := p.Snapshot.NodeNamed(node); proxy != nil && !p.Foreign {
-			c.Source, c.SourceWhy = proxy.Addr(b.Addr.Addr().Is6()).String(), "replaced by the proxy of "+proxy.Name
+		c.Source, c.SourceReason = "an address of the Gateway", "replaced"
+		if proxy := p.Snapshot.NodeByName(node); proxy != nil && !p.APIOnly {
+			c.Source, c.SourceReason = proxy.Addr(b.Addr.Addr().Is6()).String(), "replaced by the proxy of "+proxy.Name
 		}
 		q.Backends = append(q.Backends, c)
 	}
-	for _, l := range s.Pool.LeftOut {
-		q.LeftOut = append(q.LeftOut, endpoints.LeftOut(l))
+	for _, l := range s.Pool.Excluded {
+		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
 	}
 	if len(s.Pool.Backends) > 0 {
 		return "", d
 	}
-	d = p.Diagnose(service, s.Pool.PortOf(service), endpoints, p.r)
+	d = p.DiagnoseNoBackends(service, s.Pool.Frontend(service), endpoints, p.r)
 	return fmt.Sprintf("Service %s has no ready backend", s.Service), d
 }
 
 // hopTo describes the connections to the backends of a share. It is the zero value if they carry no HTTP.
-func (p passage) hopTo(source model.ObjectRef, s route.Share) explain.Hop {
+func (p passage) hopTo(source model.ObjectRef, s route.BackendShare) explain.Hop {
 	switch {
 	case p.l.Passthrough:
-		return explain.Hop{By: explain.ByPassthrough, Sends: explain.TLS, Object: source.String()}
+		return explain.Hop{Sender: explain.SenderPassthrough, Protocol: explain.TLS, Object: source.String()}
 	case p.l.Protocol != model.ListenHTTP && p.l.Protocol != model.ListenHTTPS:
 		return explain.Hop{}
 	}
-	return explain.Hop{By: explain.ByGateway, Sends: cause.WireOf(s.Upstream), Object: source.String(),
-		Unsure: !p.api.Own(p.g)}
+	return explain.Hop{
+		Sender:    explain.SenderGateway,
+		Protocol:  cause.UpstreamProtocol(s.Upstream),
+		Object:    source.String(),
+		Uncertain: !p.api.IsManaged(p.g),
+	}
 }
 
 // forwarded adds the route to a connection that the kernel has forwarded.
 func (p passage) forwarded(e route.GatewayExplanation) {
 	if e.Rule == nil {
 		p.r.Advice = nil
-		p.r.End(p.r.Verdict, model.RouteMissing, "no route is attached to %s", p.l.Ref)
+		p.r.SetVerdict(p.r.Verdict, model.RouteMissing, "no route is attached to %s", p.l.Ref)
 		return
 	}
 	if e.Rule.Spec.Problem != "" {
 		p.r.Advice = nil
-		p.r.End(p.r.Verdict, model.RuleInvalid, "%s: %s", e.Rule.Name(), e.Failure)
-		p.r.Blame(model.Finding{Fix: "correct the rule in " + e.Rule.Source.String()})
+		p.r.SetVerdict(p.r.Verdict, model.RuleInvalid, "%s: %s", e.Rule.Name(), e.Failure)
+		p.r.SetRootCause(model.Finding{Fix: "correct the rule in " + e.Rule.Source.String()})
 	}
-	for _, other := range e.Others {
+	for _, other := range e.OtherRules {
 		p.r.Notef("not used: %s", other)
 	}
 	for _, s := range e.Shares {
-		share := explain.Share{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
+		share := explain.BackendShare{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
 			Invalid: s.Problem}
 		if s.Pool == nil {
 			var advice []string
-			share.Problem, advice = p.api.InvalidBackend(e.Rule.Source, s.RouteBackend)
+			share.Problem, advice = p.api.DiagnoseBackend(e.Rule.Source, s.RouteBackend)
 			if p.r.Advice = append(p.r.Advice, advice...); p.r.Fails() {
-				p.r.Blame(invalidBackend(e.Rule.Source, s.RouteBackend, share.Problem, advice))
+				p.r.SetRootCause(invalidBackend(e.Rule.Source, s.RouteBackend, share.Problem, advice))
 			}
 		}
 		p.path.Shares = append(p.path.Shares, share)

@@ -24,7 +24,7 @@ type programs struct {
 	*cause.Cluster
 	r        *explain.Result
 	protocol model.Protocol
-	h2c      bool // its answer for explain.Asked
+	h2c      bool // its answer for explain.ClientTarget
 }
 
 // checkPrograms follows the connection into the pods that it is delivered to.
@@ -35,7 +35,7 @@ func (t *trace) checkPrograms() {
 	}
 	if len(parts) == 0 {
 		if t.to.URL != nil && t.r.HTTP == nil && (t.r.Gateway == nil || !t.r.Gateway.Proxied) {
-			t.hop = explain.Hop{Sends: explain.WireOf(t.to.URL)}
+			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 		}
 		parts = []part{{t.translating, 0, len(all), t.hop}}
 	}
@@ -49,17 +49,17 @@ func (t *trace) checkPrograms() {
 }
 
 // checkPart checks those of all backends whose port a Service has chosen. The Service is nil if the client has.
-func (ps *programs) checkPart(of part, all []explain.Choice) {
+func (ps *programs) checkPart(of part, all []explain.Backend) {
 	service, backends := of.service, all[of.from:of.to]
-	l := cause.Listening{Service: service, Named: ps.Snapshot.Service(explain.ObjectName(ps.r.Service)),
+	l := cause.PortCheck{Service: service, RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
 		Protocol: ps.protocol}
-	pods, machines := ps.PodsOf(cmp.Or(service, l.Named)), 0
-	seen, _ := ps.Nodes.SeesSockets()
+	pods, machines := ps.PodLookup(cmp.Or(service, l.RequestedService)), 0
+	seen, _ := ps.Nodes.CanReadSockets()
 	var owners, releases []string
 	var label, declaring, portless string // the last two are workloads
 	for i := range backends {
 		c := &backends[i]
-		if c.Verdict != explain.Delivered || c.Addr.Port() == 0 || c.Beyond != "" {
+		if c.Verdict != explain.Delivered || c.Addr.Port() == 0 || c.OnwardPath != "" {
 			continue
 		}
 		p, ok := pods(c.Pod)
@@ -71,16 +71,16 @@ func (ps *programs) checkPart(of part, all []explain.Choice) {
 			if release := p.Labels[releaseLabel(p)]; release != "" && !slices.Contains(releases, release) {
 				releases, label = append(releases, release), releaseLabel(p)
 			}
-			if one := l.Add(ps.Cluster, p, c.Addr); one.Absent != "" {
-				c.Verdict, c.Beyond = explain.Refused, one.Absent
+			if one := l.Add(ps.Cluster, p, c.Addr); one.RefusalReason != "" {
+				c.Verdict, c.OnwardPath = explain.Refused, one.RefusalReason
 			} else if slices.ContainsFunc(p.Ports, func(port model.Port) bool { return port.Port == c.Addr.Port() }) {
 				declaring = p.Owner
-			} else if !one.Seen && len(p.Ports) == 0 && !p.Probed(c.Addr.Port()) {
+			} else if !one.Listening && len(p.Ports) == 0 && !p.HasProbeOnPort(c.Addr.Port()) {
 				portless = p.Owner
 			}
 		case c.Pod != "":
-			l.Pods, l.Unseen = l.Pods+1, l.Unseen+1
-		case !seen || ps.Snapshot.LocalNode(c.Addr.Addr()) == nil:
+			l.Pods, l.UnverifiedPods = l.Pods+1, l.UnverifiedPods+1
+		case !seen || ps.Snapshot.NodeByAddr(c.Addr.Addr()) == nil:
 			machines++
 		}
 	}
@@ -88,11 +88,11 @@ func (ps *programs) checkPart(of part, all []explain.Choice) {
 		ps.r.Notef("selector %s matches the pods of %d workloads: %s", s.Selector, len(owners),
 			strings.Join(owners[:min(len(owners), explain.MaxAddrs)], ", "))
 		if len(releases) > 1 {
-			ps.r.Suspect(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
+			ps.r.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
 				s.Selector, label,
-				explain.FirstOf(releases, " or ")).Fixf("%s", "add "+label+" to the selector, unless they share the Service"))
-		} else if declaring != "" && portless != "" && declaring != portless && len(l.Wrong) == 0 {
-			ps.r.Suspect(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
+				explain.JoinFirst(releases, " or ")).Fixf("%s", "add "+label+" to the selector, unless they share the Service"))
+		} else if declaring != "" && portless != "" && declaring != portless && len(l.SuspectPods) == 0 {
+			ps.r.AddDoubt(model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
 				s.Selector, portless,
 				declaring).Fixf("add a label that it lacks to the selector, unless they share the Service"))
 		}
@@ -100,14 +100,14 @@ func (ps *programs) checkPart(of part, all []explain.Choice) {
 	if machines > 0 {
 		ps.r.Uncheckedf(machineAnswers)
 	}
-	if l.Unseen > 0 {
+	if l.UnverifiedPods > 0 {
 		ps.r.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s",
-			probeHint(ps.Planned))
+			probeHint(ps.FromManifests))
 	}
-	if len(l.Wrong) > 0 {
+	if len(l.SuspectPods) > 0 {
 		ps.concludeListening(&l, all)
 	}
-	if ps.r.Verdict == explain.Delivered && of.hop.Sends != "" && (service != nil || machines == 0) {
+	if ps.r.Verdict == explain.Delivered && of.hop.Protocol != "" && (service != nil || machines == 0) {
 		ps.protocols(of.hop, service, backends, len(backends) == len(all), pods)
 	}
 }
@@ -121,63 +121,63 @@ func probeHint(planned bool) string {
 	return explain.ProbeHint
 }
 
-func (ps *programs) concludeListening(l *cause.Listening, backends []explain.Choice) {
-	answers := slices.ContainsFunc(backends, func(c explain.Choice) bool { return c.Verdict == explain.Delivered })
+func (ps *programs) concludeListening(l *cause.PortCheck, backends []explain.Backend) {
+	answers := slices.ContainsFunc(backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered })
 	switch {
 	case answers:
 		ps.r.Doubt = l.Problem()
 		ps.r.SetDiagnosis(model.Finding{Code: l.Code()})
 	case ps.r.HTTP != nil:
-		ps.r.Refuse(l.Code(), "%s answers with error 502: %s", ps.r.Proxy(), l.Problem())
+		ps.r.Refuse(l.Code(), "%s answers with error 502: %s", ps.r.ProxyName(), l.Problem())
 	default:
 		ps.r.Refuse(l.Code(), "%s", l.Problem())
 	}
-	if s := l.Service; s != nil && s.Selector != "" && len(l.Wrong) == l.Pods && !l.First.Local {
+	if s := l.Service; s != nil && s.Selector != "" && len(l.SuspectPods) == l.Pods && !l.FirstSuspect.LoopbackOnly {
 		ps.unselected(s, l.Port)
 	}
-	if ps.r.Advise("%s", l.Advice()); l.BeyondSockets() {
-		ps.r.OtherPods = append(ps.r.OtherPods, l.Advice())
+	if ps.r.Advise("%s", l.Advice()); l.UsesOtherObjects() {
+		ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, l.Advice())
 	}
 	if l.Service != nil {
 		ps.r.Object = cmp.Or(ps.r.Object, explain.ServiceRef(l.Service.Name))
 	}
-	ps.r.Blame(model.Finding{Text: l.Problem(), Fix: cmp.Or(cmp.Or(ps.r.OtherPods...), l.Advice())})
+	ps.r.SetRootCause(model.Finding{Text: l.Problem(), Fix: cmp.Or(cmp.Or(ps.r.AdviceFromOtherPods...), l.Advice())})
 }
 
 // unselected names pods that declare the targetPort of a Service, and that no Service selects. They may be meant.
 func (ps *programs) unselected(s *model.Service, port uint16) {
-	services := slices.Collect(ps.Snapshot.ServicesIn(s.Name.Namespace))
-	for _, p := range ps.Pods.In(s.Name.Namespace) {
+	services := slices.Collect(ps.Snapshot.ServicesInNamespace(s.Name.Namespace))
+	for _, p := range ps.Pods.PodsInNamespace(s.Name.Namespace) {
 		declares := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == port })
 		selects := func(s *model.Service) bool { return s.Selector != "" && p.Matches(s.Selector) }
 		if declares && !slices.ContainsFunc(services, selects) {
 			ps.r.Advise("%s declares port %d, and no Service selects it: if it is meant, change selector %s",
 				cmp.Or(p.Owner, "pod "+p.Name), port, s.Selector)
-			ps.r.OtherPods = append(ps.r.OtherPods, ps.r.Advice[len(ps.r.Advice)-1])
+			ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, ps.r.Advice[len(ps.r.Advice)-1])
 			return
 		}
 	}
 }
 
 // protocols compares what a hop sends with what its backends expect. whole says that there are no other backends.
-func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explain.Choice, whole bool,
+func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explain.Backend, whole bool,
 	pods func(string) (model.Pod, bool)) {
 	var first model.Finding
 	for _, c := range backends {
-		if c.Verdict != explain.Delivered || c.PassesOn {
+		if c.Verdict != explain.Delivered || c.ForwardsToService {
 			continue
 		}
 		var pod *model.Pod
 		if p, ok := pods(c.Pod); ok {
 			pod = &p
 		}
-		ps.h2c = ps.h2c || h == explain.Hop{Sends: explain.Plain} && cause.DeclaresH2C(s, pod, c.Addr.Port())
-		d, certain := cause.Mismatch(h, s, pod, c.Addr.Port())
+		ps.h2c = ps.h2c || h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port())
+		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
 		first, whole = cmp.Or(first, d), whole && certain
 	}
 	if first.Text != "" && whole {
-		ps.r.Fail(explain.FaultProtocol, explain.ProtocolReason(first), first)
+		ps.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)
 	} else if first.Text != "" {
-		ps.r.Suspect(first)
+		ps.r.AddDoubt(first)
 	}
 }

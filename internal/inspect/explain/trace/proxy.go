@@ -23,113 +23,116 @@ func (t *trace) followRequest() {
 	}
 	if to.URL == nil {
 		r.Notef("an Ingress proxy answers: `minato explain http://HOST/PATH --from %s` follows a request on to its backends",
-			r.From.Flag())
+			r.From.FlagValue())
 		return
 	}
 	if !t.fitsProxy() || t.followTraefik() {
 		return
 	}
 	node, host, path := t.proxyNode(), to.URL.Hostname(), to.URL.EscapedPath()
-	plan := t.Routes(node).At(t.class())
-	e := plan.Explain(host, path, to.TLS())
+	plan := t.RoutePlan(node).ClassView(t.class())
+	e := plan.Explain(host, path, to.UsesTLS())
 	t.noteOtherClasses(t.class(), e.Host != "")
-	q := &explain.Request{Host: host, Path: path, Others: e.Others}
+	q := &explain.Request{Host: host, Path: path, UnusedRules: e.OtherRules}
 	r.HTTP = q
-	if to.TLS() && t.Foreign {
+	if to.UsesTLS() && t.APIOnly {
 		r.Uncheckedf("the certificate for %s, because explain reads no Secrets", host)
-	} else if to.TLS() {
+	} else if to.UsesTLS() {
 		q.Certificate = certificate(e, plan.DefaultCertificate(host))
 	}
 	t.describeHop(plan, e)
 	var service *model.Service
 	var endpoints cause.Endpoints
 	if e.Rule != nil {
-		pool := e.Effective.Main().Pool
-		q.Route, service = e.Effective.String(), t.Snapshot.Service(pool.Service)
+		pool := e.EffectiveRule.MainBackend().Pool
+		q.Route, service = e.EffectiveRule.String(), t.Snapshot.Service(pool.Service)
 		q.Ingress, q.Service = e.Rule.Source.ObjectName, pool.Service.String()
 		if pool.Host != "" {
 			q.Service = ""
 		}
-		if t.rivals(e.Rule); t.Foreign && !t.controller(e.Rule) {
+		if t.rivals(e.Rule); t.APIOnly && !t.controller(e.Rule) {
 			return
 		}
 	}
 	t.translating = service
-	if t.Foreign && e.Rule != nil && e.Rule.Pool().PortName == cause.ByAnnotation {
-		r.Deliver("the Ingress controller does what an annotation says about %s", e.Rule.Pool().Service.Name)
+	if t.APIOnly && e.Rule != nil && e.Rule.FirstPool().PortName == cause.UseAnnotationPort {
+		r.Deliver("the Ingress controller does what an annotation says about %s", e.Rule.FirstPool().Service.Name)
 		r.Uncheckedf("the action in that annotation")
 		return
 	}
-	if t.Foreign && service != nil && service.Type == model.TypeExternalName {
+	if t.APIOnly && service != nil && service.Type == model.TypeExternalName {
 		r.Deliver("the Ingress controller passes the request on to %s, if it follows ExternalName Services",
 			service.ExternalName)
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", service.ExternalName, host)
 		return
 	}
-	if e.Pool != nil && !e.Redirect {
+	if e.Pool != nil && !e.RedirectsToHTTPS {
 		if service != nil {
-			endpoints = t.EndpointsOf(service, r)
+			endpoints = t.ServiceEndpoints(service, r)
 		}
-		at := t.Snapshot.NodeNamed(node)
-		if t.Foreign { // it runs in pods
+		at := t.Snapshot.NodeByName(node)
+		if t.APIOnly { // it runs in pods
 			at = nil
 		}
 		addPool(q, e, endpoints, at)
 	}
 	verdict := explain.Refused
-	if e.Redirect || e.Answered || len(q.Backends) > 0 {
+	if e.RedirectsToHTTPS || e.DirectResponse || len(q.Backends) > 0 {
 		verdict = explain.Delivered
 	} else if e.Pool != nil && e.Pool.Ready() {
 		verdict = explain.Delivered
-		if run := e.Rule.Run; run != nil && run.Plain {
+		if run := e.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
 			host = e.Rule.Policy.Host.String()
 		}
 		r.Uncheckedf("whether %s answers, also with the header Host: %s", e.Pool.External, host)
 	}
-	if e.Pool != nil && !e.Redirect && t.Ingresses().AuthFailure(e.Rule.Policy) != "" {
+	if e.Pool != nil && !e.RedirectsToHTTPS && t.Ingresses().AuthFailure(e.Rule.Policy) != "" {
 		q.Backends = nil
 		r.Refuse(model.AuthUnreachable, "the Ingress proxy answers: error 500 by %s: %s", e.Rule,
 			t.Ingresses().AuthFailure(e.Rule.Policy))
-		r.Blame(model.Finding{Fix: "start that server, or correct auth-url in " + e.Rule.Source.String()})
+		r.SetRootCause(model.Finding{Fix: "start that server, or correct auth-url in " + e.Rule.Source.String()})
 		return
 	}
-	r.End(verdict, model.RouteMissing, "the Ingress proxy answers: %s", e.Outcome)
+	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", e.Outcome)
 	r.Advice = append(r.Advice, e.Advice...)
 	switch {
 	case len(q.Backends) > 0 && service != nil:
 		t.notePrefix(e.Rule)
-		if t.signInLoop = cause.SignInLoop(plan, e.Rule, to.URL); t.signInLoop.Text != "" {
-			r.Suspect(t.signInLoop)
+		if t.signInLoop = cause.DiagnoseSignInLoop(plan, e.Rule, to.URL); t.signInLoop.Text != "" {
+			r.AddDoubt(t.signInLoop)
 		}
-	case verdict == explain.Refused && e.Rule != nil && service == nil && !e.Rule.Closed():
-		name := e.Rule.Pool().Service
-		meant := t.Ingresses().MissingBackend(name, model.Port{Port: e.Rule.Pool().Port, Name: e.Rule.Pool().PortName})
+	case verdict == explain.Refused && e.Rule != nil && service == nil && !e.Rule.FailsClosed():
+		name := e.Rule.FirstPool().Service
+		meant := t.Ingresses().MissingBackendAdvice(name, model.Port{
+			Port: e.Rule.FirstPool().Port,
+			Name: e.Rule.FirstPool().PortName,
+		})
 		r.Advice = append(r.Advice, meant...)
-		r.Blame(model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name).
+		r.SetRootCause(model.BackendMissing.Findingf("there is no Service %s, so requests for it get error 503", name).
 			CausedBy("Service", name).
 			Fixf("%s", cmp.Or(cmp.Or(meant...), fmt.Sprintf("create Service %s, or name another one in %s", name,
 				e.Rule.Source))))
 	case verdict == explain.Delivered:
 	case len(e.Unserved) > 0:
-		r.Blame(e.Unserved[0])
+		r.SetRootCause(e.Unserved[0])
 	case len(e.Advice) > 0: // the plan's advice names the cause
-		r.Blame(t.ruleFault(e, service))
-	case e.Ambiguous:
+		r.SetRootCause(t.ruleFault(e, service))
+	case e.AmbiguousPath:
 		r.Advise(`remove control characters and hidden ".." from the path, in the URL or in the redirect that leads to it`)
 	case e.Rule == nil:
-		r.Advise("%s", t.Kubectl("`kubectl get ingresses -A` lists the hosts of all Ingresses"))
-		r.Blame(cmp.Or(t.meantElsewhere(e), t.Ingresses().Unrouted(plan, e, t.to.URL)))
+		r.Advise("%s", t.KubectlAdvice("`kubectl get ingresses -A` lists the hosts of all Ingresses"))
+		r.SetRootCause(cmp.Or(t.meantElsewhere(e), t.Ingresses().DiagnoseUnrouted(plan, e, t.to.URL)))
 	case service != nil:
-		r.Blame(t.Diagnose(service, e.Pool.PortOf(service), endpoints, r))
+		r.SetRootCause(t.DiagnoseNoBackends(service, e.Pool.Frontend(service), endpoints, r))
 	}
-	if t.literalIngressPaths(plan, e); e.Rule != nil && !e.Redirect && !e.Answered && !e.Rule.Passthrough {
+	if t.literalIngressPaths(plan, e); e.Rule != nil && !e.RedirectsToHTTPS && !e.DirectResponse && !e.Rule.Passthrough {
 		t.admitted(e.Rule)
 	}
 }
 
 // ruleFault is the diagnosis for a request that the plan has advice on. service may be nil.
 func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Finding {
-	d := model.Closed.With(e.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
+	d := model.Closed.Finding(e.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
 	if e.Pool != nil && e.Pool.Problem != nil {
 		d.Code, d.Cause = e.Pool.Problem.Code, e.Pool.Problem.Cause
 	}
@@ -138,11 +141,12 @@ func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Fin
 	}
 	switch i := t.Snapshot.Ingress(e.Rule.Source.ObjectName); {
 	case d.Code == model.BackendPortMissing:
-		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.PortList(service))
-	case e.Rule.Controller != nil && !e.Rule.Controller.TakenOver() && len(e.Rule.Controller.Unprotected) > 0:
-		d.Fix = cause.CorrectParameters
-	case e.Rule.Closed() && i != nil && len(i.Protection().Annotations) > 0 && len(i.Protection().Controller) == 0:
-		d = ingress.ClosedBy(i.Protection(), e.Rule.Passthrough)
+		return d.Fixf("in %s, name a port of the Service: %s", e.Rule.Source, explain.FormatPorts(service))
+	case e.Rule.Controller != nil && !e.Rule.Controller.IsTakenOver() && len(e.Rule.Controller.FailClosedSettings) > 0:
+		d.Fix = cause.InvalidParametersFix
+	case e.Rule.FailsClosed() && i != nil && len(i.Protection().Annotations) > 0 &&
+		len(i.Protection().ConfigMapReasons) == 0:
+		d = ingress.FailClosedFinding(i.Protection(), e.Rule.Passthrough)
 		return d.Fixf("correct these annotations of %s, or %s", e.Rule.Source, d.Fix)
 	}
 	return d
@@ -151,7 +155,7 @@ func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Fin
 // meantElsewhere says so if a request for which no Ingress has a host seems to be meant for a Gateway or a Service.
 func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
 	host := t.to.Host()
-	if all := t.Gateways().ByHost(t.to, cause.FitsRoute); len(all) > 0 && e.Host == "" && t.hasRoute(host) {
+	if all := t.Gateways().ByHost(t.to, cause.MatchRoute); len(all) > 0 && e.Host == "" && t.hasRoute(host) {
 		at := cmp.Or(strings.Join(t.Gateways().Addresses(all[0]), " or "), "the address of the Gateway")
 		return model.Finding{
 			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, all[0].Ref),
@@ -179,22 +183,27 @@ func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 	switch {
 	case i == nil:
 	case e.Rule.Passthrough:
-		t.hop = explain.Hop{By: explain.ByPassthrough, Sends: explain.TLS, Object: e.Rule.Source.String(), Unsure: t.Foreign}
+		t.hop = explain.Hop{
+			Sender:    explain.SenderPassthrough,
+			Protocol:  explain.TLS,
+			Object:    e.Rule.Source.String(),
+			Uncertain: t.APIOnly,
+		}
 		return
 	case e.Pool != nil:
-		t.hop = t.Ingresses().Hop(i, e.Pool.Name.Upstream)
+		t.hop = t.Ingresses().BackendHop(i, e.Pool.Name.Upstream)
 	default:
 		t.hop.Object = e.Rule.Source.String()
 	}
-	if host := t.to.Host(); t.to.TLS() && !t.Foreign {
-		t.certificate = t.Ingresses().Certificate(host, e.TLS, plan.DefaultCertificate(host), i)
+	if host := t.to.Host(); t.to.UsesTLS() && !t.APIOnly {
+		t.certificate = t.Ingresses().DiagnoseCertificate(host, e.TLS, plan.DefaultCertificate(host), i)
 	}
 }
 
 // literalIngressPaths looks at the paths of the host's rules, as far as their controller is known to take them
 // literally.
 func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
-	h := plan.Port(route.IngressPort(t.to.TLS())).Host(t.to.Host())
+	h := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
 	if h == nil || e.Rule == nil && !e.NotFound {
 		return
 	}
@@ -203,8 +212,8 @@ func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
 		if i == nil {
 			return true
 		}
-		_, likely := t.Ingresses().LikeNginx(i)
-		return !likely && r.Type == model.PathStart // other controllers are free to read this type as they like
+		_, likely := t.Ingresses().IsNginxCompatible(i)
+		return !likely && r.Type == model.PathStringPrefix // other controllers are free to read this type as they like
 	})
 	t.literalPatterns(rules, e.Rule)
 }
@@ -216,17 +225,17 @@ func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints,
 		forwarded = "cannot pass the client's address on, because the backend ends TLS"
 	}
 	for _, b := range pool.Backends {
-		c := endpoints.Choice(b.Addr, b)
+		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = 1 / float64(len(pool.Backends))
-		c.Source, c.SourceWhy = "the address of the Ingress controller", "replaced"
+		c.Source, c.SourceReason = "the address of the Ingress controller", "replaced"
 		if proxy != nil {
 			c.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
-			c.SourceWhy = fmt.Sprintf("replaced by the Ingress proxy of %s, which %s", proxy.Name, forwarded)
+			c.SourceReason = fmt.Sprintf("replaced by the Ingress proxy of %s, which %s", proxy.Name, forwarded)
 		}
 		q.Backends = append(q.Backends, c)
 	}
-	for _, l := range pool.LeftOut {
-		q.LeftOut = append(q.LeftOut, endpoints.LeftOut(l))
+	for _, l := range pool.Excluded {
+		q.Excluded = append(q.Excluded, endpoints.DescribeExcluded(l))
 	}
 }
 
@@ -251,13 +260,13 @@ func certificate(e route.Explanation, byDefault *model.Certificate) string {
 // followStream follows a connection on from the Ingress proxy, if a frontend of the Service in front of it is a port of
 // tcp-services or udp-services. It reports whether that is so.
 func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
-	r, streams := t.r, t.Routes(t.proxyNode()).Streams(nil)
+	r, streams := t.r, t.RoutePlan(t.proxyNode()).Streams(nil)
 	at := slices.IndexFunc(streams, func(s *route.Stream) bool {
 		own := ""
-		if s.Class.Placement == model.AtOwnAddress {
+		if s.Class.Placement == model.AtDedicatedAddress {
 			own = s.Class.Class
 		}
-		return own == t.Snapshot.ClassBehind(front.Name) && s.Protocol == f.Protocol &&
+		return own == t.Snapshot.ClassOfService(front.Name) && s.Protocol == f.Protocol &&
 			slices.ContainsFunc(front.Ports, func(p model.Port) bool { return p.Name == f.PortName && p.Port == s.Port })
 	})
 	if at < 0 || r.Verdict != explain.Delivered {
@@ -279,7 +288,7 @@ func (t *trace) followStream(front *model.Service, f model.Frontend) bool {
 	default:
 		r.Deliver("the Ingress proxy forwards %s, to one of %d backends", s, len(pool.Backends))
 	}
-	if r.Verdict == explain.Delivered && !s.Encode {
+	if r.Verdict == explain.Delivered && !s.SendProxyProtocol {
 		r.Notef("the backend sees the address of the Ingress proxy, not that of the client")
 	}
 	return true

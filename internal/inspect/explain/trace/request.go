@@ -19,24 +19,24 @@ import (
 // fitsProxy compares the URL's scheme with the port at which it has reached an Ingress proxy. It returns false if the
 // explanation has ended.
 func (t *trace) fitsProxy() bool {
-	asked := cmp.Or(t.r.Addr.Port(), explain.Number(t.to.Port))
+	asked := cmp.Or(t.r.Addr.Port(), explain.ParsePort(t.to.Port))
 	port := asked
 	if t.through != nil {
 		if i := slices.IndexFunc(t.through.Ports, func(p model.Port) bool { return p.Name == t.r.Port }); i >= 0 {
 			port = t.through.Ports[i].Port
 		}
 	}
-	h := explain.Hop{Sends: explain.WireOf(t.to.URL)}
-	expects := map[uint16]explain.Wire{80: explain.Plain, 443: explain.TLS}[port]
-	if expects == "" || expects == h.Sends {
+	h := explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
+	expects := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS}[port]
+	if expects == "" || expects == h.Protocol {
 		return true
 	}
-	d := h.Mismatch(fmt.Sprintf("port %d of the Ingress proxy", asked), expects, !t.Foreign, "")
-	if t.Foreign { // a load balancer may terminate TLS
-		t.r.Suspect(d)
+	d := h.MismatchFinding(fmt.Sprintf("port %d of the Ingress proxy", asked), expects, !t.APIOnly, "")
+	if t.APIOnly { // a load balancer may terminate TLS
+		t.r.AddDoubt(d)
 		return true
 	}
-	t.r.Fail(explain.FaultProtocol, explain.ProtocolReason(d), d)
+	t.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(d), d)
 	return false
 }
 
@@ -44,7 +44,7 @@ func (t *trace) fitsProxy() bool {
 func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
 	path := t.to.URL.Path
 	for _, r := range rules {
-		d, start := cause.LiteralPattern(r.Source, cmp.Or(r.Written, r.Path), r.Type)
+		d, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
 		switch {
 		case d.Text == "" || !strings.HasPrefix(path+"/", start):
 		case used == nil:
@@ -52,7 +52,7 @@ func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
 			t.r.Advice = append([]string{d.String()}, t.r.Advice...)
 			return
 		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.Default:
-			t.r.Suspect(d)
+			t.r.AddDoubt(d)
 			return
 		}
 	}
@@ -69,17 +69,17 @@ func (t *trace) detour() {
 	if p != nil {
 		settings := httpproxy.Config{HTTPProxy: p.HTTPProxy, HTTPSProxy: p.HTTPSProxy, NoProxy: p.NoProxy}
 		proxy, _ = settings.ProxyFunc()(u) // nil also for a value that is no URL
-	} else if where = "this shell"; t.Planned || t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode ||
-		!t.Outside.HTTPProxy(u) {
+	} else if where = "this shell"; t.FromManifests || t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode ||
+		!t.LANClient.UsesHTTPProxy(u) {
 		return
 	}
 	inside := r.Kind == model.ClusterIP.String() || r.Kind == "" && r.HTTP == nil &&
-		slices.ContainsFunc(r.Backends, func(c explain.Choice) bool { return c.Pod != "" })
+		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" })
 	switch {
 	case proxy != nil && inside:
-		r.Asked.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}
-		d := r.Asked.DetourDiagnosis()
-		r.Suspect(d)
+		r.Target.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}
+		d := r.Target.HTTPProxyFinding()
+		r.AddDoubt(d)
 	case proxy != nil || p == nil:
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether the client uses http_proxy of %s, which sends its "+
 			"request to a proxy: if so, add %s to no_proxy", where, u.Hostname()))
@@ -89,16 +89,16 @@ func (t *trace) detour() {
 // followRedirects follows the proxy's own redirects while they stay in the cluster.
 func (t *trace) followRedirects(w explain.World, q explain.Query) {
 	r, last := t.r, t
-	if r.Asked.Location == nil {
+	if r.Target.RedirectURL == nil {
 		return
 	}
-	chain := []string{cmp.Or(explain.Redirected(t.to.URL, t.to.URL.String()), t.to.URL).String()}
-	for last.r.Verdict == explain.Delivered && last.r.Asked.Location != nil {
-		to, asked := last.r.Asked.Location, last.r.Asked
+	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
+	for last.r.Verdict == explain.Delivered && last.r.Target.RedirectURL != nil {
+		to, asked := last.r.Target.RedirectURL, last.r.Target
 		loops := slices.Contains(chain, to.String())
 		chain = append(chain, to.String())
 		r.Redirects = redact.Texts(chain[1:])
-		if loops || explain.TooLong(chain) {
+		if loops || explain.TooManyRedirects(chain) {
 			t.loop(chain, last)
 			return
 		}
@@ -106,13 +106,13 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected", to)
 			return
 		}
-		q.To = asked.Next(to)
+		q.To = asked.RedirectDestination(to)
 		next, err := run(w, q)
 		if err != nil {
 			r.Uncheckedf("the redirect to %s: %v", to, err)
 			return
 		}
-		if last = next; last.r.Asked.Location == nil || last.certificate.Text != "" {
+		if last = next; last.r.Target.RedirectURL == nil || last.certificate.Text != "" {
 			last.conclude()
 		}
 	}
@@ -121,13 +121,13 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 	case end.Fails():
 		r.FailAfterRedirect(last.to.URL, *end)
 	default:
-		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(end.Reason, end.Arrival()))
+		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(end.Reason, end.ArrivalText()))
 		r.NotChecked.Add(end.NotChecked...)
 		if end.Doubt != "" && r.Doubt == "" {
 			r.Doubt, r.Advice = end.Doubt, append(r.Advice, end.Advice...)
 			r.SetDiagnosis(end.Diagnosis())
 		}
-		r.Unsure(end.Gap)
+		r.RecordUnknown(end.Unknown)
 	}
 }
 
@@ -135,18 +135,18 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 func (t *trace) loop(chain []string, last *trace) {
 	d := model.Finding{
 		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
-			explain.Short(chain[len(chain)-1])),
+			explain.ShortenURL(chain[len(chain)-1])),
 		Fix: "let the redirect lead to a host or a path that another rule serves"}
 	switch g := last.r.Gateway; {
-	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooLong(chain):
-		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.Short(chain[len(chain)-1]))
+	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
+		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
 		d.Fix = "remove one of the redirects"
-	case g != nil && last.to.TLS():
+	case g != nil && last.to.UsesTLS():
 		d.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads", g.Route, g.Listener)
 		d.Fix = "attach the redirect only to the listener for HTTP, with sectionName in its parentRefs"
 	}
 	t.r.Advice = nil
-	t.r.Fail(explain.FaultRedirect, explain.LoopReason(chain), d)
+	t.r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), d)
 }
 
 // hasRules reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
@@ -184,7 +184,7 @@ func (t *trace) conclude() {
 		if r.Doubt != "" {
 			r.Notef("%s", r.Doubt)
 		}
-		r.Fail(explain.FaultCertificate, explain.CertificateReason(t.to.Host(), d), d)
+		r.FailRequest(explain.FaultCertificate, explain.CertificateReason(t.to.Host(), d), d)
 	}
-	r.Settle()
+	r.Finalize()
 }

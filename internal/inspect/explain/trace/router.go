@@ -14,17 +14,18 @@ import (
 // explanation has ended, and nil and false if that node is not known.
 func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcement) (n *model.Node, known bool) {
 	r := t.r.BGP
-	why, advice := t.Balancers().Unadvertised(s, a.Addr, r)
+	why, advice := t.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, r)
 	t.r.Advice = append(t.r.Advice, advice...)
-	usable := r.Usable()
-	if r.OnLAN = t.Balancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0; r.OnLAN {
+	usable := r.UsableEntries()
+	if r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0; r.OnLAN {
 		if n = t.announcer(s, f, a); why != "" {
-			t.r.SuspectOnly(model.AddressUnreachable.With("only clients on the nodes' LAN get there: "+why, cmp.Or(advice...)))
+			t.r.AddDoubtWithoutAdvice(model.AddressUnreachable.Finding("only clients on the nodes' LAN get there: "+why,
+				cmp.Or(advice...)))
 		}
 		return n, true
 	}
-	if a.Layer2() {
-		cause, _, _ := t.Balancers().Unreachable(s, a)
+	if a.UsesLayer2() {
+		cause, _, _ := t.LoadBalancers().DiagnoseUnreachable(s, a)
 		t.r.Notef("an L2Advertisement selects the address too, but %s",
 			cmp.Or(cause, a.Addr.String()+" is outside the nodes' network"))
 	}
@@ -40,16 +41,16 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 		t.r.Uncheckedf("which nodes advertise %s by BGP", a.Addr)
 		return nil, false
 	}
-	e := slices.MinFunc(usable, func(x, y explain.Entry) int { return t.entryRank(x) - t.entryRank(y) })
+	e := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.entryRank(x) - t.entryRank(y) })
 	t.doubtRouter(a.Addr, e)
-	return t.Snapshot.NodeNamed(e.Node), true
+	return t.Snapshot.NodeByName(e.Node), true
 }
 
 func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart }
 
 // entryRank is lowest for the entries to which a router most likely sends connections.
-func (t *trace) entryRank(e explain.Entry) (rank int) {
-	for _, worse := range []bool{!e.Has(explain.SessionUp), !t.Snapshot.NodeNamed(e.Node).Ready, e.Draining} {
+func (t *trace) entryRank(e explain.EntryNode) (rank int) {
+	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
 		if rank *= 2; worse {
 			rank++
 		}
@@ -58,22 +59,22 @@ func (t *trace) entryRank(e explain.Entry) (rank int) {
 }
 
 // doubtRouter says what is not known about the way from the client to an entry node.
-func (t *trace) doubtRouter(a netip.Addr, e explain.Entry) {
-	if !e.Has(explain.SessionUp) {
+func (t *trace) doubtRouter(a netip.Addr, e explain.EntryNode) {
+	if !e.HasSession(explain.SessionUp) {
 		t.r.Uncheckedf("whether the BGP sessions are up")
 	}
 	t.r.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", a)
 	if t.routesKnown() {
-		hop := t.Outside.Gateway(a)
+		hop := t.LANClient.NextHop(a)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {
-			t.r.Suspect(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
+			t.r.AddDoubt(model.AddressUnreachable.Findingf("this machine has no route to %s through a node or a BGP peer", a).
 				Fixf("connect from a machine behind the router, or route %s to the router", a))
 		}
 	}
-	if t.Foreign && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeNamed(e.Node).NoLoadBalancers {
-		t.r.Suspect(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
-			announce.Excluded, a).
+	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(e.Node).NoLoadBalancers {
+		t.r.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
+			announce.ExcludedByLabel, a).
 			Fixf("remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"))
 	}
 }

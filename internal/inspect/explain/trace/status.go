@@ -16,33 +16,33 @@ const readController = "read the log of the Gateway's controller"
 
 // accepted ends the explanation and returns false if the Gateway or the listener is certainly not served.
 func (p passage) accepted() bool {
-	if p.api.Quotes(p.g) {
-		p.quote(p.g.Ref, p.api.Reported(p.g.Ref).Conditions, p.g.Generation, model.Accepted, model.Programmed)
+	if p.api.UsesReportedStatus(p.g) {
+		p.quote(p.g.Ref, p.api.ReportedStatus(p.g.Ref).Conditions, p.g.Generation, model.Accepted, model.Programmed)
 	}
-	why, advice, certain := p.api.Unaccepted(p.g)
+	why, advice, certain := p.api.DiagnoseGatewayStatus(p.g)
 	if certain {
 		p.r.Refuse(model.ClassUnserved, "%s", why)
 		p.r.Advice = append(p.r.Advice, advice...)
-		p.r.Blame(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
+		p.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
 		return false
 	}
-	if p.r.Suspect(model.ClassUnserved.With(why, ""), advice...); why != "" {
-		p.r.Cure = cmp.Or(p.r.Cure, readController)
+	if p.r.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...); why != "" {
+		p.r.Fix = cmp.Or(p.r.Fix, readController)
 	}
-	if p.l == nil || !p.api.Quotes(p.g) {
+	if p.l == nil || !p.api.UsesReportedStatus(p.g) {
 		return true
 	}
-	all, generation := p.api.ListenerReported(p.g, p.l)
+	all, generation := p.api.ListenerConditions(p.g, p.l)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
-		if c, refused := cause.Refusal(all, kind, generation); refused {
+		if c, refused := cause.FindFalseCondition(all, kind, generation); refused {
 			p.quote(p.l.Ref, all, generation, kind)
-			why := fmt.Sprintf("the controller of %s reports %s", p.l.Ref, cause.Quoted(c, 0))
-			if kind == model.Accepted || kind == model.ResolvedRefs && !all.Is(model.Programmed) {
+			why := fmt.Sprintf("the controller of %s reports %s", p.l.Ref, cause.FormatCondition(c, 0))
+			if kind == model.Accepted || kind == model.ResolvedRefs && !all.IsTrue(model.Programmed) {
 				p.r.Refuse(model.ListenerInvalid, "%s", why)
-				p.r.Blame(model.Finding{Fix: "correct " + p.l.Ref.String()})
+				p.r.SetRootCause(model.Finding{Fix: "correct " + p.l.Ref.String()})
 				return false
 			}
-			p.r.SuspectOnly(model.ListenerInvalid.With(why, readController))
+			p.r.AddDoubtWithoutAdvice(model.ListenerInvalid.Finding(why, readController))
 		}
 	}
 	return true
@@ -51,30 +51,31 @@ func (p passage) accepted() bool {
 // quote adds the conditions that decide whether an object works.
 func (p passage) quote(of fmt.Stringer, all model.Conditions, generation int64, kinds ...string) {
 	for _, kind := range kinds {
-		if c, ok := all.Get(kind); ok && (!c.True || kind == model.Accepted || !cause.Current(c, generation)) {
-			p.path.Reported = append(p.path.Reported, fmt.Sprintf("%s: %s", of, cause.Quoted(c, generation)))
+		if c, ok := all.Get(kind); ok && (!c.True || kind == model.Accepted || !cause.IsCurrent(c, generation)) {
+			p.path.ReportedConditions = append(p.path.ReportedConditions,
+				fmt.Sprintf("%s: %s", of, cause.FormatCondition(c, generation)))
 		}
 	}
 }
 
 // routeReported compares the calculation with the status of the route that has the rule.
 func (p passage) routeReported(r *model.Route) {
-	if !p.api.Quotes(p.g) {
+	if !p.api.UsesReportedStatus(p.g) {
 		return
 	}
 	for _, parent := range r.Parents {
-		if !route.AttachedTo(&model.Route{Parents: []model.RouteParent{parent}}, p.l.Ref) {
+		if !route.IsAttached(&model.Route{Parents: []model.RouteParent{parent}}, p.l.Ref) {
 			continue
 		}
-		all := p.api.ParentReported(r, parent)
+		all := p.api.ParentConditions(r, parent)
 		p.quote(r.Ref, all, r.Generation, model.Accepted, model.ResolvedRefs)
-		switch why, certain := p.api.Unreported(r, parent); {
+		switch why, certain := p.api.DiagnoseRouteStatus(r, parent); {
 		case certain:
 			p.r.Refuse(model.RouteDetached, "%s: %s", r.Ref, why)
-			p.r.Blame(model.Finding{Fix: "correct " + r.Ref.String()})
-			p.r.HTTP.Backends, p.r.HTTP.LeftOut, p.parts = nil, nil, nil
+			p.r.SetRootCause(model.Finding{Fix: "correct " + r.Ref.String()})
+			p.r.HTTP.Backends, p.r.HTTP.Excluded, p.parts = nil, nil, nil
 		case why != "":
-			p.r.SuspectOnly(model.RouteDetached.With(r.Ref.String()+": "+why, readController))
+			p.r.AddDoubtWithoutAdvice(model.RouteDetached.Finding(r.Ref.String()+": "+why, readController))
 		}
 		return
 	}
@@ -82,21 +83,21 @@ func (p passage) routeReported(r *model.Route) {
 
 // backendPolicies adds the faulty BackendTLSPolicies that are meant for a backend.
 func (p passage) backendPolicies(b model.RouteBackend) {
-	if p.l.Passthrough || !p.l.Protocol.Proxied() || b.Problem != nil { // the backend's problem names an invalid policy
+	if p.l.Passthrough || !p.l.Protocol.IsProxied() || b.Problem != nil { // the backend's problem names an invalid policy
 		return
 	}
-	for policy := range p.api.All.Policies.Values() {
-		why, _, advice := p.api.PolicyProblem(policy)
-		if why == "" || !p.api.MeantFor(policy, b) {
+	for policy := range p.api.All.BackendTLSPolicies.Values() {
+		why, _, advice := p.api.DiagnoseBackendPolicy(policy)
+		if why == "" || !p.api.PolicyTargetsBackend(policy, b) {
 			continue
 		}
 		if why = policy.Ref.String() + " " + why; b.Upstream.Trust == nil {
 			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
 		}
-		p.r.Suspect(model.PolicyInvalid.With(why, ""), slices.DeleteFunc(advice,
+		p.r.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice,
 			func(text string) bool { return slices.Contains(p.r.Advice, text) })...)
 		if p.r.Doubt == why && !p.r.Fails() {
-			p.r.Cure = cmp.Or(p.r.Cure, "correct "+policy.Ref.String())
+			p.r.Fix = cmp.Or(p.r.Fix, "correct "+policy.Ref.String())
 		} else if p.r.Doubt != why && !slices.Contains(p.r.Notes, why) {
 			p.r.Notef("%s", why)
 		}
@@ -105,12 +106,12 @@ func (p passage) backendPolicies(b model.RouteBackend) {
 
 // endDisplaced ends the explanation and returns true if the question names a route that gets no connections.
 func (p passage) endDisplaced() bool {
-	why, advice := cause.Displaced(p.to.Route, p.g, p.l)
+	why, advice := cause.DiagnoseListenerConflict(p.to.Route, p.g, p.l)
 	if why == "" {
 		return false
 	}
 	p.r.Refuse(model.PathTaken, "%s %s", p.to.Route.Ref, why)
-	p.r.Backends, p.r.LeftOut, p.r.Doubt, p.r.Advice = nil, nil, "", []string{advice} // those were of the older route
+	p.r.Backends, p.r.Excluded, p.r.Doubt, p.r.Advice = nil, nil, "", []string{advice} // those were of the older route
 	return true
 }
 
@@ -118,7 +119,7 @@ func (p passage) endDisplaced() bool {
 func (p passage) notAttached() {
 	host := p.to.Host()
 	for r := range p.api.All.Routes.Values() {
-		if p.l != nil && route.AttachedTo(r, p.l.Ref) {
+		if p.l != nil && route.IsAttached(r, p.l.Ref) {
 			continue
 		}
 		named := cause.HasHost(r, host) || r == p.to.Route
@@ -132,9 +133,10 @@ func (p passage) notAttached() {
 			p.attachedElsewhere(r)
 		}
 	}
-	if p.path.Serves && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
+	if p.path.HasListener && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
 		if _, p.r.Advice = p.api.Hostnames(host); len(p.r.Advice) == 0 {
-			p.r.Advise("%s", p.Kubectl("`kubectl get %s -A` lists all routes for such a listener", resourcesFor(p.l.Protocol)))
+			p.r.Advise("%s", p.KubectlAdvice("`kubectl get %s -A` lists all routes for such a listener",
+				resourcesFor(p.l.Protocol)))
 		}
 	}
 }
@@ -147,14 +149,14 @@ func resourcesFor(p model.ListenerProtocol) string {
 func (p passage) attachedElsewhere(r *model.Route) {
 	var others []string
 	for _, l := range p.g.AllListeners() {
-		if route.AttachedTo(r, l.Ref) {
-			others = append(others, route.ListenerText(l))
+		if route.IsAttached(r, l.Ref) {
+			others = append(others, route.DescribeListener(l))
 		}
 	}
 	if len(others) > 0 && len(p.r.Advice) < explain.MaxAdvice {
 		cause := fmt.Sprintf("%s is attached only to the listener %s", r.Ref, strings.Join(others, " and "))
 		if p.r.Advise("%s", cause); p.r.Fails() {
-			p.r.Blame(model.RouteDetached.With(cause, "connect to that listener, or add this one to the parentRefs"))
+			p.r.SetRootCause(model.RouteDetached.Finding(cause, "connect to that listener, or add this one to the parentRefs"))
 		}
 	}
 }
@@ -163,9 +165,13 @@ func (p passage) attachedElsewhere(r *model.Route) {
 func (t *trace) addNotAttached(r *model.Route, meant func(model.RouteParent) bool) {
 	path := t.r.Gateway
 	add := func(parent, why string, advice ...string) {
-		path.NotAttached = append(path.NotAttached, explain.NotAttached{Route: r.Ref.String(), Parent: parent, Reason: why})
-		if t.r.Fails() && path.Route == "" && (path.Serves || path.Name == "") {
-			t.r.Blame(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s", cmp.Or(advice...)))
+		path.NotAttached = append(path.NotAttached, explain.UnattachedRoute{
+			Route:  r.Ref.String(),
+			Parent: parent,
+			Reason: why,
+		})
+		if t.r.Fails() && path.Route == "" && (path.HasListener || path.Name == "") {
+			t.r.SetRootCause(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s", cmp.Or(advice...)))
 		}
 		for _, text := range advice {
 			if !slices.Contains(t.r.Advice, text) && len(path.NotAttached) <= explain.MaxAdvice {
@@ -174,14 +180,15 @@ func (t *trace) addNotAttached(r *model.Route, meant func(model.RouteParent) boo
 		}
 	}
 	if len(r.Parents) == 0 && meant(model.RouteParent{}) {
-		add("", cause.NoParents, cause.AdviseParents)
+		add("", cause.NoParentsReason, cause.NoParentsAdvice)
 	}
 	for _, parent := range r.Parents {
-		if why, advice := t.Conditions().Detached(r, parent); why != "" && meant(parent) {
+		if why, advice := t.Conditions().DiagnoseAttachment(r, parent); why != "" && meant(parent) {
 			add(parent.Ref.String(), why, advice...)
 			t.assumptions(parent.Ref.ObjectRef)
-			if c, ok := t.Conditions().ParentReported(r, parent).Get(model.Accepted); ok && t.Foreign {
-				path.Reported = append(path.Reported, fmt.Sprintf("%s: %s", r.Ref, cause.Quoted(c, r.Generation)))
+			if c, ok := t.Conditions().ParentConditions(r, parent).Get(model.Accepted); ok && t.APIOnly {
+				path.ReportedConditions = append(path.ReportedConditions,
+					fmt.Sprintf("%s: %s", r.Ref, cause.FormatCondition(c, r.Generation)))
 				if c.True {
 					t.contradiction = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
 				}
@@ -195,7 +202,7 @@ func (t *trace) toOrphans() bool {
 	t.r.Gateway = &explain.GatewayPath{}
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
 		if r == t.to.Route || t.to.Route == nil && cause.HasHost(r, t.to.Host()) {
-			t.addNotAttached(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.OfMesh(p) })
+			t.addNotAttached(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.IsMeshParent(p) })
 		}
 	}
 	all := t.r.Gateway.NotAttached

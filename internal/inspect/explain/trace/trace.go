@@ -33,16 +33,16 @@ type trace struct {
 	hop           explain.Hop   // from the proxy to its backends, unless the parts have their own
 	location      string        // to which the proxy redirects
 	certificate   model.Finding // why clients reject that of the proxy
-	signInLoop    model.Finding // see explain.Asked
+	signInLoop    model.Finding // see explain.ClientTarget
 	forbidden     model.Finding // the same
 	h2c           bool          // the same
 
 	err         error // a mistake in the question
 	kernelAsked bool  // the node that chooses the backend was asked for its rules
 
-	facts    *policy.Facts   // nil until they are needed
-	hops     int             // number of nodes that the connection has passed already
-	followed map[hop]outcome // shared by all traces of a question
+	facts    *policy.Evaluator // nil until they are needed
+	hops     int               // number of nodes that the connection has passed already
+	followed map[hop]outcome   // shared by all traces of a question
 }
 
 // next follows a further connection to an address.
@@ -66,7 +66,7 @@ func (t *trace) name() error {
 		}
 	}
 	addr, headless, err := lookup.Resolve(t.Cluster, t.to, t.r)
-	t.aliasPorts(t.Snapshot.Service(explain.ObjectName(t.r.Service)))
+	t.aliasPorts(t.Snapshot.Service(explain.ParseObjectName(t.r.Service)))
 	switch {
 	case err != nil:
 		return err
@@ -86,8 +86,9 @@ func (t *trace) aliasPorts(s *model.Service) {
 		return
 	}
 	for _, p := range s.Ports {
-		if target := explain.Number(p.TargetPort); p.Port == explain.Number(t.to.Port) && target != 0 && target != p.Port {
-			t.r.Suspect(model.SettingIgnored.Findingf(
+		if target := explain.ParsePort(p.TargetPort); p.Port == explain.ParsePort(t.to.Port) &&
+			target != 0 && target != p.Port {
+			t.r.AddDoubt(model.SettingIgnored.Findingf(
 				"the targetPort of Service %s has no effect, so the connection goes to port %d", s.Name,
 				p.Port).Fixf("an ExternalName Service is only an alias in DNS, and translates no ports: connect to "+
 				"port %d", target))
@@ -98,32 +99,32 @@ func (t *trace) aliasPorts(s *model.Service) {
 // service starts from svc/NAME, without a DNS lookup.
 func (t *trace) service() error {
 	s := t.Snapshot.Service(t.to.Service)
-	why, broken := dns.Explain(t.Snapshot, t.Zone, t.NameOf(t.to.Service))
+	why, broken := dns.Explain(t.Snapshot, t.Zone, t.ServiceFQDN(t.to.Service))
 	switch {
-	case !t.Visible(t.to.Service.Namespace):
-		return explain.Hidden(t.to.Service.Namespace)
+	case !t.IsNamespaceVisible(t.to.Service.Namespace):
+		return explain.HiddenNamespaceError(t.to.Service.Namespace)
 	case s == nil:
-		t.r.NoName(model.NameMissing, "there is no Service %s", t.to.Service)
+		t.r.FailLookup(model.NameMissing, "there is no Service %s", t.to.Service)
 		if t.r.Object, t.r.Advice = explain.ServiceRef(t.to.Service), why.Advice; len(t.r.Advice) > 0 {
 			t.r.Code = model.NameMistaken
 		} else {
-			t.r.Advise("%s", t.Kubectl("`kubectl get services -A` lists all Services"))
+			t.r.Advise("%s", t.KubectlAdvice("`kubectl get services -A` lists all Services"))
 		}
-	case s.Type == model.TypeExternalName && lookup.AsksCluster(t.World, t.from.Origin): // it has only its name
+	case s.Type == model.TypeExternalName && lookup.UsesClusterDNS(t.World, t.from.Origin): // it has only its name
 		t.r.Service = s.Name.String()
-		t.to.Name = t.NameOf(s.Name) + "."
+		t.to.Name = t.ServiceFQDN(s.Name) + "."
 		return t.name()
 	case s.Type == model.TypeExternalName:
 		t.r.Service = s.Name.String()
 		t.r.Deliver("an ExternalName Service is only a name for %s", s.ExternalName)
 		if broken {
-			t.r.NoName(model.AliasBroken, "%s", why.Text)
-			t.r.Object, t.r.Advice = explain.ServiceRef(why.Missing), why.Advice
+			t.r.FailLookup(model.AliasBroken, "%s", why.Text)
+			t.r.Object, t.r.Advice = explain.ServiceRef(why.MissingService), why.Advice
 		}
 	case s.Headless:
 		t.headless(s)
 	case len(s.ClusterIPs) == 0:
-		t.r.NoName(model.AddressMissing, "Service %s has no address yet", s.Name)
+		t.r.FailLookup(model.AddressMissing, "Service %s has no address yet", s.Name)
 		t.r.Advise("`kubectl -n %s describe service %s` says what happened to it", s.Name.Namespace, s.Name.Name)
 	default:
 		if t.from.Kind == explain.FromLAN {
@@ -142,7 +143,7 @@ func (t *trace) address(a netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	if own, ok := t.NodesOutside[a]; ok && t.Owner(a) == nil {
+	if own, ok := t.NodeAddrByExternalIP[a]; ok && t.ServiceByAddr(a) == nil {
 		t.r.Notef("%s is the external address of the node with the address %s", a, own)
 		a = own
 	}
@@ -152,7 +153,7 @@ func (t *trace) address(a netip.Addr) error {
 		t.r.Deliver("the name resolves to %s; to follow the connection, add a port, as in %s:80", a, t.r.To)
 		return nil
 	}
-	if o := t.from; o.Kind == explain.FromLAN && o.Addr.IsValid() && t.Outside.KeptOut(o.Addr, a) {
+	if o := t.from; o.Kind == explain.FromLAN && o.Addr.IsValid() && t.LANClient.BlocksClient(o.Addr, a) {
 		t.r.Drop(model.HostBlocks,
 			"the machine that runs minato lets only itself connect to the cluster, and %s is another one", o.Addr)
 		t.r.Advise("let other machines in: `minato up --replace --lan-access`")
@@ -167,13 +168,14 @@ func (t *trace) address(a netip.Addr) error {
 		return nil
 	}
 	s, f, ok := t.FrontendAt(t.r.Addr, t.to.Protocol)
-	if !ok && t.to.Guessed {
+	if !ok && t.to.ProtocolGuessed {
 		if s, f, ok = t.FrontendAt(t.r.Addr, model.UDP); ok {
 			t.to.Protocol = model.UDP
 			t.r.Protocol = "udp"
 		}
 	}
-	if owner := t.Owner(a); !ok && t.Foreign && t.hops == 0 && owner != nil && owner.Proxied && onlyInFront(owner, a) {
+	if owner := t.ServiceByAddr(a); !ok && t.APIOnly && t.hops == 0 && owner != nil &&
+		owner.Proxied && onlyInFront(owner, a) {
 		if done, err := t.fromOutside(owner); done {
 			return err
 		}
@@ -196,9 +198,9 @@ func onlyInFront(s *model.Service, a netip.Addr) bool {
 // loopback translates a loopback address that serves a NodePort to the node's own address. It returns other addresses
 // unchanged.
 func (t *trace) loopback(a netip.Addr, port uint16) netip.Addr {
-	n := t.Snapshot.NodeNamed(t.from.Node)
+	n := t.Snapshot.NodeByName(t.from.Node)
 	if !a.IsLoopback() || t.from.Kind != explain.FromNode || n == nil || t.to.Protocol != model.TCP ||
-		!n.AnswersNodePorts(a) {
+		!n.ServesNodePortsAt(a) {
 		return a
 	}
 	for _, own := range n.NodePortAddrs(a.Is6()) {
@@ -224,19 +226,20 @@ func (t *trace) contenders(s *model.Service) {
 
 // port returns the port number. If the port is a name or missing, it comes from the Service that has the address.
 func (t *trace) port(a netip.Addr) (uint16, error) {
-	if n := explain.Number(t.to.Port); n != 0 {
+	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
-	s := t.Owner(a)
+	s := t.ServiceByAddr(a)
 	if s == nil || len(s.Ports) == 0 {
 		if t.to.Port == "" && t.to.Name != "" {
 			return 0, nil
 		}
 		if t.to.Port != "" {
-			return 0, explain.Questionf("no Service has the address %s, so a port can only be a number there, not %q", a,
+			return 0, explain.InvalidQueryf("no Service has the address %s, so a port can only be a number there, not %q", a,
 				t.to.Port)
 		}
-		return 0, explain.Questionf("give a port, as in %s: no Service has the address %s, so there is none to take it from",
+		return 0, explain.InvalidQueryf(
+			"give a port, as in %s: no Service has the address %s, so there is none to take it from",
 			netip.AddrPortFrom(a, 80), a)
 	}
 	return t.portIn(s)
@@ -244,30 +247,31 @@ func (t *trace) port(a netip.Addr) (uint16, error) {
 
 // portIn returns the number of the destination's port in a Service that has ports.
 func (t *trace) portIn(s *model.Service) (uint16, error) {
-	if n := explain.Number(t.to.Port); n != 0 {
+	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
 	}
 	if t.to.Port == "" {
-		asked := func(p model.Port) bool { return t.to.Guessed || p.Protocol == t.to.Protocol }
+		asked := func(p model.Port) bool { return t.to.ProtocolGuessed || p.Protocol == t.to.Protocol }
 		if !slices.ContainsFunc(s.Ports, asked) {
 			return s.Ports[0].Port, nil
 		}
 		p := s.Ports[slices.IndexFunc(s.Ports, asked)]
 		t.to.Protocol, t.r.Protocol = p.Protocol, p.Protocol.String()
 		if len(s.Ports) > 1 {
-			t.r.Notef("no port was given: this is the first of %s", explain.PortList(s))
+			t.r.Notef("no port was given: this is the first of %s", explain.FormatPorts(s))
 		}
 		return p.Port, nil
 	}
 	for _, p := range s.Ports {
 		if p.Name == t.to.Port {
-			if t.to.Guessed {
+			if t.to.ProtocolGuessed {
 				t.to.Protocol, t.r.Protocol = p.Protocol, p.Protocol.String()
 			}
 			return p.Port, nil
 		}
 	}
-	return 0, explain.Questionf("Service %s has no port named %q: it has %s", s.Name, t.to.Port, explain.PortList(s))
+	return 0, explain.InvalidQueryf("Service %s has no port named %q: it has %s", s.Name,
+		t.to.Port, explain.FormatPorts(s))
 }
 
 // proxyNode returns the node whose proxy the connection has reached.
@@ -280,14 +284,14 @@ func (t *trace) proxyNode() string {
 
 // assumptions lists what the reader of the cluster has taken for granted about an object.
 func (t *trace) assumptions(o model.ObjectRef) {
-	t.r.NotChecked.Add(model.Unchecked.Each(t.Assumed[o].Unchecked...)...)
+	t.r.NotChecked.Add(model.Unchecked.Findings(t.Assumptions[o].Unchecked...)...)
 }
 
 // nodeListens reports whether a program on a node listens at one of its addresses. known is false if that cannot be
 // determined.
 func (t *trace) nodeListens(n *model.Node, a netip.AddrPort) (yes, known bool) {
-	yes, err := t.Nodes.Listens(n.Name, a, t.to.Protocol)
-	if err != nil && !errors.Is(err, explain.ErrUnseen) {
+	yes, err := t.Nodes.IsListening(n.Name, a, t.to.Protocol)
+	if err != nil && !errors.Is(err, explain.ErrNotVisible) {
 		t.r.Uncheckedf("the listening programs of %s: %v", n.Name, err)
 	}
 	return yes, err == nil

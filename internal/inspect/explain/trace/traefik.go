@@ -18,11 +18,11 @@ func (t *trace) toTraefik() bool {
 		t.from.Kind != explain.FromLAN && t.ofServiceOnly() {
 		return false
 	}
-	routes := t.Traefik().RoutesFor(t.to.Host())
+	routes := t.Traefik().RoutesByHost(t.to.Host())
 	if len(routes) == 0 {
 		return false
-	} else if t.Traefik().Absent() {
-		t.r.Notef("%s", cause.NoEffect(routes[0].Ref))
+	} else if t.Traefik().IsAbsent() {
+		t.r.Notef("%s", cause.UnservedRouteReason(routes[0].Ref))
 		return false
 	}
 	t.r.Verdict = explain.Delivered
@@ -30,7 +30,7 @@ func (t *trace) toTraefik() bool {
 		t.r.Verdict = ""
 		return false
 	}
-	if !t.Planned {
+	if !t.FromManifests {
 		t.r.Uncheckedf("the way from the client to Traefik: DNS for %s, load balancer and firewalls", t.to.Host())
 	}
 	return true
@@ -39,21 +39,21 @@ func (t *trace) toTraefik() bool {
 // followTraefik follows a request through Traefik's routes. It returns false if an Ingress or a Gateway is more likely
 // to take it.
 func (t *trace) followTraefik() bool {
-	if len(t.Vendors.Routes) == 0 || t.to.Ingress != nil || t.through != nil && t.through.Selector == "" ||
-		t.Traefik().Absent() {
+	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || t.through != nil && t.through.Selector == "" ||
+		t.Traefik().IsAbsent() {
 		return false
 	}
 	r, u, host := t.r, t.to.URL, t.to.Host()
-	all, named := t.Traefik().Candidates(u), t.Traefik().RoutesFor(host)
-	rival := t.Routes("").Explain(host, u.EscapedPath(), t.to.TLS())
+	all, named := t.Traefik().Candidates(u), t.Traefik().RoutesByHost(host)
+	rival := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
 	served := rival.Rule != nil || t.hasRoute(host)
-	if !slices.ContainsFunc(all, func(c cause.Candidate) bool { return c.Matches == netpol.Yes }) && served ||
+	if !slices.ContainsFunc(all, func(c cause.TraefikCandidate) bool { return c.Matches == netpol.Yes }) && served ||
 		len(all)+len(named) == 0 && t.hasIngresses() {
 		t.doubtCandidates(all)
 		return false
 	}
-	r.HTTP = &explain.Request{Host: host, Path: u.EscapedPath(), Proxies: t.Traefik().Pods(), Traefik: true}
-	if t.to.TLS() {
+	r.HTTP = &explain.Request{Host: host, Path: u.EscapedPath(), Proxies: t.Traefik().ReadyPods(), Traefik: true}
+	if t.to.UsesTLS() {
 		r.Uncheckedf("the certificate for %s, because explain reads no Secrets", host)
 	}
 	chosen, skipped := t.chooseRoute(all)
@@ -62,10 +62,10 @@ func (t *trace) followTraefik() bool {
 		return true
 	}
 	if served && (rival.Host != "" || rival.Rule == nil) {
-		r.Unsure(model.TraefikGapf("an Ingress or a Gateway's route has rules for %s too", host))
+		r.RecordUnknown(model.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
 	t.forwardBy(chosen)
-	r.Suspect(skipped)
+	r.AddDoubt(skipped)
 	return true
 }
 
@@ -77,15 +77,15 @@ func (t *trace) hasIngresses() bool {
 }
 
 // doubtCandidates records the first route whose match is unknown.
-func (t *trace) doubtCandidates(all []cause.Candidate) {
+func (t *trace) doubtCandidates(all []cause.TraefikCandidate) {
 	if len(all) > 0 {
-		t.r.Unsure(model.TraefikGapf("%s may take the request: %s", all[0], all[0].Why))
+		t.r.RecordUnknown(model.TraefikCaveatf("%s may take the request: %s", all[0], all[0].UnknownReason))
 	}
 }
 
 // chooseRoute returns the first valid route that matches, or else one that may. skipped is about the first one before
 // it that is invalid.
-func (t *trace) chooseRoute(all []cause.Candidate) (chosen *model.TraefikRoute, skipped model.Finding) {
+func (t *trace) chooseRoute(all []cause.TraefikCandidate) (chosen *model.TraefikRoute, skipped model.Finding) {
 	for i, c := range all {
 		switch problems := t.Traefik().Problems(c.TraefikRoute); {
 		case len(problems) > 0 && skipped.Text == "":
@@ -97,7 +97,7 @@ func (t *trace) chooseRoute(all []cause.Candidate) (chosen *model.TraefikRoute, 
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
 			if next := all[min(i+1, len(all)-1)]; next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
-				t.r.Unsure(model.TraefikGapf("%s has the same priority as %s, so Traefik may choose either", next, c))
+				t.r.RecordUnknown(model.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either", next, c))
 			}
 			return c.TraefikRoute, skipped
 		}
@@ -110,17 +110,17 @@ func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) 
 	r, host := t.r, t.to.Host()
 	r.Refuse(model.RouteMissing, "Traefik answers: error 404: no route matches the request")
 	for _, route := range named {
-		r.HTTP.Others = append(r.HTTP.Others, fmt.Sprintf("%s: %s%s", route, route.Rule,
-			model.Prefixed(", at ", strings.Join(route.EntryPoints, ", "))))
+		r.HTTP.UnusedRules = append(r.HTTP.UnusedRules, fmt.Sprintf("%s: %s%s", route, route.Rule,
+			model.PrefixIfNotEmpty(", at ", strings.Join(route.EntryPoints, ", "))))
 	}
 	secure := *t.to.URL
 	secure.Scheme = "https"
-	switch similar := t.Traefik().Similar(host); {
+	switch similar := t.Traefik().SimilarHost(host); {
 	case skipped.Text != "":
-		r.Blame(skipped)
-	case !t.to.TLS() && len(t.Traefik().Candidates(&secure)) > 0:
-		r.Blame(model.RouteMissing.Findingf("the routes for %s are only for HTTPS", host).Fixf("ask for %s", &secure))
-		r.Unsure(model.TraefikGapf(
+		r.SetRootCause(skipped)
+	case !t.to.UsesTLS() && len(t.Traefik().Candidates(&secure)) > 0:
+		r.SetRootCause(model.RouteMissing.Findingf("the routes for %s are only for HTTPS", host).Fixf("ask for %s", &secure))
+		r.RecordUnknown(model.TraefikCaveatf(
 			"Traefik's entry point web may redirect the request to HTTPS, for which there is a route"))
 	case len(named) > 0:
 		r.Advise("add a route for this path and entry point to %s", named[0].Ref)
@@ -135,20 +135,20 @@ func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) 
 func (t *trace) forwardBy(route *model.TraefikRoute) {
 	r, q := t.r, t.r.HTTP
 	q.Route, q.Source, q.Field = fmt.Sprintf("%s: %s", route, route.Rule), route.Ref, route.Field()
-	r.NotChecked.Add(model.Unchecked.Each(route.Unchecked...)...)
-	r.Unsure(cmp.Or(route.Gaps...))
+	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
+	r.RecordUnknown(cmp.Or(route.Caveats...))
 	elsewhere, failed := route.Provider, 0.0
 	var root model.Finding
 	for _, b := range route.Backends {
-		port, _ := t.Traefik().Port(route, b)
+		port, _ := t.Traefik().BackendPort(route, b)
 		switch s := t.Snapshot.Service(b.Service); {
 		case b.Share == 0:
 		case s == nil:
 			elsewhere = "Service " + b.Service.String()
-			r.Unsure(model.TraefikGapf("this account may not read %s", elsewhere))
+			r.RecordUnknown(model.TraefikCaveatf("this account may not read %s", elsewhere))
 		case port == nil:
-			if elsewhere = s.ExternalName; !b.External {
-				r.Unsure(model.TraefikGapf("Service %s is an ExternalName, which Traefik follows only with "+
+			if elsewhere = s.ExternalName; !b.FollowsExternalName {
+				r.RecordUnknown(model.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
 					"allowExternalNameServices", s.Name))
 			}
 			r.Uncheckedf("whether %s answers", elsewhere)
@@ -162,7 +162,7 @@ func (t *trace) forwardBy(route *model.TraefikRoute) {
 	case len(q.Backends) == 0 && elsewhere == "":
 		r.Refuse(model.BackendInvalid, "Traefik answers: error 503 by %s: no backend is ready", route)
 		r.Advise("%s", cmp.Or(root.Fix, "name a Service in "+route.Ref.String()))
-		r.Blame(root)
+		r.SetRootCause(root)
 		return
 	case len(q.Backends) == 1 && elsewhere == "":
 		r.Deliver("Traefik forwards it by %s, to %s", route, q.Backends[0].Addr)
@@ -171,13 +171,13 @@ func (t *trace) forwardBy(route *model.TraefikRoute) {
 	}
 	if failed > 0 {
 		root.Text = fmt.Sprintf("%.3g%% of the traffic fails: %s", 100*failed, root.Text)
-		r.SuspectOnly(root)
+		r.AddDoubtWithoutAdvice(root)
 	}
 }
 
 // addTraefikBackends adds the endpoints of a port. If there is none, it returns the diagnosis.
 func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share float64) (d model.Finding) {
-	q, endpoints := t.r.HTTP, t.EndpointsOf(s, t.r)
+	q, endpoints := t.r.HTTP, t.ServiceEndpoints(s, t.r)
 	q.Service = cmp.Or(q.Service, s.Name.String())
 	var serving []*model.Backend
 	for b := range s.Backends(port.Name, port.Protocol) {
@@ -186,12 +186,12 @@ func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share flo
 		}
 	}
 	if len(serving) == 0 {
-		return t.Diagnose(s, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.r)
+		return t.DiagnoseNoBackends(s, &model.Frontend{PortName: port.Name, Protocol: port.Protocol}, endpoints, t.r)
 	}
 	t.parts = append(t.parts, part{service: s, from: len(q.Backends), to: len(q.Backends) + len(serving)})
 	for _, b := range serving {
-		c := endpoints.Choice(b.Addr, b)
-		c.Probability, c.Source, c.SourceWhy = share/float64(len(serving)), "the address of Traefik", "replaced"
+		c := endpoints.DescribeBackend(b.Addr, b)
+		c.Probability, c.Source, c.SourceReason = share/float64(len(serving)), "the address of Traefik", "replaced"
 		q.Backends = append(q.Backends, c)
 	}
 	return d

@@ -15,14 +15,14 @@ import (
 // unserved ends a connection to an address and port at which no Service answers.
 func (t *trace) unserved() {
 	a := t.r.Addr
-	if s := t.Owner(a.Addr()); s != nil && t.ofService(s) {
+	if s := t.ServiceByAddr(a.Addr()); s != nil && t.ofService(s) {
 		return
 	}
 	if a.Addr().IsLoopback() {
 		t.atLoopback()
 		return
 	}
-	if n := t.Snapshot.LocalNode(a.Addr()); n != nil {
+	if n := t.Snapshot.NodeByAddr(a.Addr()); n != nil {
 		t.onNode(n)
 		return
 	}
@@ -35,7 +35,7 @@ func (t *trace) unserved() {
 			t.endUnrouted("in the range of ClusterIPs, though no Service has it")
 		}
 		t.r.Advise("%sa Service that was created again has a new address but the same name",
-			t.Kubectl("`kubectl get services -A` lists all Services; "))
+			t.KubectlAdvice("`kubectl get services -A` lists all Services; "))
 		return
 	}
 	t.toOutside()
@@ -60,7 +60,7 @@ func (t *trace) ofService(s *model.Service) bool {
 		}
 		advisePort(t.r, s, a.Port())
 	case slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool {
-		return f.Kind == model.LoadBalancer && !f.Machine && f.Addr.Addr() == a.Addr()
+		return f.Kind == model.LoadBalancer && !f.SharedWithHost && f.Addr.Addr() == a.Addr()
 	}):
 		t.r.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", s.Name, a.Port(),
 			t.r.Protocol)
@@ -77,11 +77,11 @@ func (t *trace) ofService(s *model.Service) bool {
 
 // advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
-	r.Advise("its ports are %s", explain.PortList(s))
-	d := model.Finding{Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.PortList(s)),
+	r.Advise("its ports are %s", explain.FormatPorts(s))
+	d := model.Finding{Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
 		Fix: fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port)}
 	r.Object = explain.ServiceRef(s.Name)
-	defer func() { r.Blame(d) }()
+	defer func() { r.SetRootCause(d) }()
 	for _, p := range s.Ports {
 		if p.NodePort == port {
 			d = model.Finding{Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
@@ -114,18 +114,18 @@ func advisePort(r *explain.Result, s *model.Service, port uint16) {
 
 // toMachine adds the machine that has the address as the only backend, with the client address that it sees.
 func (t *trace) toMachine(source, why string) {
-	c := explain.Choice{Addr: t.r.Addr, Probability: 1, Source: source, SourceWhy: why, Verdict: explain.Delivered}
-	if n := t.Snapshot.LocalNode(t.r.Addr.Addr()); n != nil {
+	c := explain.Backend{Addr: t.r.Addr, Probability: 1, Source: source, SourceReason: why, Verdict: explain.Delivered}
+	if n := t.Snapshot.NodeByAddr(t.r.Addr.Addr()); n != nil {
 		c.Node = n.Name
 	}
-	t.r.Backends = []explain.Choice{c}
+	t.r.Backends = []explain.Backend{c}
 }
 
 // toPod ends at a pod's own address, without a Service. It returns false if the address belongs to no pod.
 func (t *trace) toPod(a netip.AddrPort) bool {
-	node := t.NodeOfPods(a.Addr())
+	node := t.NodeByPodIP(a.Addr())
 	b := t.BackendAt(a.Addr())
-	if b == nil || node == nil && b.Target == "" {
+	if b == nil || node == nil && b.Pod == "" {
 		b = t.podBehindNothing(a, node)
 	}
 	switch {
@@ -144,7 +144,7 @@ func (t *trace) toPod(a netip.AddrPort) bool {
 		return true
 	}
 	t.direct(a, b)
-	t.r.Even()
+	t.r.EqualizeProbabilities()
 	t.r.Deliver("%s is a pod's own address; no Service is involved", a.Addr())
 	return true
 }
@@ -152,16 +152,16 @@ func (t *trace) toPod(a netip.AddrPort) bool {
 // toOutside ends at an address outside the cluster. The node can reach it only if it has an address of the same family.
 func (t *trace) toOutside() {
 	a := t.r.Addr.Addr()
-	n := t.Snapshot.NodeNamed(t.from.Node)
+	n := t.Snapshot.NodeByName(t.from.Node)
 	if n != nil && len(n.Addrs) > 0 && !n.Addr(a.Is6()).IsValid() {
 		t.r.Refuse(model.AddressUnreachable,
 			"%s is outside the cluster, and %s has no address of %s to go there: the network is unreachable", a,
-			n.Name, explain.FamilyOf(a))
-		t.r.Blame(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
+			n.Name, explain.FamilyName(a))
+		t.r.SetRootCause(model.Finding{Fix: "use an address of the other family, or give the nodes addresses of this one"})
 		return
 	}
 	t.r.Deliver("%s is outside the cluster: no Service has it", a)
-	if t.Only != nil && a.IsPrivate() {
+	if t.VisibleNamespaces != nil && a.IsPrivate() {
 		t.r.Reason = "no Service that this account may read has the address " + a.String()
 		t.r.Uncheckedf("whether a Service or a pod of another namespace has the address")
 	}
@@ -170,7 +170,7 @@ func (t *trace) toOutside() {
 	} else {
 		t.r.Uncheckedf(machineAnswers)
 	}
-	if t.Foreign && t.from.Kind == explain.FromLAN {
+	if t.APIOnly && t.from.Kind == explain.FromLAN {
 		t.adviseAddresses(t.r.Addr)
 		t.adviseNodePorts(t.r.Addr.Port())
 	}
@@ -181,16 +181,16 @@ func (t *trace) toOutside() {
 func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Backend {
 	b := &model.Backend{Addr: a, Ready: true, Serving: true}
 	switch {
-	case node == nil && !t.Foreign:
+	case node == nil && !t.APIOnly:
 		return nil
 	case t.Pods == nil:
 		b.NodeName = node.Name
 		return b
 	}
-	p, ok := t.Pods.At(a.Addr())
+	p, ok := t.Pods.PodByIP(a.Addr())
 	if !ok && node != nil { // the API finds pods only by their first address
-		for _, other := range t.Pods.On(node.Name) {
-			if other.OtherAddr == a.Addr() {
+		for _, other := range t.Pods.PodsOnNode(node.Name) {
+			if other.SecondaryAddr == a.Addr() {
 				p, ok = other, true
 			}
 		}
@@ -198,7 +198,7 @@ func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Back
 	if !ok {
 		return nil
 	}
-	b.NodeName, b.Target = p.Node, p.Namespace+"/"+p.Name
+	b.NodeName, b.Pod = p.Node, p.Namespace+"/"+p.Name
 	return b
 }
 
@@ -211,7 +211,7 @@ func (t *trace) adviseInnerServices() {
 
 // onlyInnerServices reports whether the question's namespace has Services of its own, but none for outside clients.
 func (t *trace) onlyInnerServices() (some bool) {
-	for s := range t.Snapshot.ServicesIn(t.to.Namespace) {
+	for s := range t.Snapshot.ServicesInNamespace(t.to.Namespace) {
 		if s.Type == model.TypeNodePort || s.Type == model.TypeLoadBalancer {
 			return false
 		}
@@ -224,8 +224,8 @@ func (t *trace) onlyInnerServices() (some bool) {
 func (t *trace) adviseAddresses(a netip.AddrPort) {
 	for s := range t.Snapshot.Services() {
 		for _, f := range s.Frontends {
-			if f.Kind.External() && f.Addr.Port() == a.Port() && len(t.r.Advice) < explain.MaxAdvice &&
-				typo.Similar(f.Addr.Addr().String(), a.Addr().String()) {
+			if f.Kind.IsExternal() && f.Addr.Port() == a.Port() && len(t.r.Advice) < explain.MaxAdvice &&
+				typo.IsSimilar(f.Addr.Addr().String(), a.Addr().String()) {
 				t.r.Advise("did you mean %s, which Service %s has?", f.Addr, s.Name)
 			}
 		}
@@ -246,15 +246,16 @@ func ownAddresses(s *model.Service) string {
 // Those of the question's namespace come first, and hide the others.
 func (t *trace) adviseNodePorts(port uint16) {
 	before := len(t.r.Advice)
-	for _, services := range []iter.Seq[*model.Service]{t.Snapshot.ServicesIn(t.to.Namespace), t.Snapshot.Services()} {
+	for _, services := range []iter.Seq[*model.Service]{t.Snapshot.ServicesInNamespace(t.to.Namespace),
+		t.Snapshot.Services()} {
 		for s := range services {
 			for _, p := range s.Ports {
 				if len(t.r.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
-					t.Foreign && explain.Number(p.TargetPort) == port) {
+					t.APIOnly && explain.ParsePort(p.TargetPort) == port) {
 					t.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
 					t.unallocated(s)
 					if p.Port == port && p.NodePort != port && !t.r.Addr.Addr().IsLoopback() {
-						t.r.Blame(model.Finding{Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
+						t.r.SetRootCause(model.Finding{Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
 							Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
 								ownAddresses(s), p.NodePort)})
 					}
@@ -269,8 +270,8 @@ func (t *trace) adviseNodePorts(port uint16) {
 
 // madeUpAddress is for an address that nothing has, in a range whose addresses only a cluster gives out.
 func (t *trace) madeUpAddress() {
-	if t.Planned {
-		t.r.Unsure(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
+	if t.FromManifests {
+		t.r.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
 			t.r.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))
 	}
 }

@@ -27,10 +27,11 @@ func (p *printer) denials() (all []netpol.Denial, missed []string) {
 	other := func(node string) bool {
 		return !slices.ContainsFunc(p.Nodes, func(n Node) bool { return n.Name() == node })
 	}
-	only := p.Source().Service(p.Only)
+	only := p.Snapshot().Service(p.ServiceFilter)
 	all, missed = p.Denials()
 	all = slices.DeleteFunc(all, func(d netpol.Denial) bool {
-		return other(d.Node) || p.Only != model.ServiceName{} && (only == nil || !flows.Concerns(d, only))
+		return other(d.Node) ||
+			p.ServiceFilter != model.ServiceName{} && (only == nil || !flows.DenialAffectsService(d, only))
 	})
 	slices.SortFunc(all, func(a, b netpol.Denial) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), a.From.Compare(b.From), a.To.Compare(b.To))
@@ -42,12 +43,12 @@ func (p *printer) printDenials(event string, all []netpol.Denial, missed []strin
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := 0; i < len(all) && p.err == nil; i++ {
-		f := flows.OfDenial(all[i], p.Mode)
+		f := flows.FromDenial(all[i], p.PolicyMode)
 		f.Event = event
-		p.err = p.out.Flow(f)
+		p.err = p.out.WriteFlow(f)
 	}
 	for i := 0; i < len(missed) && p.err == nil; i++ {
-		p.err = p.out.Missed(missed[i])
+		p.err = p.out.WriteMissed(missed[i])
 	}
 	return p.err
 }

@@ -19,7 +19,7 @@ type quietNode struct{ Node }
 
 func (quietNode) Name() string { return "node1" }
 
-func (quietNode) WatchFlows(ctx context.Context, _ func(string, flows.Tracked), _ func()) error {
+func (quietNode) WatchFlows(ctx context.Context, _ func(string, flows.ConntrackEntry), _ func()) error {
 	<-ctx.Done()
 	return nil
 }
@@ -44,8 +44,8 @@ func TestAWatchPrintsOnlyNewDenialsAndAtMostAHundredASecond(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 1100*time.Millisecond)
 			defer cancel()
 			var out strings.Builder
-			err := Print(ctx, &out, Config{Nodes: []Node{quietNode{}}, Source: model.Empty, Watch: true,
-				Output: controlsocket.Text, Denials: denials, Mode: netpol.Enforce})
+			err := Print(ctx, &out, Config{Nodes: []Node{quietNode{}}, Snapshot: model.EmptySnapshot, Watch: true,
+				Output: controlsocket.OutputText, Denials: denials, PolicyMode: netpol.Enforce})
 			got := strings.Count(out.String(), "egress denied by NetworkPolicy shop/deny")
 			if ctx.Err() == nil || got != want || strings.Contains(out.String(), "events were lost") != (growing > 100) {
 				t.Errorf("with %d growing counts, %d lines, want %d (%v):\n%.600s", growing, got, want, err, &out)
@@ -54,5 +54,5 @@ func TestAWatchPrintsOnlyNewDenialsAndAtMostAHundredASecond(t *testing.T) {
 	}
 }
 
-func (quietNode) Ending(model.Connection) model.Ending { return model.Ending{} }
-func (quietNode) Ended() []flows.Tracked               { return nil }
+func (quietNode) Ending(model.Connection) model.ScheduledClose { return model.ScheduledClose{} }
+func (quietNode) Ended() []flows.ConntrackEntry                { return nil }

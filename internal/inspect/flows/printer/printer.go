@@ -20,25 +20,26 @@ import (
 type Node interface {
 	Name() string
 	Snapshot() *model.Snapshot // as the node sees it
-	Flows(ctx context.Context, yield func(flows.Tracked) error) error
-	WatchFlows(ctx context.Context, yield func(event string, t flows.Tracked), missed func()) error
-	Ending(model.Connection) model.Ending
-	Ended() []flows.Tracked // by minato, the oldest first
+	Flows(ctx context.Context, yield func(flows.ConntrackEntry) error) error
+	WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error
+	Ending(model.Connection) model.ScheduledClose
+	Ended() []flows.ConntrackEntry // by minato, the oldest first
 }
 
 // Config says what to print.
 type Config struct {
-	Nodes  []Node
-	Source func() *model.Snapshot     // the newest
-	Except map[model.ServiceName]bool // Services that the nodes answer by themselves
-	Only   model.ServiceName          // the zero name: all
-	Pods   map[netip.Addr]string      // names of pods that are clients
-	Output string                     // controlsocket.Text, or a format of objects, one a line
-	Watch  bool                       // print connections as they begin and end, until the context ends or writing fails
+	Nodes             []Node
+	Snapshot          func() *model.Snapshot     // the newest
+	NodeLocalServices map[model.ServiceName]bool // Services that the nodes answer by themselves
+	ServiceFilter     model.ServiceName          // the zero name: all
+	PodNames          map[netip.Addr]string      // names of pods that are clients
+	Output            string                     // controlsocket.OutputText, or a format of objects, one a line
+	// print connections as they begin and end, until the context ends or writing fails
+	Watch bool
 
 	// Denials returns what NetworkPolicies have denied lately, and the nodes whose list is incomplete. It may be nil.
-	Denials func() (all []netpol.Denial, missed []string)
-	Mode    netpol.Mode
+	Denials    func() (all []netpol.Denial, missed []string)
+	PolicyMode netpol.Mode
 }
 
 // printer writes flows as they come.
@@ -60,7 +61,7 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 		return p.watch(ctx)
 	}
 	for _, n := range cfg.Nodes {
-		if err := n.Flows(ctx, func(t flows.Tracked) error { return p.print(n, "", t) }); err != nil {
+		if err := n.Flows(ctx, func(t flows.ConntrackEntry) error { return p.print(n, "", t) }); err != nil {
 			return err
 		}
 		for _, t := range n.Ended() {
@@ -73,11 +74,11 @@ func Print(ctx context.Context, w io.Writer, cfg Config) error {
 	if err := p.printDenials("", denials, missed); err != nil {
 		return err
 	}
-	return p.out.End(None(cfg.Source().Service(cfg.Only)))
+	return p.out.End(EmptyListMessage(cfg.Snapshot().Service(cfg.ServiceFilter)))
 }
 
-// None explains an empty list; svc is nil if all Services were requested.
-func None(svc *model.Service) string {
+// EmptyListMessage explains an empty list; svc is nil if all Services were requested.
+func EmptyListMessage(svc *model.Service) string {
 	switch {
 	case svc == nil:
 		return "no connection to a Service is open or remembered"
@@ -107,7 +108,7 @@ func (p *printer) watch(ctx context.Context) error {
 	for _, n := range p.Nodes {
 		nodes.Go(func() { p.watchEnded(ctx, n) })
 		nodes.Go(func() {
-			err := n.WatchFlows(ctx, func(event string, t flows.Tracked) {
+			err := n.WatchFlows(ctx, func(event string, t flows.ConntrackEntry) {
 				if p.print(n, event, t) != nil {
 					stop(nil)
 				}
@@ -137,17 +138,17 @@ func (p *printer) watchEnded(ctx context.Context, n Node) {
 }
 
 // print writes a connection, unless it belongs to no Service. It returns an error if the reader has gone.
-func (p *printer) print(by Node, event string, t flows.Tracked) error {
+func (p *printer) print(by Node, event string, t flows.ConntrackEntry) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil {
 		return p.err
 	}
-	n := p.current().NodeNamed(by.Name())
+	n := p.current().NodeByName(by.Name())
 	if n == nil {
 		n = by.Snapshot().Node
 	}
-	flow, ok := p.index.Of(n, t)
+	flow, ok := p.index.Lookup(n, t)
 	if !ok {
 		return nil
 	}
@@ -158,14 +159,15 @@ func (p *printer) print(by Node, event string, t flows.Tracked) error {
 		flow.SetEnding(t.Ending, time.Now())
 	}
 	flow.Event = event
-	p.err = p.out.Flow(flow)
+	p.err = p.out.WriteFlow(flow)
 	return p.err
 }
 
 // current brings the index to the newest snapshot, at most once a second, because that takes a loop over all Services.
 func (p *printer) current() *model.Snapshot {
-	if newest := p.Source(); newest != p.of && time.Since(p.indexed) > time.Second {
-		p.of, p.index, p.indexed = newest, flows.New(newest, p.Only, p.Except, p.Pods), time.Now()
+	if newest := p.Snapshot(); newest != p.of && time.Since(p.indexed) > time.Second {
+		p.of, p.index, p.indexed = newest, flows.NewIndex(newest, p.ServiceFilter, p.NodeLocalServices,
+			p.PodNames), time.Now()
 	}
 	return p.of
 }
@@ -174,5 +176,5 @@ func (p *printer) current() *model.Snapshot {
 func (p *printer) missed(n Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.err = p.out.Missed(n.Name())
+	p.err = p.out.WriteMissed(n.Name())
 }

@@ -19,7 +19,7 @@ func TestAnEmptyListOfFlowsSaysWhy(t *testing.T) {
 		{&model.Service{Name: web, Type: model.TypeExternalName, ExternalName: "example.com"},
 			"default/web is a name for example.com: no connection passes it"},
 	} {
-		if got := None(c.svc); got != c.want {
+		if got := EmptyListMessage(c.svc); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}

@@ -16,14 +16,14 @@ const EventMissed = "missed"
 type Writer struct {
 	w      io.Writer
 	output string
-	text   *flows.Text // writes to w; nil: objects are written
+	text   *flows.TableWriter // writes to w; nil: objects are written
 }
 
 // NewWriter makes a Writer for a format of controlsocket.
 func NewWriter(w io.Writer, output string, watch bool) *Writer {
 	out := &Writer{w: w, output: output}
-	if output == controlsocket.Text {
-		out.text = flows.NewText(w, watch)
+	if output == controlsocket.OutputText {
+		out.text = flows.NewTableWriter(w, watch)
 	}
 	return out
 }
@@ -36,16 +36,16 @@ func (w *Writer) Begin() error {
 	return w.text.Flush()
 }
 
-// Flow writes a connection.
-func (w *Writer) Flow(f flows.Flow) error {
+// WriteFlow writes a connection.
+func (w *Writer) WriteFlow(f flows.Flow) error {
 	if w.text != nil {
 		return w.text.Print(f)
 	}
 	return w.object(f)
 }
 
-// Missed reports that events of a node were lost.
-func (w *Writer) Missed(node string) error {
+// WriteMissed reports that events of a node were lost.
+func (w *Writer) WriteMissed(node string) error {
 	const text = "events were lost; this list is incomplete"
 	if w.text != nil {
 		_, err := fmt.Fprintf(w.w, "%s: %s\n", node, text)
@@ -57,9 +57,9 @@ func (w *Writer) Missed(node string) error {
 // End ends a list. If the table would be empty, it writes the sentence none instead, unless that is empty too.
 func (w *Writer) End(none string) error {
 	switch {
-	case w.text == nil, w.text.Empty() && none == "":
+	case w.text == nil, w.text.IsEmpty() && none == "":
 		return nil
-	case w.text.Empty():
+	case w.text.IsEmpty():
 		_, err := fmt.Fprintln(w.w, none)
 		return err
 	}
@@ -68,7 +68,7 @@ func (w *Writer) End(none string) error {
 
 // object writes a value on one line; in YAML, the line is an item of a list.
 func (w *Writer) object(v any) error {
-	if w.output == controlsocket.YAML {
+	if w.output == controlsocket.OutputYAML {
 		if _, err := io.WriteString(w.w, "- "); err != nil {
 			return err
 		}

@@ -27,9 +27,9 @@ import (
 type Kind string
 
 const (
-	Backend Kind = "backend" // the name of the pod that answers
-	Status  Kind = "status"  // the HTTP status of /healthz
-	Records Kind = "records" // the sorted values of DNS records, or the error code
+	KindBackend Kind = "backend" // the name of the pod that answers
+	KindStatus  Kind = "status"  // the HTTP status of /healthz
+	KindRecords Kind = "records" // the sorted values of DNS records, or the error code
 )
 
 // Probe is one question to one address.
@@ -49,7 +49,7 @@ const (
 	Refused     Failure = "refused"
 	TimedOut    Failure = "timed out"
 	Unreachable Failure = "unreachable"
-	Broken      Failure = "error"
+	Errored     Failure = "error"
 )
 
 // Observation is the result of a Probe. It ends with the first connection that fails.
@@ -102,7 +102,7 @@ func failure(err error) Failure {
 	case neterr.IsTimeout(err):
 		return TimedOut
 	}
-	return Broken
+	return Errored
 }
 
 // connect makes one connection, and writes its addresses to o.
@@ -118,7 +118,7 @@ func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, 
 	if local, err := netip.ParseAddrPort(c.LocalAddr().String()); err == nil {
 		o.Local = local.Addr().Unmap()
 	}
-	if p.Kind == Records {
+	if p.Kind == KindRecords {
 		return p.query(c)
 	}
 	var body []byte
@@ -132,7 +132,7 @@ func (p Probe) connect(ctx context.Context, dial Dialer, timeout time.Duration, 
 		return "", err
 	}
 	var id identity
-	if p.Kind == Status || status != http.StatusOK || json.Unmarshal(body, &id) != nil || id.Pod == "" {
+	if p.Kind == KindStatus || status != http.StatusOK || json.Unmarshal(body, &id) != nil || id.Pod == "" {
 		return StatusAnswer(status), nil
 	}
 	o.Source = id.Source

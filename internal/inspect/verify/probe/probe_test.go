@@ -45,7 +45,7 @@ func observe(t *testing.T, p Probe, timeout time.Duration) Observation {
 	in, _ := json.Marshal(Request{Probes: []Probe{p}, Timeout: timeout})
 	var out bytes.Buffer
 	var r Response
-	if err := Answer(t.Context(), bytes.NewReader(in), &out); err != nil {
+	if err := HandleRequest(t.Context(), bytes.NewReader(in), &out); err != nil {
 		t.Fatal(err)
 	}
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil || len(r.Observations) != 1 {
@@ -58,7 +58,7 @@ func TestTheBackendSaysWhoItIsAndWhoAsks(t *testing.T) {
 	tcp, udp := serve(t, "backend-0")
 	client := netip.MustParseAddr("127.0.0.1")
 	for network, address := range map[string]string{"tcp": tcp, "udp": udp} {
-		o := observe(t, Probe{Kind: Backend, Network: network, Address: address, Count: 3}, time.Minute)
+		o := observe(t, Probe{Kind: KindBackend, Network: network, Address: address, Count: 3}, time.Minute)
 		if !slices.Equal(o.Answers, []string{"backend-0"}) || o.Source != client || o.Local != client || o.Failure != "" {
 			t.Errorf("%s: %+v", network, o)
 		}
@@ -81,7 +81,7 @@ func TestFailuresAreToldApart(t *testing.T) {
 	}
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
-	o := observe(t, Probe{Kind: Backend, Network: "tcp", Address: other.Listener.Addr().String()}, time.Minute)
+	o := observe(t, Probe{Kind: KindBackend, Network: "tcp", Address: other.Listener.Addr().String()}, time.Minute)
 	if !slices.Equal(o.Answers, []string{"status 404"}) {
 		t.Errorf("another server gives %+v", o)
 	}
@@ -118,7 +118,7 @@ func TestUDPAmplifiesNothing(t *testing.T) {
 		}
 	}
 	// The server answers in order, so it has read both queries when this one is answered.
-	if o := observe(t, Probe{Kind: Backend, Network: "udp", Address: udp}, time.Minute); o.Failure != "" {
+	if o := observe(t, Probe{Kind: KindBackend, Network: "udp", Address: udp}, time.Minute); o.Failure != "" {
 		t.Fatalf("%+v", o)
 	}
 	_ = ignored.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -148,7 +148,8 @@ func TestRecordsAreSortedValues(t *testing.T) {
 		"alias.": "10.0.0.1 10.0.0.2 web.", "srv.": "web.:80", "empty.": "no records", "unknown.": "NXDOMAIN",
 		"autopath.": "10.0.0.1 web.",
 	} {
-		o := observe(t, Probe{Kind: Records, Network: "udp", Address: c.LocalAddr().String(), Name: name, Type: dns.TypeA},
+		o := observe(t, Probe{Kind: KindRecords, Network: "udp", Address: c.LocalAddr().String(),
+			Name: name, Type: dns.TypeA},
 			time.Minute)
 		if !slices.Equal(o.Answers, []string{want}) {
 			t.Errorf("%s gives %+v, want %q", name, o, want)

@@ -22,20 +22,20 @@ type Request struct {
 
 // Response is its standard output. It describes the pod's network if the Request has no probes.
 type Response struct {
-	Observations []Observation `json:"observations,omitempty"`
-	Links        []Link        `json:"links,omitempty"`
-	Nameserver   string        `json:"nameserver,omitempty"` // HOST:PORT
-	Domain       string        `json:"domain,omitempty"`     // of the cluster
+	Observations   []Observation   `json:"observations,omitempty"`
+	InterfaceAddrs []InterfaceAddr `json:"links,omitempty"`
+	Nameserver     string          `json:"nameserver,omitempty"` // HOST:PORT
+	Domain         string          `json:"domain,omitempty"`     // of the cluster
 }
 
-// Link is a global address of a network interface.
-type Link struct {
+// InterfaceAddr is a global address of a network interface.
+type InterfaceAddr struct {
 	Name    string     `json:"name"`
 	Address netip.Addr `json:"address"`
 }
 
-// Answer reads one Request, and writes its Response.
-func Answer(ctx context.Context, in io.Reader, out io.Writer) error {
+// HandleRequest reads one Request, and writes its Response.
+func HandleRequest(ctx context.Context, in io.Reader, out io.Writer) error {
 	var q Request
 	if err := json.NewDecoder(in).Decode(&q); err != nil {
 		return fmt.Errorf("read the probes that `minato verify` sends: %w", err)
@@ -43,7 +43,7 @@ func Answer(ctx context.Context, in io.Reader, out io.Writer) error {
 	r := Response{Observations: Observe(ctx, new(net.Dialer).DialContext, q.Probes, q.Timeout)}
 	if len(q.Probes) == 0 {
 		var err error
-		if r.Links, err = Links(); err != nil {
+		if r.InterfaceAddrs, err = InterfaceAddrs(); err != nil {
 			return err
 		}
 		resolver, err := dns.ClientConfigFromFile("/etc/resolv.conf")
@@ -63,8 +63,9 @@ func clusterDomain(search []string) string {
 	return strings.TrimSuffix(domain, ".")
 }
 
-// Links returns the addresses of this machine or pod, without those of Services that other programs put on a link.
-func Links() (all []Link, err error) {
+// InterfaceAddrs returns the addresses of this machine or pod, without those of Services that other programs put on a
+// link.
+func InterfaceAddrs() (all []InterfaceAddr, err error) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list the network interfaces: %w", err)
@@ -76,7 +77,7 @@ func Links() (all []Link, err error) {
 		addrs, _ := l.Addrs() // the link of a pod may be gone by now
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
-				all = append(all, Link{l.Name, p.Addr()})
+				all = append(all, InterfaceAddr{l.Name, p.Addr()})
 			}
 		}
 	}

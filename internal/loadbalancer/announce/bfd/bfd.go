@@ -40,26 +40,27 @@ type Session struct {
 	release func()
 	up      atomic.Bool
 
-	stop chan Ending
+	stop chan StopMode
 	done chan struct{}
 }
 
-// Up reports whether both sides hear each other.
-func (s *Session) Up() bool { return s.up.Load() }
+// IsUp reports whether both sides hear each other.
+func (s *Session) IsUp() bool { return s.up.Load() }
 
-// Ending is what the peer is told when a session stops.
-type Ending int
+// StopMode is what the peer is told when a session stops.
+type StopMode int
 
 // The endings.
 const (
-	Silent  Ending = iota // nothing, so it detects a failure
-	Disable               // that BFD is turned off, which is no failure (RFC 5882, 3.2)
-	// Pause asks the peer for patience, until the next session takes this one over. BIRD 2.0 takes Disable for a failure.
-	Pause
+	StopSilently  StopMode = iota // nothing, so it detects a failure
+	StopAdminDown                 // that BFD is turned off, which is no failure (RFC 5882, 3.2)
+	// StopForHandover asks the peer for patience, until the next session takes this one over. BIRD 2.0 takes Disable for a
+	// failure.
+	StopForHandover
 )
 
 // Stop ends the session.
-func (s *Session) Stop(how Ending) {
+func (s *Session) Stop(how StopMode) {
 	select {
 	case s.stop <- how:
 	case <-s.done:
@@ -87,8 +88,8 @@ func (s *Session) run() {
 		state, interval := m.state, m.interval()
 		select {
 		case how := <-s.stop:
-			m.stop(how == Pause)
-			for i := 0; how != Silent && i < 3; i++ { // one may get lost
+			m.stop(how == StopForHandover)
+			for i := 0; how != StopSilently && i < 3; i++ { // one may get lost
 				s.send(m.packet(false))
 			}
 			s.up.Store(false)

@@ -41,9 +41,9 @@ func (c Config) minimumTTL() int {
 	return maxTTL
 }
 
-// Ports has the listening sockets of a node. A socket is open only while a session needs it, and only at the address
-// of that session. It is safe for concurrent use.
-type Ports struct {
+// Listeners has the listening sockets of a node. A socket is open only while a session needs it, and only at the
+// address of that session. It is safe for concurrent use.
+type Listeners struct {
 	Netns netns.NS
 
 	mu   sync.Mutex
@@ -60,13 +60,13 @@ type listener struct {
 	sessions map[netip.Addr]*Session // by peer; guarded by Ports.mu
 }
 
-// Start starts a session. It calls failed whenever the session was up and has failed; failed must not block.
-func (p *Ports) Start(cfg Config, failed func(error)) (*Session, error) {
+// StartSession starts a session. It calls failed whenever the session was up and has failed; failed must not block.
+func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, error) {
 	out, err := p.source(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
-	s := &Session{cfg: cfg, out: out, in: make(chan packet.BFDHeader, 8), failed: failed, stop: make(chan Ending),
+	s := &Session{cfg: cfg, out: out, in: make(chan packet.BFDHeader, 8), failed: failed, stop: make(chan StopMode),
 		done: make(chan struct{})}
 	at := place{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
 	if err := p.add(at, s); err != nil {
@@ -81,7 +81,7 @@ func (p *Ports) Start(cfg Config, failed func(error)) (*Session, error) {
 	return s, nil
 }
 
-func (p *Ports) add(at place, s *Session) error {
+func (p *Listeners) add(at place, s *Session) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.open[at]
@@ -107,7 +107,7 @@ func (p *Ports) add(at place, s *Session) error {
 	return nil
 }
 
-func (p *Ports) remove(at place, s *Session) {
+func (p *Listeners) remove(at place, s *Session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.open[at]
@@ -119,7 +119,7 @@ func (p *Ports) remove(at place, s *Session) {
 
 // source opens the sending socket of a session. RFC 5881 wants a constant source port, so the port is derived from the
 // peer's address, and a successor gets the same one. If it is taken, source tries the following ports.
-func (p *Ports) source(cfg Config) (conn *net.UDPConn, err error) {
+func (p *Listeners) source(cfg Config) (conn *net.UDPConn, err error) {
 	first := crc32.ChecksumIEEE(cfg.Remote.AsSlice())
 	for i := range uint32(100) {
 		port := uint16(firstSourcePort + (first+i)%(1<<16-firstSourcePort))
@@ -130,9 +130,9 @@ func (p *Ports) source(cfg Config) (conn *net.UDPConn, err error) {
 	return conn, err
 }
 
-func (p *Ports) listen(at place) (conn *net.UDPConn, err error) {
+func (p *Listeners) listen(at place) (conn *net.UDPConn, err error) {
 	ipv6 := at.addr.Addr().Is6()
-	config := net.ListenConfig{Control: Control(at.device, ipv6, func(fd int) error {
+	config := net.ListenConfig{Control: SocketControl(at.device, ipv6, func(fd int) error {
 		if ipv6 {
 			return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_RECVHOPLIMIT, 1)
 		}
@@ -146,9 +146,9 @@ func (p *Ports) listen(at place) (conn *net.UDPConn, err error) {
 	return conn, err
 }
 
-// Control prepares a socket for a routing protocol: its packets have the highest TTL (RFC 5082) and the class of
+// SocketControl prepares a socket for a routing protocol: its packets have the highest TTL (RFC 5082) and the class of
 // network control. device may be empty, and more may be nil.
-func Control(device string, ipv6 bool, more func(fd int) error) func(_, _ string, c syscall.RawConn) error {
+func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ string, c syscall.RawConn) error {
 	const networkControl = 0xc0
 	level, ttl, class := unix.IPPROTO_IP, unix.IP_TTL, unix.IP_TOS
 	if ipv6 {
@@ -173,7 +173,7 @@ func Control(device string, ipv6 bool, more func(fd int) error) func(_, _ string
 }
 
 // receive passes packets to their sessions until the socket is closed.
-func (p *Ports) receive(l *listener) {
+func (p *Listeners) receive(l *listener) {
 	var buf, control [128]byte
 	for {
 		n, controlLength, _, from, err := l.conn.ReadMsgUDPAddrPort(buf[:], control[:])

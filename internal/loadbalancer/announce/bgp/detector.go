@@ -18,7 +18,7 @@ const bfdPatience = 10 * time.Second
 // detector keeps the BFD session of a peer in line with its profile and its path. The BFD session outlasts connections,
 // because some routers accept one only while BFD is up.
 type detector struct {
-	ports  *bfd.Ports
+	ports  *bfd.Listeners
 	failed func(error)
 
 	mu      sync.Mutex
@@ -34,9 +34,9 @@ func (d *detector) setProfile(p *model.BFDProfile) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.profile = p; p == nil {
-		d.reconcile(bfd.Disable)
+		d.reconcile(bfd.StopAdminDown)
 	} else {
-		d.reconcile(bfd.Pause)
+		d.reconcile(bfd.StopForHandover)
 	}
 }
 
@@ -44,7 +44,7 @@ func (d *detector) setPath(path bfd.Config) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.path = path
-	d.reconcile(bfd.Disable)
+	d.reconcile(bfd.StopAdminDown)
 }
 
 // stop ends BFD together with its BGP session.
@@ -54,16 +54,16 @@ func (d *detector) stop(why ending) {
 	d.path = bfd.Config{}
 	switch why {
 	case dying:
-		d.reconcile(bfd.Silent)
+		d.reconcile(bfd.StopSilently)
 	case restarting, reconfigured:
-		d.reconcile(bfd.Pause)
+		d.reconcile(bfd.StopForHandover)
 	default:
-		d.reconcile(bfd.Disable)
+		d.reconcile(bfd.StopAdminDown)
 	}
 }
 
 // reconcile replaces the session if it has other settings. how ends the old one.
-func (d *detector) reconcile(how bfd.Ending) {
+func (d *detector) reconcile(how bfd.StopMode) {
 	var wanted bfd.Config
 	if d.profile != nil && d.path.Remote.IsValid() {
 		wanted = d.path
@@ -83,7 +83,7 @@ func (d *detector) reconcile(how bfd.Ending) {
 
 // start tries until the port is free. The BFD daemon of the last speaker may have it a little longer.
 func (d *detector) start() {
-	if d.session, d.err = d.ports.Start(d.running, d.failed); d.err == nil {
+	if d.session, d.err = d.ports.StartSession(d.running, d.failed); d.err == nil {
 		d.started = time.Now()
 		return
 	}
@@ -97,27 +97,28 @@ func (d *detector) start() {
 	})
 }
 
-// state is that of status.Session.
+// state is that of status.BGPSession.
 func (d *detector) state() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case d.profile == nil:
 		return ""
-	case d.session != nil && d.session.Up():
+	case d.session != nil && d.session.IsUp():
 		return "up"
 	}
 	return "down"
 }
 
 // problem says why BFD does not guard a BGP session. If BFD fails, that session ends, so BFD has not been up in it.
-func (d *detector) problem(bgp status.Session) string {
+func (d *detector) problem(bgp status.BGPSession) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case d.err != nil:
 		return d.err.Error()
-	case bgp.Up && d.session != nil && !d.session.Up() && min(time.Since(d.started), time.Since(bgp.Since)) > bfdPatience:
+	case bgp.Up && d.session != nil && !d.session.IsUp() && min(time.Since(d.started),
+		time.Since(bgp.Since)) > bfdPatience:
 		return fmt.Sprintf("BFD does not come up at UDP port %d; check the router's BFD, ebgpMultiHop on both sides, "+
 			"and firewalls", d.running.Port())
 	}

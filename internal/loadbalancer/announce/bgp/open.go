@@ -33,7 +33,7 @@ type terms struct {
 
 // offersIPv6Hops reports whether IPv4 routes should have IPv6 next hops.
 func offersIPv6Hops(s *model.BGPSession, p path) bool {
-	return s.Carries(false) && (s.Interface != "" || !p.hop4.IsValid())
+	return s.CarriesFamily(false) && (s.Interface != "" || !p.hop4.IsValid())
 }
 
 // open returns the OPEN message. restarted says that this process has not had a session with the peer yet.
@@ -41,7 +41,7 @@ func open(s *model.BGPSession, p path, restarted bool) (*packet.BGPMessage, erro
 	all := []packet.ParameterCapabilityInterface{packet.NewCapRouteRefresh(), packet.NewCapFourOctetASNumber(s.LocalASN)}
 	var preserved []*packet.CapGracefulRestartTuple
 	for _, ipv6 := range []bool{false, true} {
-		if s.Carries(ipv6) {
+		if s.CarriesFamily(ipv6) {
 			all = append(all, packet.NewCapMultiProtocol(familyOf(ipv6)))
 			// The node forwards: sessions open only after its rules are in the kernel.
 			preserved = append(preserved, packet.NewCapGracefulRestartTuple(familyOf(ipv6), true))
@@ -75,7 +75,7 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 	case s.PeerASN == 0 && (asn == s.LocalASN || asn == 0):
 		return nil, wrongASN("dynamicASN is external, and the node has %d", s.LocalASN)
 	}
-	t := &terms{path: p, asn: s.LocalASN, internal: s.Internal(),
+	t := &terms{path: p, asn: s.LocalASN, internal: s.IsIBGP(),
 		hold: time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second}
 	t.setKeepalive(s.Keepalive)
 	var families []packet.Family
@@ -95,7 +95,7 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 		families = append(families, packet.RF_IPv4_UC) // RFC 4760, 8
 	}
 	for _, ipv6 := range []bool{false, true} {
-		if s.Carries(ipv6) && slices.Contains(families, familyOf(ipv6)) {
+		if s.CarriesFamily(ipv6) && slices.Contains(families, familyOf(ipv6)) {
 			t.families = append(t.families, familyOf(ipv6))
 		}
 	}

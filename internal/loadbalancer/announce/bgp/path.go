@@ -45,7 +45,7 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 	}
 	var addrs []netlink.Addr
 	err = cfg.Netns.Do(func() error {
-		dialer := net.Dialer{Control: bfd.Control(p.device, p.remote.Is6(), nil)}
+		dialer := net.Dialer{Control: bfd.SocketControl(p.device, p.remote.Is6(), nil)}
 		if s.Source.IsValid() {
 			dialer.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(s.Source, 0))
 		}
@@ -70,7 +70,7 @@ func findPath(ctx context.Context, cfg *Config, s *model.BGPSession) (p path, er
 }
 
 func listAddrs() ([]netlink.Addr, error) {
-	return netns.Dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	return netns.RetryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 }
 
 // followHops sends the path again whenever its next hops have changed, until ctx ends. A link may get its address of
@@ -149,7 +149,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 func (p path) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn net.Conn, err error) {
 	to := netip.AddrPortFrom(p.remote, s.Port)
 	dialer := net.Dialer{Timeout: dialTimeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
-		Control: bfd.Control(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) })}
+		Control: bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) })}
 	dialer.SetMultipathTCP(false) // it has no signatures
 	err = cfg.Netns.Do(func() error {
 		conn, err = dialer.DialContext(ctx, "tcp", to.String())

@@ -47,20 +47,20 @@ type session struct {
 	mu       sync.Mutex
 	peer     model.BGPPeer // as it is now
 	outdated bool          // the negotiated settings of peer differ, and wait for this node's turn
-	status   status.Session
+	status   status.BGPSession
 	detector detector
 	fail     func(error) // ends the present connection
 
 	reporting sync.Mutex
-	reported  string // what Config.Changed was told last
+	reported  string // what Config.OnSessionChange was told last
 }
 
-func newSession(cfg *Config, ports *bfd.Ports, peer model.BGPPeer) *session {
+func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session {
 	ctx, stop := context.WithCancelCause(context.Background())
 	s := &session{cfg: cfg, name: peer.Name, settings: peer.Session, table: newTable(), ctx: ctx, peer: peer,
 		edited: wake.New(),
 		stop:   func(how ending) { stop(how) }, done: make(chan struct{}), fail: func(error) {},
-		status: status.Session{Node: cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Since: time.Now(),
+		status: status.BGPSession{Node: cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Since: time.Now(),
 			Reason: notConnected}}
 	s.detector = detector{ports: ports, profile: peer.BFD, failed: s.bfdFailed}
 	return s
@@ -103,9 +103,9 @@ func (s *session) run(before []*session) {
 	for _, b := range before {
 		<-b.done
 	}
-	if s.cfg.Alone != nil {
+	if s.cfg.PredecessorDone != nil {
 		select {
-		case <-s.cfg.Alone:
+		case <-s.cfg.PredecessorDone:
 		case <-s.ctx.Done():
 		}
 	}
@@ -132,7 +132,7 @@ func (s *session) run(before []*session) {
 		if refusal != nil && refusal != err {
 			reason = refusal.Error() + "; since then: " + reason
 		}
-		s.record(status.Session{Reason: reason}, !established.IsZero() || time.Since(began) > settleTime)
+		s.record(status.BGPSession{Reason: reason}, !established.IsZero() || time.Since(began) > settleTime)
 		select {
 		case <-s.ctx.Done():
 		case <-s.edited:
@@ -153,7 +153,7 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	}
 	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
 	s.detector.setPath(bfd.Config{Local: p.local, Remote: p.remote, Device: p.device,
-		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || s.settings.Internal() && !p.direct)})
+		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || s.settings.IsIBGP() && !p.direct)})
 	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
 	if err != nil {
 		return established, err
@@ -171,18 +171,28 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	s.mu.Lock()
 	s.fail = fail
 	s.mu.Unlock()
-	c := connection{wire: w, terms: agreed, table: s.table, report: func(routes int, unsent error) {
-		problem := ""
-		if unsent != nil {
-			problem = unsent.Error()
-		}
-		if s.keepsRoutes.Store(agreed.gracefulRestart); s.settings.GracefulRestart && !agreed.gracefulRestart {
-			problem = joinReasons(problem, "the peer does not offer graceful restart")
-		}
-		s.record(status.Session{Up: true, Routes: routes, Reason: problem, LacksFamily: errors.Is(unsent, errFamily)}, true)
-	}}
+	c := connection{
+		wire:  w,
+		terms: agreed,
+		table: s.table,
+		report: func(routes int, unsent error) {
+			problem := ""
+			if unsent != nil {
+				problem = unsent.Error()
+			}
+			if s.keepsRoutes.Store(agreed.gracefulRestart); s.settings.GracefulRestart && !agreed.gracefulRestart {
+				problem = joinReasons(problem, "the peer does not offer graceful restart")
+			}
+			s.record(status.BGPSession{
+				Up:          true,
+				Routes:      routes,
+				Reason:      problem,
+				LacksFamily: errors.Is(unsent, errFamily),
+			}, true)
+		},
+	}
 	c.wantedKeepalive = func() time.Duration { peer, _ := s.newest(); return peer.Session.Keepalive }
-	if s.settings.Carries(!p.local.Is6()) {
+	if s.settings.CarriesFamily(!p.local.Is6()) {
 		paths := make(chan path)
 		c.paths = paths
 		go p.followHops(ctx, s.cfg, paths)
@@ -206,7 +216,7 @@ func (s *session) bfdFailed(why error) {
 }
 
 // record sets the state, and may report it.
-func (s *session) record(now status.Session, report bool) {
+func (s *session) record(now status.BGPSession, report bool) {
 	s.mu.Lock()
 	if now.Up != s.status.Up {
 		s.status.Since = time.Now()
@@ -218,7 +228,7 @@ func (s *session) record(now status.Session, report bool) {
 	}
 }
 
-// report logs a state that is new, and calls Config.Changed.
+// report logs a state that is new, and calls Config.OnSessionChange.
 func (s *session) report() {
 	s.reporting.Lock()
 	defer s.reporting.Unlock()
@@ -234,11 +244,11 @@ func (s *session) report() {
 		} else {
 			s.cfg.Log.Warn(text, "peer", s.name, "address", state.Address, "error", state.Reason)
 		}
-		s.cfg.Changed(peer.Object, state)
+		s.cfg.OnSessionChange(peer.Object, state)
 	}
 }
 
-func (s *session) state() status.Session {
+func (s *session) state() status.BGPSession {
 	s.mu.Lock()
 	state := s.status
 	if s.outdated && state.Up {

@@ -42,25 +42,25 @@ type Config struct {
 	Node  string
 	Netns netns.NS
 	Addrs []netip.Addr // of the node; preferred as next hops of the other IP family
-	// Alone is closed when no earlier process has sessions any more, because a router accepts only one from each
+	// PredecessorDone is closed when no earlier process has sessions any more, because a router accepts only one from each
 	// address. nil: there is no such process.
-	Alone <-chan struct{}
-	// Replaced reports whether another process is about to open the sessions again.
-	Replaced func() bool
-	// Outlived says that the node goes on forwarding after this process has ended.
-	Outlived bool
-	// AwaitTurn waits until no other node resets its sessions, or until ctx ends. Other nodes then wait for done. nil:
-	// there is no other node.
-	AwaitTurn func(ctx context.Context) (done func())
-	// Changed is called when a session has come up, or is down for a new reason. It must not block.
-	Changed func(peer model.ConfigObject, s status.Session)
-	Log     *slog.Logger
+	PredecessorDone <-chan struct{}
+	// HasSuccessor reports whether another process is about to open the sessions again.
+	HasSuccessor func() bool
+	// ForwardsAfterExit says that the node goes on forwarding after this process has ended.
+	ForwardsAfterExit bool
+	// AcquireResetLock waits until no other node resets its sessions, or until ctx ends. Other nodes then wait for done.
+	// nil: there is no other node.
+	AcquireResetLock func(ctx context.Context) (done func())
+	// OnSessionChange is called when a session has come up, or is down for a new reason. It must not block.
+	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
+	Log             *slog.Logger
 }
 
 // Speaker has the BGP sessions of one node. It is an apply.Publisher. Its methods are safe for concurrent use.
 type Speaker struct {
 	cfg   Config
-	ports bfd.Ports
+	ports bfd.Listeners
 	ended chan struct{}
 
 	mu       sync.Mutex
@@ -78,13 +78,13 @@ type Speaker struct {
 
 // New makes a Speaker. It opens no socket before a snapshot has a peer for its node.
 func New(cfg Config) *Speaker {
-	if cfg.Replaced == nil {
-		cfg.Replaced = func() bool { return false }
+	if cfg.HasSuccessor == nil {
+		cfg.HasSuccessor = func() bool { return false }
 	}
-	if cfg.Changed == nil {
-		cfg.Changed = func(model.ConfigObject, status.Session) {}
+	if cfg.OnSessionChange == nil {
+		cfg.OnSessionChange = func(model.ConfigObject, status.BGPSession) {}
 	}
-	s := &Speaker{cfg: cfg, ports: bfd.Ports{Netns: cfg.Netns}, ended: make(chan struct{}), plan: &announce.Plan{},
+	s := &Speaker{cfg: cfg, ports: bfd.Listeners{Netns: cfg.Netns}, ended: make(chan struct{}), plan: &announce.Plan{},
 		waiting: map[netip.Addr]bool{}, sessions: map[string]*session{}}
 	s.routes = newRoutes(func(r announce.Route, count int) {
 		if session := s.sessions[r.Peer]; session != nil {
@@ -114,7 +114,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	s.follow(next)
 	waited := len(s.waiting)
 	for addr := range s.waiting {
-		if a := s.plan.Of(addr); slices.ContainsFunc(a.Services, func(n model.ServiceName) bool { return !held(n) }) {
+		if a := s.plan.Lookup(addr); slices.ContainsFunc(a.Services, func(n model.ServiceName) bool { return !held(n) }) {
 			s.routes.set(addr, a.Routes(s.cfg.Node), func(announce.Route) bool { return true })
 			delete(s.waiting, addr)
 		}
@@ -131,7 +131,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 
 // follow plans next. New routes wait for Publish. The caller holds the mutex, as for all methods in lower case.
 func (s *Speaker) follow(next *model.Snapshot) {
-	s.peers = announce.PeersOf(next, s.cfg.Node)
+	s.peers = announce.NodeBGPPeers(next, s.cfg.Node)
 	s.stopSessions(false)
 	plan := &announce.Plan{}
 	if len(s.peers) > 0 {
@@ -143,7 +143,7 @@ func (s *Speaker) follow(next *model.Snapshot) {
 		if a != nil {
 			planned = a.Routes(s.cfg.Node)
 		}
-		drains := func(r announce.Route) bool { return a != nil && a.MayDrain(s.cfg.Node, r.Prefix) }
+		drains := func(r announce.Route) bool { return a != nil && a.CanDrainRoute(s.cfg.Node, r.Prefix) }
 		kept := s.routes.advertised(addr, planned)
 		draining = s.routes.set(addr, kept, drains) || draining
 		if delete(s.waiting, addr); len(kept) < len(planned) {
@@ -184,7 +184,7 @@ func (s *Speaker) stopSessions(myTurn bool) {
 		switch {
 		case slices.ContainsFunc(s.peers, succeeds) && (session.keepsRoutes.Load() || i < 0):
 			s.retire(session, restarting)
-		case i >= 0 && !myTurn && s.cfg.AwaitTurn != nil && session.state().Up:
+		case i >= 0 && !myTurn && s.cfg.AcquireResetLock != nil && session.state().Up:
 			if session.update(s.peers[i]); !s.queued {
 				s.queued = true
 				go takeTurn(s)
@@ -242,11 +242,11 @@ func (s *Speaker) suspend(reason *bool, set bool, how ending) {
 	}
 }
 
-// Mute drops the sessions without a word, as if the program had died, or opens them again.
-func (s *Speaker) Mute(muted bool) { s.suspend(&s.muted, muted, dying) }
+// SetMuted drops the sessions without a word, as if the program had died, or opens them again.
+func (s *Speaker) SetMuted(muted bool) { s.suspend(&s.muted, muted, dying) }
 
-// Leave withdraws all routes before the node stops, or advertises them again.
-func (s *Speaker) Leave(leaving bool) { s.suspend(&s.leaving, leaving, shuttingDown) }
+// SetLeaving withdraws all routes before the node stops, or advertises them again.
+func (s *Speaker) SetLeaving(leaving bool) { s.suspend(&s.leaving, leaving, shuttingDown) }
 
 // Run ends the sessions when ctx ends, and then returns nil.
 func (s *Speaker) Run(ctx context.Context) error {
@@ -254,24 +254,24 @@ func (s *Speaker) Run(ctx context.Context) error {
 	<-ctx.Done()
 	how := shuttingDown
 	switch {
-	case s.cfg.Replaced():
+	case s.cfg.HasSuccessor():
 		how = restarting
-	case s.cfg.Outlived:
+	case s.cfg.ForwardsAfterExit:
 		how = exiting
 	}
 	s.suspend(&s.closed, true, how)
 	return nil
 }
 
-// Ended is closed when Run has returned.
-func (s *Speaker) Ended() <-chan struct{} { return s.ended }
+// Done is closed when Run has returned.
+func (s *Speaker) Done() <-chan struct{} { return s.ended }
 
 // Sessions returns the state of the session with each peer.
-func (s *Speaker) Sessions() (all []status.Session) {
+func (s *Speaker) Sessions() (all []status.BGPSession) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, peer := range s.peers {
-		state := status.Session{Node: s.cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Reason: notConnected}
+		state := status.BGPSession{Node: s.cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Reason: notConnected}
 		if session := s.sessions[peer.Name]; session != nil {
 			state = session.state()
 		} else if s.muted || s.leaving || s.closed {

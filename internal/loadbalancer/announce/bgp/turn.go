@@ -23,7 +23,7 @@ func takeTurn(s *Speaker) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	granted := make(chan func(), 1)
-	go func() { granted <- s.cfg.AwaitTurn(ctx) }()
+	go func() { granted <- s.cfg.AcquireResetLock(ctx) }()
 	for len(renewSessions(s, false)) > 0 { // a session that fails meanwhile has nothing to wait for
 		select {
 		case done := <-granted:

@@ -25,7 +25,7 @@ const routerSearch = 12 * time.Second
 func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, error) {
 	var raw net.PacketConn
 	err := ns.Do(func() (err error) {
-		config := net.ListenConfig{Control: bfd.Control(link, true, nil)}
+		config := net.ListenConfig{Control: bfd.SocketControl(link, true, nil)}
 		raw, err = config.ListenPacket(ctx, "ip6:ipv6-icmp", "::")
 		return err
 	})

@@ -8,8 +8,8 @@
 //	   ▲                                              │
 //	   └──────────────────────────────────────────────┘  replies
 //
-// Nodes share no state. Each one hashes a packet to a bucket, and announce.Orders has the nodes for that bucket. A SYN
-// goes to the first one. Any other packet walks down the order until a node's conntrack knows it. So connections
+// Nodes share no state. Each one hashes a packet to a bucket, and announce.BucketOrders has the nodes for that bucket.
+// A SYN goes to the first one. Any other packet walks down the order until a node's conntrack knows it. So connections
 // survive changes of the order, and the death of the announcing node.
 //
 // The TTL counts the hops, so a SYN is never passed on twice, and no packet loops. A packet that no node knows gets a
@@ -44,14 +44,14 @@ import (
 
 // Config is what an Applier works with.
 type Config struct {
-	Node       model.Node              // its Name, its namespace and its Addrs
-	Commit     func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
-	Path       *pass.Path
-	Heartbeats bool // the node sends them
-	// Alone is closed when no earlier process serves the node; nil if there was none.
-	Alone <-chan struct{}
-	Warn  func(services []model.ServiceName, text string) // records an Event; it must not block
-	Log   *slog.Logger
+	Node            model.Node              // its Name, its namespace and its Addrs
+	Commit          func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
+	Path            *pass.Path
+	SendsHeartbeats bool // the node sends them
+	// PredecessorDone is closed when no earlier process serves the node; nil if there was none.
+	PredecessorDone <-chan struct{}
+	Warn            func(services []model.ServiceName, text string) // records an Event; it must not block
+	Log             *slog.Logger
 }
 
 // Applier is the apply.Programmer for one node. Its methods may be called from any goroutine.
@@ -77,7 +77,7 @@ type Applier struct {
 
 // address is what the node does for one address.
 type address struct {
-	spreads  []announce.Spread
+	spreads  []announce.DSRPort
 	hops     []*hops          // of each spread
 	wanted   []netip.AddrPort // the ports that it would spread without an obstacle of the Path
 	obstacle string           // why some or all ports are served as with plain Local
@@ -86,12 +86,12 @@ type address struct {
 
 // New makes an Applier. It commits a trial, so call it before the dataplane reads the kernel.
 func New(cfg Config) (*Applier, error) {
-	conn, err := nfnl.Open(netns.At(cfg.Node.Netns))
+	conn, err := nfnl.Open(netns.FromPath(cfg.Node.Netns))
 	if err != nil {
 		return nil, err
 	}
 	a := &Applier{cfg: cfg, conn: conn, families: map[nfnl.Family]*family{}}
-	if !cfg.Heartbeats {
+	if !cfg.SendsHeartbeats {
 		a.unable = errors.New("it sends no heartbeats")
 	}
 	if cfg.Commit == nil {
@@ -103,16 +103,16 @@ func New(cfg Config) (*Applier, error) {
 			exists, _, _ := a.families[id].present() // the first Program reports an error
 			a.inherited = a.inherited || exists
 			if a.unable == nil {
-				a.unable = Supported(conn, id)
+				a.unable = CheckKernelSupport(conn, id)
 			}
 		}
 	}
 	a.inherited = a.inherited && a.unable == nil
 	if a.inherited {
-		cfg.Path.Join()
+		cfg.Path.AdvertiseDSRSupport()
 	}
 	a.Reset()
-	cfg.Path.AddUser(a.wantedPorts)
+	cfg.Path.AddPortSource(a.wantedPorts)
 	return a, nil
 }
 
@@ -151,7 +151,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	first := a.seen == nil
 	a.follow(next)
 	if first {
-		a.cfg.Path.Need() // only now is it known whether the last process's rules of the Path can go
+		a.cfg.Path.RequestCheck() // only now is it known whether the last process's rules of the Path can go
 	}
 
 	a.failure = nil
@@ -162,7 +162,7 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 		f.changes = ports{}
 	}
 	if a.unable == nil && a.failure == nil {
-		a.cfg.Path.Join()
+		a.cfg.Path.AdvertiseDSRSupport()
 	}
 	return nil, nil
 }
@@ -174,11 +174,11 @@ func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 // had the time to hear the other nodes.
 func (a *Applier) keepsInherited(next *model.Snapshot) bool {
 	select {
-	case <-a.cfg.Alone:
-		a.cfg.Alone = nil
+	case <-a.cfg.PredecessorDone:
+		a.cfg.PredecessorDone = nil
 	default:
 	}
-	if a.cfg.Alone == nil && a.hearing.IsZero() && len(next.Peers) > 0 {
+	if a.cfg.PredecessorDone == nil && a.hearing.IsZero() && len(next.Peers) > 0 {
 		a.hearing = time.Now()
 	}
 	const enough = 500 * time.Millisecond
@@ -190,7 +190,7 @@ func (a *Applier) keepsInherited(next *model.Snapshot) bool {
 func (a *Applier) follow(next *model.Snapshot) {
 	for _, c := range model.Diff(a.seen, next).Services {
 		delete(a.asking, c.Name)
-		if c.New != nil && c.New.DirectReturn {
+		if c.New != nil && c.New.DSR {
 			a.asking[c.Name] = true
 		}
 	}
@@ -221,27 +221,27 @@ func (a *Applier) follow(next *model.Snapshot) {
 
 // update plans one address, and records the ports that change. known has the hops of this round, by their members.
 func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
-	old, planned := a.addresses[addr], a.plan.Of(addr)
+	old, planned := a.addresses[addr], a.plan.Lookup(addr)
 	for _, s := range old.spreads {
-		f.changes[s.At] = nil
+		f.changes[s.AddrPort] = nil
 	}
-	if planned == nil || len(planned.Direct()) == 0 {
+	if planned == nil || len(planned.DSRServices()) == 0 {
 		delete(a.addresses, addr)
 		return
 	}
 	now := address{obstacle: a.obstacle(f, planned)}
 	if now.obstacle == "" {
 		for s, frontend := range planned.Frontends() {
-			if s.DirectReturn && s.DirectPort(frontend) {
+			if s.DSR && s.PortSupportsDSR(frontend) {
 				now.wanted = append(now.wanted, frontend.Addr)
 			}
 		}
-		a.cfg.Path.Need()
-		now.obstacle = a.blocked.Node
+		a.cfg.Path.RequestCheck()
+		now.obstacle = a.blocked.NodeWide
 	}
 	if now.obstacle == "" {
-		for _, s := range planned.Spreads(f.subnets) {
-			if blocked := a.blocked.At(s.At); blocked != "" {
+		for _, s := range planned.DSRPorts(f.subnets) {
+			if blocked := a.blocked.ForPort(s.AddrPort); blocked != "" {
 				now.obstacle = cmp.Or(now.obstacle, blocked)
 			} else {
 				now.spreads = append(now.spreads, s)
@@ -250,17 +250,17 @@ func (a *Applier) update(f *family, addr netip.Addr, known map[string]*hops) {
 	}
 
 	for _, s := range now.spreads {
-		same := func(o announce.Spread) bool { return o.At == s.At && slices.Equal(o.Members, s.Members) }
+		same := func(o announce.DSRPort) bool { return o.AddrPort == s.AddrPort && slices.Equal(o.Members, s.Members) }
 		if i := slices.IndexFunc(old.spreads, same); i >= 0 {
 			now.hops = append(now.hops, old.hops[i])
-			delete(f.changes, s.At)
+			delete(f.changes, s.AddrPort)
 			continue
 		}
 		members := fmt.Sprint(s.Members)
 		if known[members] == nil {
 			known[members] = hopsOf(s.Members, a.cfg.Node.Name)
 		}
-		now.hops, f.changes[s.At] = append(now.hops, known[members]), known[members]
+		now.hops, f.changes[s.AddrPort] = append(now.hops, known[members]), known[members]
 	}
 	now.warning = a.warn(planned, now, old.warning)
 	a.addresses[addr] = now
@@ -281,7 +281,7 @@ func (a *Applier) ports(id nfnl.Family) ports {
 	for addr, planned := range a.addresses {
 		for i, s := range planned.spreads {
 			if nfnl.FamilyOf(addr) == id {
-				all[s.At] = planned.hops[i]
+				all[s.AddrPort] = planned.hops[i]
 			}
 		}
 	}
@@ -294,7 +294,7 @@ func (a *Applier) readLinks() {
 	if time.Since(a.listed) < every {
 		return
 	}
-	links, err := lan.Links(netns.At(a.cfg.Node.Netns), a.cfg.Node.Addrs)
+	links, err := lan.ListLinks(netns.FromPath(a.cfg.Node.Netns), a.cfg.Node.Addrs)
 	if err != nil {
 		a.cfg.Log.Warn("cannot list the interfaces for direct server return", "error", err)
 		return
@@ -305,8 +305,8 @@ func (a *Applier) readLinks() {
 	}
 }
 
-// Observe reports whether Program has work without a new snapshot, as after `nft flush ruleset`.
-func (a *Applier) Observe(context.Context) (differs bool, err error) {
+// DetectDrift reports whether Program has work without a new snapshot, as after `nft flush ruleset`.
+func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.retired || a.plan == nil {

@@ -24,7 +24,7 @@ type family struct {
 
 // setLinks reports whether the links have changed. The rules stay while the node's link has lost its address.
 func (f *family) setLinks(links []lan.Link) (changed bool) {
-	i := slices.IndexFunc(links, func(l lan.Link) bool { return l.Owns(f.own) })
+	i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(f.own) })
 	if i < 0 || reflect.DeepEqual(links, f.links) {
 		return false
 	}
@@ -41,7 +41,7 @@ func (f *family) obstacle(a *announce.Announcement) string {
 	switch {
 	case f.link == "":
 		return fmt.Sprintf("its address %s is on no Ethernet interface", f.own)
-	case !model.Within(f.subnets, a.Addr) && (model.Within(lan.Networks(f.links), a.Addr) ||
+	case !model.PrefixesContain(f.subnets, a.Addr) && (model.PrefixesContain(lan.Networks(f.links), a.Addr) ||
 		a.Interfaces != nil && !slices.Contains(a.Interfaces, f.link)):
 		return fmt.Sprintf("the IP is announced on another interface than %s, which has the Node's address", f.link)
 	}

@@ -15,10 +15,10 @@ import (
 // obstacle says why the node serves an address as with plain Local; empty if it spreads its connections.
 func (a *Applier) obstacle(f *family, planned *announce.Announcement) string {
 	switch {
-	case planned.Routed() && !planned.Layer2():
+	case planned.UsesBGP() && !planned.UsesLayer2():
 		return "the IP is advertised only by BGP, where the router spreads the connections"
-	case planned.Why != 0 && planned.Why != announce.NoEndpoint:
-		return planned.Why.String()
+	case planned.Reason != 0 && planned.Reason != announce.NoEndpoint:
+		return planned.Reason.String()
 	case a.unable != nil:
 		return a.unable.Error()
 	case a.seen.NodeCount() > model.MaxHeartbeatNodes:
@@ -33,15 +33,15 @@ func (a *Applier) warn(planned *announce.Announcement, now address, last string)
 	node := a.cfg.Node.Name
 	var idle []string
 	for _, s := range now.spreads {
-		for _, l := range s.LeftOut {
-			if l.Node != node && (l.Reason == announce.NoSpreading || l.Reason == announce.OtherSubnet) {
+		for _, l := range s.SkippedNodes {
+			if l.Node != node && (l.Reason == announce.NoDSRSupport || l.Reason == announce.OtherSubnet) {
 				idle = append(idle, l.String())
 			}
 		}
 	}
 	switch {
-	case planned.Node != node && (planned.Layer2() || planned.Why == announce.NoEndpoint ||
-		!a.seen.StandsForElection(node)):
+	case planned.Node != node && (planned.UsesLayer2() || planned.Reason == announce.NoEndpoint ||
+		!a.seen.IsLeaderCandidate(node)):
 	case now.obstacle != "":
 		text = fmt.Sprintf("node %s cannot use direct server return for %s: %s", node, planned.Addr, now.obstacle)
 	case len(idle) > 0:
@@ -51,7 +51,7 @@ func (a *Applier) warn(planned *announce.Announcement, now address, last string)
 	}
 	if text != "" && text != last {
 		var names []model.ServiceName
-		for _, s := range planned.Direct() {
+		for _, s := range planned.DSRServices() {
 			names = append(names, s.Name)
 		}
 		a.cfg.Warn(names, text)
@@ -59,9 +59,9 @@ func (a *Applier) warn(planned *announce.Announcement, now address, last string)
 	return text
 }
 
-// Spreads returns the ports of an address whose connections the node spreads, or why it does not although a Service
+// DSRPorts returns the ports of an address whose connections the node spreads, or why it does not although a Service
 // asks for that. The caller must not change them.
-func (a *Applier) Spreads(addr netip.Addr) (all []announce.Spread, obstacle string) {
+func (a *Applier) DSRPorts(addr netip.Addr) (all []announce.DSRPort, obstacle string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.addresses[addr].spreads, a.addresses[addr].obstacle

@@ -19,19 +19,19 @@ const (
 	tableName = "minato-direct"
 
 	setPorts     = "ports"     // address . port
-	setUnsettled = "unsettled" // address . port whose orders have changed within announce.SettleTime
+	setUnsettled = "unsettled" // address . port whose orders have changed within announce.ConvergencePeriod
 	setFirst     = "first"     // address . port . bucket -> the first node of the order, unless that is this one
 	setNext      = "next"      // address . port . bucket -> the node after this one
 )
 
-// A packet that was passed on has a TTL of the form 101D HHHH; see pass.Mark. Agents of all releases must agree on
+// A packet that was passed on has a TTL of the form 101D HHHH; see pass.TTLMark. Agents of all releases must agree on
 // this form.
 const (
 	doubted   = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
 	hopsMask  = 0b0000_1111
-	entering  = hopsMask          // H at the node that got the packet from the client
-	walking   = announce.MaxOrder // the bit of H that is set while further nodes may be asked
-	returning = 0b0000_0100       // H for the hop back to the first node; it arrives without this bit
+	entering  = hopsMask                   // H at the node that got the packet from the client
+	walking   = announce.MaxNodesPerBucket // the bit of H that is set while further nodes may be asked
+	returning = 0b0000_0100                // H for the hop back to the first node; it arrives without this bit
 )
 
 // rules describes the table of one IP family.
@@ -59,8 +59,8 @@ func (r rules) kinds() []kind {
 		icmp, tooBig, protocol, ports = unix.IPPROTO_ICMPV6, 2, quoted+6, quoted+40
 	}
 	return []kind{
-		{chain: "segments", match: nfnl.IsProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
-		{chain: "errors", port: ports, clientPort: ports + 2, match: append(nfnl.IsProtocol(icmp),
+		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
+		{chain: "errors", port: ports, clientPort: ports + 2, match: append(nfnl.MatchProtocol(icmp),
 			nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
 			nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
 			client: func(dst nfnl.Reg) nfnl.Expr {
@@ -83,20 +83,20 @@ func (r rules) pass(k kind, set string, edit ...nfnl.Expr) []nfnl.Expr {
 	bucket := nfnl.R(h.Words + 1)
 	return slices.Concat(r.frontend(k), []nfnl.Expr{
 		k.client(bucket), nfnl.Payload(nfnl.TransportHeader, k.clientPort, 2, bucket+nfnl.Reg(h.Words)),
-		nfnl.Hash(bucket, h.AddrLen+4, announce.Buckets), nfnl.LookupMap(set, nfnl.R(0), nodeRegister),
+		nfnl.Hash(bucket, h.AddrLen+4, announce.NumBuckets), nfnl.LookupMap(set, nfnl.R(0), nodeRegister),
 	}, edit, []nfnl.Expr{nfnl.Duplicate(nodeRegister)}, decide(nfnl.Drop))
 }
 
 func decide(code nfnl.VerdictCode) []nfnl.Expr {
-	return []nfnl.Expr{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: code})}
+	return []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code})}
 }
 
 // all returns the rules. A packet that they accept is translated as for policy Local.
 func (r rules) all() (all []nfnl.Rule) {
 	h, reg := r.family.Header(), nfnl.R(0)
-	state := func(bits uint32) []nfnl.Expr { return nfnl.HasBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
-	ttl, mark := pass.TTL{Header: h}, pass.Direct()
-	fromClient, syn := ttl.Lacks(mark), nfnl.HasTCPFlags(nfnl.SYN, nfnl.NotEqual)
+	state := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
+	ttl, mark := pass.TTL{Header: h}, pass.DSRMark()
+	fromClient, syn := ttl.MatchWithoutMark(mark), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
 	doubt := ttl.SetBits(doubted, doubted)
 	for _, k := range r.kinds() {
 		chain := "prerouting"
@@ -107,7 +107,7 @@ func (r rules) all() (all []nfnl.Rule) {
 		in := func(set string) []nfnl.Expr { return append(r.frontend(k), nfnl.Lookup(set, reg)) }
 		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
 			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.link)),
-			nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
+			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
 		chain = k.chain
 		if k.opensWithSYN {
 			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, ttl.Set(mark.Bits|entering)...))
@@ -150,7 +150,8 @@ func (r rules) install(b *nfnl.Batch) {
 	set := nfnl.Set{Family: f, Table: tableName, Name: setPorts, KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
 		KeyLen: h.AddrLen + 4}
 	b.AddSet(set)
-	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout, uint64(announce.SettleTime.Milliseconds())
+	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout,
+		uint64(announce.ConvergencePeriod.Milliseconds())
 	b.AddSet(set)
 	for _, name := range hopSets {
 		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: name, Flags: nfnl.Map, KeyLen: h.AddrLen + 8,
@@ -167,15 +168,15 @@ func (r rules) install(b *nfnl.Batch) {
 	}
 }
 
-// Supported returns an error if a kernel cannot run the rules of an IP family.
-func Supported(kernel *nfnl.Conn, f nfnl.Family) error {
+// CheckKernelSupport returns an error if a kernel cannot run the rules of an IP family.
+func CheckKernelSupport(kernel *nfnl.Conn, f nfnl.Family) error {
 	h, reg := f.Header(), nfnl.R(0)
 	for _, needed := range []struct {
 		name string
 		expr nfnl.Expr
 	}{{"nft_dup", nfnl.Duplicate(reg)}, {"nft_hash", nfnl.Hash(reg, h.AddrLen, 2)}, {"a new TTL", h.SetTTL(reg)}} {
-		if err := kernel.Try(f, h.LoadSource(reg), needed.expr); nfnl.Absent(err) {
-			return fmt.Errorf("its kernel lacks %s for %s", needed.name, f.Label())
+		if err := kernel.ProbeRule(f, h.LoadSource(reg), needed.expr); nfnl.IsUnsupported(err) {
+			return fmt.Errorf("its kernel lacks %s for %s", needed.name, f.MetricLabel())
 		} else if err != nil {
 			return fmt.Errorf("its kernel refuses a rule with %s: %w", needed.name, err)
 		}
@@ -183,7 +184,7 @@ func Supported(kernel *nfnl.Conn, f nfnl.Family) error {
 	return nil
 }
 
-// Remove deletes the rules that any Applier has left.
-func Remove(ns netns.NS, commit func(*nfnl.Batch) error) error {
+// RemoveRules deletes the rules that any Applier has left.
+func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }

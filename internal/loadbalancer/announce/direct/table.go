@@ -18,12 +18,12 @@ import (
 var hopSets = [...]string{setFirst, setNext}
 
 // hops has the elements of one port in each of the hopSets; an invalid address stands for none. It is immutable.
-type hops [len(hopSets)][announce.Buckets]netip.Addr
+type hops [len(hopSets)][announce.NumBuckets]netip.Addr
 
 // hopsOf returns a node's part of the orders.
-func hopsOf(members []announce.Member, node string) *hops {
+func hopsOf(members []announce.DSRMember, node string) *hops {
 	var h hops
-	for bucket, order := range announce.Orders(members) {
+	for bucket, order := range announce.BucketOrders(members) {
 		own := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
 		if own != 0 && len(order) > 0 {
 			h[0][bucket] = members[order[0]].Addr
@@ -81,7 +81,7 @@ func (t *table) read() (have ports, exists bool, err error) {
 	each(setPorts, func(at netip.AddrPort, _ nfnl.Element) { have[at] = new(hops) })
 	for i, set := range hopSets {
 		each(set, func(at netip.AddrPort, e nfnl.Element) {
-			if bucket := binary.NativeEndian.Uint32(e.Key[size+4:]); have[at] != nil && bucket < announce.Buckets {
+			if bucket := binary.NativeEndian.Uint32(e.Key[size+4:]); have[at] != nil && bucket < announce.NumBuckets {
 				have[at][i][bucket], _ = netip.AddrFromSlice(e.Data)
 			} else {
 				clear(have)
@@ -172,7 +172,7 @@ func (t *table) write(b *nfnl.Batch, at netip.AddrPort, want *hops) {
 			if old[i][bucket] == node {
 				continue
 			}
-			e := nfnl.Element{Key: append(portKey(at), nfnl.Number(uint32(bucket))...), Data: node.AsSlice()}
+			e := nfnl.Element{Key: append(portKey(at), nfnl.NativeU32(uint32(bucket))...), Data: node.AsSlice()}
 			if old[i][bucket].IsValid() {
 				gone = append(gone, e)
 			}

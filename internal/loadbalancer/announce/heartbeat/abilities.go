@@ -7,8 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// SetSpreads tells the other agents whether they may pass packets to this node; see model.Peer.Spreads.
-func (h *Heartbeat) SetSpreads(spreads bool) {
+// SetSupportsDSR tells the other agents whether they may pass packets to this node; see model.Peer.Spreads.
+func (h *Heartbeat) SetSupportsDSR(spreads bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.setBit(spreadsBit, spreads)
@@ -31,9 +31,9 @@ func (h *Heartbeat) addAbilities(peers []model.Peer, members []Member) {
 
 	for i, p := range peers {
 		number := h.lastNumber(p.NodeName)
-		peers[i].Spreads = number&spreadsBit != 0
+		peers[i].SupportsDSR = number&spreadsBit != 0
 		peers[i].ElectionV2 = number&electionBit != 0
-		peers[i].HeardAll = number&heardAllBit != 0
+		peers[i].SeenAllPeers = number&heardAllBit != 0
 	}
 }
 
@@ -44,9 +44,9 @@ func (h *Heartbeat) heardAll(peers []model.Peer, members []Member) bool {
 			return strings.Compare(p.NodeName, name)
 		})
 		switch {
-		case !heard && !m.Away && !m.NoAgent:
+		case !heard && !m.KnownDown && !m.NoAgent:
 			return false
-		case heard && peers[i].State < model.PeerSilent && h.lastNumber(m.Name)&electionBit == 0:
+		case heard && peers[i].State < model.PeerDead && h.lastNumber(m.Name)&electionBit == 0:
 			return false
 		}
 	}

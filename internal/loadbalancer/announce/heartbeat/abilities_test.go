@@ -20,7 +20,7 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 		agents = append(agents, h)
 	}
 	for _, joined := range []bool{false, true, false, true} {
-		agents[0].SetSpreads(joined)
+		agents[0].SetSupportsDSR(joined)
 		for turn := range 8 {
 			from, to := turn%2, 1-turn%2
 			agents[from].beat(new(net.UDPConn), out)
@@ -28,8 +28,8 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 			agents[from].receive(out, out[all[from].Addr], netip.AddrPortFrom(all[to].Addr, Port))
 		}
 		for _, h := range agents {
-			if p := h.reported.Peers; len(p) != 2 || p[0].Spreads != joined || p[1].Spreads ||
-				!p[0].ElectionV2 || !p[1].ElectionV2 || !p[0].HeardAll || !p[1].HeardAll {
+			if p := h.reported.Peers; len(p) != 2 || p[0].SupportsDSR != joined || p[1].SupportsDSR ||
+				!p[0].ElectionV2 || !p[1].ElectionV2 || !p[0].SeenAllPeers || !p[1].SeenAllPeers {
 				t.Errorf("joined %t: %s has %+v", joined, h.cfg.Self.Name, p)
 			}
 		}
@@ -48,11 +48,11 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		state  model.PeerState
 		want   bool
 	}{
-		{"a current agent", Member{}, current, model.PeerFit, true},
+		{"a current agent", Member{}, current, model.PeerHealthy, true},
 		{"an older one", Member{}, older, model.PeerNew, false},
 		{"an older one that is gone", Member{}, older, model.PeerStopped, true},
 		{"one that was never heard", Member{}, 0, 0, false},
-		{"a node that is NotReady", Member{Away: true}, 0, 0, true},
+		{"a node that is NotReady", Member{KnownDown: true}, 0, 0, true},
 		{"a node without an agent", Member{NoAgent: true}, 0, 0, true},
 	} {
 		self := Member{Name: "a"}
@@ -64,8 +64,8 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		}
 
 		h.addAbilities(peers, []Member{self, c.other})
-		if peers[0].HeardAll != c.want {
-			t.Errorf("%s: %t", c.name, peers[0].HeardAll)
+		if peers[0].SeenAllPeers != c.want {
+			t.Errorf("%s: %t", c.name, peers[0].SeenAllPeers)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func (h *hearing) stoodStill(now time.Time) bool { return now.Sub(h.judged) >= p
 func (h *hearing) judge(now time.Time, members []Member) Membership {
 	away := map[string]bool{h.witness: false}
 	for _, m := range members {
-		away[m.Name] = m.Away
+		away[m.Name] = m.KnownDown
 	}
 	maps.DeleteFunc(h.last, func(name string, _ heard) bool { _, is := away[name]; return !is })
 	if h.stoodStill(now) { // others may have taken over
@@ -107,7 +107,7 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 			}
 			states[name] = l.state
 			with = with || name == h.witness
-			if l.state == model.PeerFit && h.together(l) && now.Before(h.fit) {
+			if l.state == model.PeerHealthy && h.together(l) && now.Before(h.fit) {
 				h.fit = now
 			}
 			continue
@@ -116,7 +116,7 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 			states[name] = model.PeerStopped
 			continue
 		}
-		states[name] = model.PeerSilent
+		states[name] = model.PeerDead
 		if !away[name] {
 			silent++
 			if now.Sub(l.at) > grace {
@@ -126,16 +126,16 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	}
 	switch cutOff := loud < silent || loud == silent && !with; {
 	case cutOff:
-		h.own = model.PeerCutOff
+		h.own = model.PeerPartitioned
 		h.renew(now)
 	case now.Before(h.fit):
 		h.own = model.PeerNew
 	default:
-		h.own = model.PeerFit
+		h.own = model.PeerHealthy
 	}
 	for name, state := range states {
-		if state == model.PeerNew && h.own == model.PeerFit && now.Sub(h.fit) <= patience && h.together(h.last[name]) {
-			states[name] = model.PeerFit // it is about to say so
+		if state == model.PeerNew && h.own == model.PeerHealthy && now.Sub(h.fit) <= patience && h.together(h.last[name]) {
+			states[name] = model.PeerHealthy // it is about to say so
 		}
 	}
 	if loud-late < silent+late {
@@ -143,8 +143,8 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	}
 	states[h.self] = h.own
 	delete(states, h.witness)
-	v := Membership{Connected: h.witness == "" || now.Sub(h.last[h.witness].at) <= parting,
-		Doubtful: silent > 0 && now.Sub(h.doubted) <= patience/2}
+	v := Membership{WitnessReachable: h.witness == "" || now.Sub(h.last[h.witness].at) <= parting,
+		SuspectsLocalFault: silent > 0 && now.Sub(h.doubted) <= patience/2}
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		v.Peers = append(v.Peers, model.Peer{NodeName: name, State: states[name]})
 	}

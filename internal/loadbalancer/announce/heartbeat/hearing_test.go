@@ -33,7 +33,8 @@ func (s *story) pass(d time.Duration, loud ...string) Membership {
 		s.now = s.now.Add(interval)
 		for _, who := range loud {
 			name, state, _ := strings.Cut(who, ":")
-			s.h.hear(name, map[string]model.PeerState{"": model.PeerFit, "cut": model.PeerCutOff, "new": model.PeerNew}[state],
+			s.h.hear(name, map[string]model.PeerState{"": model.PeerHealthy, "cut": model.PeerPartitioned,
+				"new": model.PeerNew}[state],
 				s.now)
 		}
 		v = s.h.judge(s.now, s.members)
@@ -48,7 +49,7 @@ func (s *story) are(v Membership, want string) {
 	for _, p := range v.Peers {
 		all = append(all, fmt.Sprintf("%s=%s", p.NodeName, [...]string{"fit", "new", "cut", "silent", "stopped"}[p.State]))
 	}
-	if !v.Connected {
+	if !v.WitnessReachable {
 		all = append(all, "off")
 	}
 	if got := strings.Join(all, " "); got != want {
@@ -111,7 +112,7 @@ func TestWhoIsAwayByTheAPIDoesNotCount(t *testing.T) {
 	s.pass(time.Second, "lan", "a", "b", "c", "d")
 	s.are(s.pass(time.Second, "lan"), "a=silent b=silent c=silent d=silent me=cut")
 	for i := range 4 {
-		s.members[i].Away = true
+		s.members[i].KnownDown = true
 	}
 	s.are(s.pass(time.Second, "lan"), "a=silent b=silent c=silent d=silent me=new")
 }
@@ -119,7 +120,7 @@ func TestWhoIsAwayByTheAPIDoesNotCount(t *testing.T) {
 func TestANodeThatStaysReadyHasOnlyLostItsAgent(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
-	s.members[1].Away = true
+	s.members[1].KnownDown = true
 	s.are(s.pass(grace, "lan"), "a=silent b=silent me=fit")
 	s.are(s.pass(interval, "lan"), "a=stopped b=silent me=fit")
 	s.are(s.pass(interval, "lan", "a"), "a=fit b=silent me=fit")
@@ -221,8 +222,8 @@ func TestWhoIsAboutToBeCutOffDoubtsTheSilenceOfOthers(t *testing.T) {
 		s.pass(time.Second, "a", "b")
 		s.pass(interval, "b")
 		v := s.pass(patience, strings.Fields(loud)...)
-		if s.are(v, "a=silent b=fit me=fit"); v.Doubtful != doubtful {
-			t.Errorf("with %q still heard: doubtful is %t", loud, v.Doubtful)
+		if s.are(v, "a=silent b=fit me=fit"); v.SuspectsLocalFault != doubtful {
+			t.Errorf("with %q still heard: doubtful is %t", loud, v.SuspectsLocalFault)
 		}
 	}
 }

@@ -12,7 +12,7 @@
 //
 // Agents that are down according to the API do not count. An agent that comes back counts as new for some seconds, so
 // that an unstable link does not move addresses back and forth. When this process itself has stood still, it does not
-// take that time for the silence of others. Agents that share a process use RunTogether, which no delay disturbs.
+// take that time for the silence of others. Agents that share a process use RunInLockstep, which no delay disturbs.
 //
 // The result goes into the agent's snapshots (model.Peer). Package announce then moves addresses, and model.Select
 // leaves out the endpoints of dead nodes. With many hundred nodes the number of packets becomes a problem, because
@@ -32,11 +32,11 @@
 //	1 to 253 name of the sender
 //	32       HMAC-SHA256 of everything before it, with the key that all agents share
 //
-// While a link of the sender is down, the version is 3, and a zero byte and model.LANLinks as JSON follow the name.
-// Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The next
-// bit says that the sender takes part in direct server return. The third says that it knows the second version of the
-// election (package announce), and the fourth that it has heard all agents say so. Numbers must grow, so a sender that
-// clears a bit begins a new session.
+// While a link of the sender is down, the version is 3, and a zero byte and model.LANInterfaces as JSON follow the
+// name. Older agents would discard such a message. So only those get it whose own numbers have the highest bit set. The
+// next bit says that the sender takes part in direct server return. The third says that it knows the second version of
+// the election (package announce), and the fourth that it has heard all agents say so. Numbers must grow, so a sender
+// that clears a bit begins a new session.
 //
 // A message is accepted if it comes from the address and port of the member that it names, has the right signature, and
 // is new: it echoes the receiver's session, and its number is greater than the last one. So a recorded message is
@@ -80,31 +80,31 @@ const (
 
 // Member is an agent that sends heartbeats.
 type Member struct {
-	Name    string
-	Addr    netip.Addr
-	Away    bool // the API knows that it is down, so its silence does not count
-	NoAgent bool // the API knows no ready agent on its node
+	Name      string
+	Addr      netip.Addr
+	KnownDown bool // the API knows that it is down, so its silence does not count
+	NoAgent   bool // the API knows no ready agent on its node
 }
 
 // Membership is which agents are alive, as one agent sees it.
 type Membership struct {
 	Peers []model.Peer // sorted by name, with the agent itself
-	// Connected is false when the witness was not heard for 3 s. Everything on its side of the network is then out of
-	// reach.
-	Connected bool
-	// Doubtful says that a peer is silent, and most others are late too, or just were. The fault is then probably
-	// this agent's own.
-	Doubtful bool
+	// WitnessReachable is false when the witness was not heard for 3 s. Everything on its side of the network is then out
+	// of reach.
+	WitnessReachable bool
+	// SuspectsLocalFault says that a peer is silent, and most others are late too, or just were. The fault is then
+	// probably this agent's own.
+	SuspectsLocalFault bool
 }
 
 // Config is what a Heartbeat works with.
 type Config struct {
-	Self    Member
-	Key     []byte // the same for all agents, and secret
-	Netns   netns.NS
-	Members func() []Member  // all agents, with or without Self
-	Witness Member           // an agent that announces nothing; zero for none, and for the witness itself
-	Changed func(Membership) // called after every change, never twice at a time; nil for an agent that only sends
+	Self     Member
+	Key      []byte // the same for all agents, and secret
+	Netns    netns.NS
+	Members  func() []Member  // all agents, with or without Self
+	Witness  Member           // an agent that announces nothing; zero for none, and for the witness itself
+	OnChange func(Membership) // called after every change, never twice at a time; nil for an agent that only sends
 }
 
 // Heartbeat sends and receives the heartbeats of one agent. Its methods are safe for concurrent use.
@@ -130,11 +130,17 @@ type Heartbeat struct {
 // New makes a Heartbeat. It sends nothing before Run.
 func New(cfg Config) *Heartbeat {
 	return &Heartbeat{
-		cfg: cfg, session: newSession(), signer: newSigner(cfg.Key),
-		guards: map[string]*replayGuard{}, now: time.Now, heardLinks: map[string]linkReport{},
-		sent: firstNumber | electionBit,
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_heartbeats_refused_total",
-			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start)."},
+		cfg:        cfg,
+		session:    newSession(),
+		signer:     newSigner(cfg.Key),
+		guards:     map[string]*replayGuard{},
+		now:        time.Now,
+		heardLinks: map[string]linkReport{},
+		sent:       firstNumber | electionBit,
+		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "minato_heartbeats_refused_total",
+			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, or as stale (a few after each start).",
+		},
 			[]string{"reason"}),
 	}
 }
@@ -151,9 +157,9 @@ func (h *Heartbeat) Describe(out chan<- *prometheus.Desc) { h.refused.Describe(o
 // Collect gives the number of refused messages.
 func (h *Heartbeat) Collect(out chan<- prometheus.Metric) { h.refused.Collect(out) }
 
-// Pause stops sending and listening, or starts both again. After a pause the agent counts as new, and the next beat
+// SetPaused stops sending and listening, or starts both again. After a pause the agent counts as new, and the next beat
 // reports the membership again.
-func (h *Heartbeat) Pause(paused bool) {
+func (h *Heartbeat) SetPaused(paused bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.paused && !paused {
@@ -163,13 +169,13 @@ func (h *Heartbeat) Pause(paused bool) {
 	h.paused = paused
 }
 
-// Unfit reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is true as
-// soon as the process runs again after a stall.
-func (h *Heartbeat) Unfit() bool {
+// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. Unlike the Membership, it is
+// true as soon as the process runs again after a stall.
+func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	running := !h.hearing.judged.IsZero()
-	return running && (h.hearing.own != model.PeerFit || h.hearing.stoodStill(h.now()))
+	return running && (h.hearing.own != model.PeerHealthy || h.hearing.stoodStill(h.now()))
 }
 
 // Run sends and receives heartbeats until ctx ends, and then returns nil. It fails only if it cannot open its port: a
@@ -238,12 +244,12 @@ func (h *Heartbeat) beat(conn *net.UDPConn, out sender) {
 	now := h.hearing.judge(h.now(), to)
 	h.addLinks(now.Peers)
 	h.addAbilities(now.Peers, to)
-	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.Connected != h.reported.Connected ||
-		now.Doubtful != h.reported.Doubtful
+	changed := !slices.Equal(now.Peers, h.reported.Peers) || now.WitnessReachable != h.reported.WitnessReachable ||
+		now.SuspectsLocalFault != h.reported.SuspectsLocalFault
 	h.reported = now
 	h.mu.Unlock()
-	if changed && h.cfg.Changed != nil {
-		h.cfg.Changed(now)
+	if changed && h.cfg.OnChange != nil {
+		h.cfg.OnChange(now)
 	}
 	if h.cfg.Witness.Name != "" {
 		to = append(slices.Clip(to), h.cfg.Witness)

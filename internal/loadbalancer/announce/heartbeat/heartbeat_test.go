@@ -47,7 +47,7 @@ func listenTo(t *testing.T, ns netns.NS, self Member, all []Member, witness Memb
 	e := &ear{}
 	e.Heartbeat = New(Config{
 		Self: self, Key: key, Netns: ns, Members: func() []Member { return all }, Witness: witness,
-		Changed: func(m Membership) {
+		OnChange: func(m Membership) {
 			e.mu.Lock()
 			defer e.mu.Unlock()
 			e.reported = m
@@ -81,16 +81,16 @@ func member(name, addr string) Member { return Member{Name: name, Addr: netip.Mu
 
 // twoNodes returns the namespaces of two nodes with a cable between them, and their agents.
 func twoNodes(t *testing.T) (a, b netns.NS, agents []Member) {
-	a, b = netnstest.Namespace(t, "a"), netnstest.Namespace(t, "b")
-	netnstest.Link(t, a, "eth0", "192.0.2.1/24", b, "eth0", "192.0.2.2/24")
+	a, b = netnstest.NewNamespace(t, "a"), netnstest.NewNamespace(t, "b")
+	netnstest.AddVethPair(t, a, "eth0", "192.0.2.1/24", b, "eth0", "192.0.2.2/24")
 	return a, b, []Member{member("a", "192.0.2.1"), member("b", "192.0.2.2")}
 }
 
 func TestAgentsHearEachOtherUntilTheCableIsPulled(t *testing.T) {
 	a, b, all := twoNodes(t)
 	// The witness is on a's side of the cable.
-	witness := netnstest.Namespace(t, "witness")
-	netnstest.Link(t, a, "eth1", "198.51.100.1/24", witness, "eth0", "198.51.100.2/24")
+	witness := netnstest.NewNamespace(t, "witness")
+	netnstest.AddVethPair(t, a, "eth1", "198.51.100.1/24", witness, "eth0", "198.51.100.2/24")
 	netnstest.Run(t, a, "sysctl", "net.ipv4.ip_forward=1")
 	netnstest.Run(t, b, "ip", "route", "add", "198.51.100.0/24", "via", "192.0.2.1")
 	netnstest.Run(t, witness, "ip", "route", "add", "192.0.2.0/24", "via", "198.51.100.1")
@@ -98,27 +98,27 @@ func TestAgentsHearEachOtherUntilTheCableIsPulled(t *testing.T) {
 	listenTo(t, witness, lan, all, Member{})
 	// a's packets to the witness have the address of its other link unless it says otherwise: it does, being bound.
 	ea, eb := listenTo(t, a, all[0], all, lan), listenTo(t, b, all[1], all, lan)
-	ea.eventually(t, "b", model.PeerFit)
-	eb.eventually(t, "a", model.PeerFit)
+	ea.eventually(t, "b", model.PeerHealthy)
+	eb.eventually(t, "a", model.PeerHealthy)
 	netnstest.Run(t, a, "ip", "link", "set", "eth0", "down")
-	ea.eventually(t, "b", model.PeerSilent)
-	ea.eventually(t, "a", model.PeerFit)
-	eb.eventually(t, "b", model.PeerCutOff)
+	ea.eventually(t, "b", model.PeerDead)
+	ea.eventually(t, "a", model.PeerHealthy)
+	eb.eventually(t, "b", model.PeerPartitioned)
 	netnstest.Run(t, a, "ip", "link", "set", "eth0", "up")
 	ea.eventually(t, "b", model.PeerNew)
-	ea.eventually(t, "b", model.PeerFit)
-	eb.eventually(t, "b", model.PeerFit)
+	ea.eventually(t, "b", model.PeerHealthy)
+	eb.eventually(t, "b", model.PeerHealthy)
 }
 
 func TestWhoPausesIsSilentAndNewAfterwards(t *testing.T) {
 	a, b, all := twoNodes(t)
 	ea, eb := listenTo(t, a, all[0], all, Member{}), listenTo(t, b, all[1], all, Member{})
-	ea.eventually(t, "b", model.PeerFit)
-	eb.Pause(true)
-	ea.eventually(t, "b", model.PeerSilent)
-	eb.Pause(false)
+	ea.eventually(t, "b", model.PeerHealthy)
+	eb.SetPaused(true)
+	ea.eventually(t, "b", model.PeerDead)
+	eb.SetPaused(false)
 	ea.eventually(t, "b", model.PeerNew)
-	ea.eventually(t, "b", model.PeerFit)
+	ea.eventually(t, "b", model.PeerHealthy)
 }
 
 // double is a program that pretends to be agent b, whose port it has.
@@ -146,7 +146,7 @@ func (d double) refused(reason string, b []byte) {
 		}
 		d.send(b)
 	}
-	if state, ok := d.victim.state("b"); ok && state < model.PeerSilent {
+	if state, ok := d.victim.state("b"); ok && state < model.PeerDead {
 		d.t.Errorf("b counts as %d by %q", state, b)
 	}
 }
@@ -158,7 +158,7 @@ func TestForgedHeartbeatsCountForNothing(t *testing.T) {
 	ea := listenTo(t, a, all[0], all, Member{})
 	good := message{session: 1, echo: ea.session, number: 1, name: "b"}
 	changed := good.seal(newSigner(key))
-	changed[len(magic)+1] = byte(model.PeerCutOff)
+	changed[len(magic)+1] = byte(model.PeerPartitioned)
 	for _, tt := range []struct {
 		name, from, reason string
 		packet             []byte
@@ -185,8 +185,8 @@ func TestForgedHeartbeatsCountForNothing(t *testing.T) {
 func TestARecordedHeartbeatDoesNotKeepAnAgentAlive(t *testing.T) {
 	a, b, all := twoNodes(t)
 	ea, eb := listenTo(t, a, all[0], all, Member{}), listenTo(t, b, all[1], all, Member{})
-	ea.eventually(t, "b", model.PeerFit)
-	eb.eventually(t, "a", model.PeerFit) // from now on, b knows the session of a
+	ea.eventually(t, "b", model.PeerHealthy)
+	eb.eventually(t, "a", model.PeerHealthy) // from now on, b knows the session of a
 	eb.stop()
 	recorded := message{session: eb.session, echo: ea.session, number: eb.sent, name: "b"}.seal(newSigner(key)) // its last
 	ea.eventually(t, "b", model.PeerStopped)
@@ -197,17 +197,17 @@ func TestARecordedHeartbeatDoesNotKeepAnAgentAlive(t *testing.T) {
 	double{t, conn, ea}.refused("stale", recorded)
 	conn.Close()
 	listenTo(t, b, all[1], all, Member{}) // the agent itself is heard again after a restart
-	ea.eventually(t, "b", model.PeerFit)
+	ea.eventually(t, "b", model.PeerHealthy)
 }
 
 func TestAnotherProcessOfTheNodeTakesOver(t *testing.T) {
 	a, b, all := twoNodes(t)
 	old, other := listenTo(t, a, all[0], all, Member{}), listenTo(t, b, all[1], all, Member{})
-	other.eventually(t, "a", model.PeerFit)
+	other.eventually(t, "a", model.PeerHealthy)
 	next := listenTo(t, a, all[0], all, Member{})
 	old.stop()
-	next.eventually(t, "b", model.PeerFit)
-	other.eventually(t, "a", model.PeerFit)
+	next.eventually(t, "b", model.PeerHealthy)
+	other.eventually(t, "a", model.PeerHealthy)
 }
 
 func TestANodeWithoutItsAgentSaysSo(t *testing.T) {
@@ -216,13 +216,13 @@ func TestANodeWithoutItsAgentSaysSo(t *testing.T) {
 	all = append(all, member("c", "192.0.2.3"))
 	ea, eb := listenTo(t, a, all[0], all, Member{}), listenTo(t, b, all[1], all, Member{})
 	listenTo(t, b, all[2], all, Member{})
-	ea.eventually(t, "b", model.PeerFit)
-	ea.eventually(t, "c", model.PeerFit)
+	ea.eventually(t, "b", model.PeerHealthy)
+	ea.eventually(t, "c", model.PeerHealthy)
 	eb.stop()
 	ea.eventually(t, "b", model.PeerStopped)
-	ea.eventually(t, "c", model.PeerFit)
+	ea.eventually(t, "c", model.PeerHealthy)
 	netnstest.Run(t, b, "ip", "link", "set", "eth0", "down")
-	ea.eventually(t, "b", model.PeerSilent)
+	ea.eventually(t, "b", model.PeerDead)
 }
 
 func TestAnAgentOutOfReachCostsOthersNoHeartbeat(t *testing.T) {

@@ -17,12 +17,12 @@ const maxLinks = 900
 // linkReport is the links of a node, also as a message has them. It is zero while none is down.
 type linkReport struct {
 	text  string
-	links *model.LANLinks
+	links *model.LANInterfaces
 }
 
 // encodeLinks leaves out the links that do not fit, in an order that makes no working network look unplugged.
-func encodeLinks(links model.LANLinks) string {
-	if !slices.ContainsFunc(links, func(l model.LANLink) bool { return l.Down }) {
+func encodeLinks(links model.LANInterfaces) string {
+	if !slices.ContainsFunc(links, func(l model.LANInterface) bool { return l.Down }) {
 		return ""
 	}
 	var lost []netip.Prefix
@@ -31,10 +31,10 @@ func encodeLinks(links model.LANLinks) string {
 			lost = append(lost, l.Networks...)
 		}
 	}
-	matters := func(l model.LANLink) bool {
+	matters := func(l model.LANInterface) bool {
 		return slices.ContainsFunc(l.Networks, func(n netip.Prefix) bool { return slices.ContainsFunc(lost, n.Overlaps) })
 	}
-	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANLink) int {
+	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANInterface) int {
 		return cmp.Or(model.CompareBool(matters(b), matters(a)), model.CompareBool(a.Down, b.Down))
 	})
 	for ; ; links = links[:len(links)-1] {
@@ -57,18 +57,18 @@ func (r linkReport) update(text string) linkReport {
 // ownLinks reports the loss of a carrier at once, and its return late. So a loose cable does not move addresses back
 // and forth.
 type ownLinks struct {
-	links    model.LANLinks
+	links    model.LANInterfaces
 	returned map[string]returnedLink // by name
 	report   linkReport
 	outdated bool // links have changed since report
 }
 
 type returnedLink struct {
-	down  model.LANLink
+	down  model.LANInterface
 	until time.Time
 }
 
-func (o *ownLinks) set(links model.LANLinks, now time.Time) {
+func (o *ownLinks) set(links model.LANInterfaces, now time.Time) {
 	if o.returned == nil {
 		o.returned = map[string]returnedLink{}
 	}
@@ -96,7 +96,7 @@ func (o *ownLinks) at(now time.Time) linkReport {
 }
 
 // SetLinks tells the other agents about the links of this node, if one of them is down.
-func (h *Heartbeat) SetLinks(links model.LANLinks) {
+func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.links.set(links, h.now())
@@ -110,8 +110,8 @@ func (h *Heartbeat) addLinks(peers []model.Peer) {
 		switch {
 		case p.NodeName == h.cfg.Self.Name:
 			self = i
-		case p.State < model.PeerSilent:
-			peers[i].Links = h.heardLinks[p.NodeName].links
+		case p.State < model.PeerDead:
+			peers[i].Interfaces = h.heardLinks[p.NodeName].links
 			if heard++; readsLinks(h.guard(p.NodeName).number) {
 				readers++
 			}
@@ -120,5 +120,5 @@ func (h *Heartbeat) addLinks(peers []model.Peer) {
 	if h.sentLinks = (linkReport{}); heard > 0 && readers == heard {
 		h.sentLinks = h.links.at(h.now())
 	}
-	peers[self].Links = h.sentLinks.links
+	peers[self].Interfaces = h.sentLinks.links
 }

@@ -37,32 +37,33 @@ func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
 			h.beat(new(net.UDPConn), out)
 		}
 		got, own := fmt.Sprint(out[at(2)][4], out[at(3)][4]), h.reported.Peers[len(h.reported.Peers)-1]
-		if got != versions || (own.Links != nil) != (got == "3 2") {
-			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Links)
+		if got != versions || (own.Interfaces != nil) != (got == "3 2") {
+			t.Errorf("%s, the versions are %s, want %s; the agent itself goes by %v", when, got, versions, own.Interfaces)
 		}
 	}
-	h.SetLinks(model.LANLinks{{Name: "eth1", Down: true}})
+	h.SetLinks(model.LANInterfaces{{Name: "eth1", Down: true}})
 	expect("alone", interval, "2 2")
 	expect("beside an older agent", interval, "2 2", all[1:]...)
 	expect("without it", time.Second, "3 2", all[1])
-	h.SetLinks(model.LANLinks{{Name: "eth1"}})
+	h.SetLinks(model.LANInterfaces{{Name: "eth1"}})
 	expect("just after the link is back", hold/2, "3 2", all[1])
-	h.SetLinks(model.LANLinks{{Name: "eth1"}, {Name: "eth2"}})
+	h.SetLinks(model.LANInterfaces{{Name: "eth1"}, {Name: "eth2"}})
 	expect("later, although another link has come", hold/2, "2 2", all[1])
 }
 
 func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
-	var links model.LANLinks
+	var links model.LANInterfaces
 	for i := range 200 {
-		links = append(links, model.LANLink{Name: fmt.Sprint("vlan", i), Down: i == 199,
+		links = append(links, model.LANInterface{Name: fmt.Sprint("vlan", i), Down: i == 199,
 			Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))}})
 	}
 	m, ok := parse(message{name: strings.Repeat("n", maxName), links: encodeLinks(links)}.seal(newSigner(nil)))
-	if got := (linkReport{}).update(m.links).links.Unplugged(netip.MustParseAddr("10.199.0.1"), nil); got != "vlan199" || !ok {
+	if got := (linkReport{}).update(m.links).links.DownInterface(netip.MustParseAddr("10.199.0.1"),
+		nil); got != "vlan199" || !ok {
 		t.Errorf("got %q, %t", got, ok)
 	}
-	text := encodeLinks(append(links, model.LANLink{Name: "spare", Networks: links[199].Networks}))
-	if got := (linkReport{}).update(text).links.Unplugged(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
+	text := encodeLinks(append(links, model.LANInterface{Name: "spare", Networks: links[199].Networks}))
+	if got := (linkReport{}).update(text).links.DownInterface(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
 		t.Errorf("with a spare link, got %q", got)
 	}
 }

@@ -69,7 +69,7 @@ func parse(b []byte) (m message, ok bool) {
 	if ok = b[len(magic)] == version; b[len(magic)] == withLinks {
 		m.name, m.links, ok = strings.Cut(m.name, "\x00")
 	}
-	return m, ok && len(m.name) <= maxName && m.state <= model.PeerCutOff
+	return m, ok && len(m.name) <= maxName && m.state <= model.PeerPartitioned
 }
 
 // signer signs messages with the key that all agents share. It is safe for concurrent use. A new HMAC for each message

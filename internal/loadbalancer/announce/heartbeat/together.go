@@ -15,10 +15,10 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RunTogether is Run for a cluster whose agents are all in this process. They send and receive in rounds, and their
+// RunInLockstep is Run for a cluster whose agents are all in this process. They send and receive in rounds, and their
 // clock counts these rounds. So an agent is silent only if it is paused or the network loses its messages, however slow
 // the process is.
-func RunTogether(ctx context.Context, all ...*Heartbeat) error {
+func RunInLockstep(ctx context.Context, all ...*Heartbeat) error {
 	var rounds atomic.Int64
 	start := time.Now()
 	now := func() time.Time { return start.Add(time.Duration(rounds.Load()) * interval) }

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// Address is an address for which this node is chosen.
-type Address struct {
+// AddressStatus is an address for which this node is chosen.
+type AddressStatus struct {
 	Addr     netip.Addr
 	Services []model.ServiceName
 	Problem  string // why the node does not announce it; empty if it does
@@ -17,16 +17,16 @@ type Address struct {
 }
 
 // Addresses lists the addresses for which this node is chosen, sorted. Those that it is handing over are left out.
-func (s *Speaker) Addresses() (all []Address) {
+func (s *Speaker) Addresses() (all []AddressStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	unlinked := s.unlinked()
 	for a, t := range s.addrs {
-		planned := s.plan.Of(a)
+		planned := s.plan.Lookup(a)
 		if planned == nil || !t.until.IsZero() {
 			continue
 		}
-		row := Address{Addr: a, Services: planned.Services}
+		row := AddressStatus{Addr: a, Services: planned.Services}
 		homes := s.homes(a)
 		switch {
 		case unlinked != nil:
@@ -37,11 +37,11 @@ func (s *Speaker) Addresses() (all []Address) {
 			row.Problem = s.misplacement(a)
 		case t.rival.reported && time.Since(t.rival.last) <= forgetAfter:
 			row.Warning = t.rival.text(a)
-		case planned.Interfaces == nil && !model.Within(homes[0].Addrs, a):
+		case planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a):
 			row.Warning = s.outsideText(a)
 		}
 		all = append(all, row)
 	}
-	slices.SortFunc(all, func(a, b Address) int { return a.Addr.Compare(b.Addr) })
+	slices.SortFunc(all, func(a, b AddressStatus) int { return a.Addr.Compare(b.Addr) })
 	return all
 }

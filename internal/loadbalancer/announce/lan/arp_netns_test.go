@@ -34,8 +34,8 @@ type link struct {
 // newLAN makes the node as package nodes makes it: it answers for its own addresses alone.
 func newLAN(t *testing.T) link {
 	t.Helper()
-	l := link{node: netnstest.Namespace(t, "node"), client: netnstest.Namespace(t, "client")}
-	netnstest.Link(t, l.node, "eth0", "192.0.2.11/24", l.client, "lan0", "192.0.2.1/24")
+	l := link{node: netnstest.NewNamespace(t, "node"), client: netnstest.NewNamespace(t, "client")}
+	netnstest.AddVethPair(t, l.node, "eth0", "192.0.2.11/24", l.client, "lan0", "192.0.2.1/24")
 	netnstest.Run(t, l.node, "sysctl", "net.ipv4.conf.eth0.arp_ignore=1")
 	hw, err := net.ParseMAC(strings.TrimSpace(linkAddress(t, l.node, "eth0")))
 	if err != nil {
@@ -75,7 +75,7 @@ func (l link) speak(t *testing.T) *Speaker {
 func (l link) speakWith(t *testing.T, conflict func([]model.ServiceName, string)) *Speaker {
 	t.Helper()
 	s := New(Config{Node: "node1", Netns: l.node, Addr: netip.MustParseAddr("192.0.2.11"), Log: Log(t),
-		Conflict: conflict})
+		OnConflict: conflict})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()

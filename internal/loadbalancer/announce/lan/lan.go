@@ -44,29 +44,29 @@ type Config struct {
 	Node  string
 	Netns netns.NS
 	// Addr is the node's own address. The Speaker announces addresses of the same IP family.
-	Addr netip.Addr
-	More []netip.Addr // further addresses of the node, see WatchLinks
-	// Watch is nil for WatchLinks, and Open is nil for real links.
-	Watch func(context.Context, netns.NS, []netip.Addr, func([]Link)) error
-	Open  func(ns netns.NS, l Link, from netip.Addr) (Transport, error)
-	// Conflict, optional, is called once when another machine keeps claiming an address of these Services. It must not
+	Addr       netip.Addr
+	ExtraAddrs []netip.Addr // further addresses of the node, see WatchLinks
+	// WatchLinks is nil for WatchLinks, and Open is nil for real links.
+	WatchLinks    func(context.Context, netns.NS, []netip.Addr, func([]Link)) error
+	OpenTransport func(ns netns.NS, l Link, from netip.Addr) (Transport, error)
+	// OnConflict, optional, is called once when another machine keeps claiming an address of these Services. It must not
 	// call the Speaker.
-	Conflict func(services []model.ServiceName, text string)
-	// Failed, optional, is called once when this node is chosen for an address of these Services, but may announce it only
-	// on interfaces that it does not have. It must not call the Speaker.
-	Failed func(services []model.ServiceName, text string)
-	// Outside, optional, is called once when an address of these Services is in the network of none of the links. It must
-	// not call the Speaker.
-	Outside func(services []model.ServiceName, text string)
-	// Replaced, optional, reports whether another process has taken over the node. That process decides which node
+	OnConflict func(services []model.ServiceName, text string)
+	// OnMissingInterface, optional, is called once when this node is chosen for an address of these Services, but may
+	// announce it only on interfaces that it does not have. It must not call the Speaker.
+	OnMissingInterface func(services []model.ServiceName, text string)
+	// OnOutsideSubnet, optional, is called once when an address of these Services is in the network of none of the links.
+	// It must not call the Speaker.
+	OnOutsideSubnet func(services []model.ServiceName, text string)
+	// HasSuccessor, optional, reports whether another process has taken over the node. That process decides which node
 	// announces an address, so this one gives an address up as soon as another node announces it.
-	Replaced func() bool
-	// IsNode, optional, recognizes the other nodes of the cluster. Their claims are no conflict: a slow node may claim an
-	// address for some time after it has moved.
-	IsNode func(net.HardwareAddr) bool
-	// Unfit, optional, reports whether other nodes may have taken over; see heartbeat.Heartbeat.Unfit.
-	Unfit func() bool
-	Log   *slog.Logger
+	HasSuccessor func() bool
+	// IsNodeMAC, optional, recognizes the other nodes of the cluster. Their claims are no conflict: a slow node may claim
+	// an address for some time after it has moved.
+	IsNodeMAC func(net.HardwareAddr) bool
+	// MayHaveFailedOver, optional, reports whether other nodes may have taken over; see heartbeat.Heartbeat.Unfit.
+	MayHaveFailedOver func() bool
+	Log               *slog.Logger
 }
 
 // Transport sends and receives the packets of one protocol on one link. One goroutine calls Receive, and another one
@@ -98,8 +98,8 @@ type Speaker struct {
 	addrs   map[netip.Addr]*announced
 	nextDue time.Time // no address has to be announced before
 	ports   []*port
-	links   model.LANLinks // also those without a port, because they are down
-	listed  bool           // the links were listed
+	links   model.LANInterfaces // also those without a port, because they are down
+	listed  bool                // the links were listed
 	muted   bool
 
 	// announcing is held while due addresses are announced. Publish holds it from the start, so that it announces its
@@ -119,19 +119,20 @@ type announced struct {
 
 // New makes a Speaker. It announces nothing before Run.
 func New(cfg Config) *Speaker {
-	if cfg.Open == nil {
-		cfg.Open = open
+	if cfg.OpenTransport == nil {
+		cfg.OpenTransport = open
 	}
-	if cfg.Watch == nil {
-		cfg.Watch = WatchLinks
+	if cfg.WatchLinks == nil {
+		cfg.WatchLinks = WatchLinks
 	}
-	for _, report := range []*func([]model.ServiceName, string){&cfg.Conflict, &cfg.Failed, &cfg.Outside} {
+	for _, report := range []*func([]model.ServiceName, string){&cfg.OnConflict,
+		&cfg.OnMissingInterface, &cfg.OnOutsideSubnet} {
 		if *report == nil {
 			*report = func([]model.ServiceName, string) {}
 		}
 	}
-	if cfg.Replaced == nil {
-		cfg.Replaced = func() bool { return false }
+	if cfg.HasSuccessor == nil {
+		cfg.HasSuccessor = func() bool { return false }
 	}
 	return &Speaker{cfg: cfg, wake: wake.New(), plan: &announce.Plan{}, waiting: map[netip.Addr]bool{},
 		addrs: map[netip.Addr]*announced{}}
@@ -178,7 +179,8 @@ func (s *Speaker) release(a netip.Addr, planned *announce.Announcement) {
 	switch t := s.addrs[a]; {
 	case t == nil:
 		return
-	case planned == nil || !planned.Able(s.cfg.Node) || t.rival.isNew(time.Now()): // the last: the other node was quicker
+	// the last: the other node was quicker
+	case planned == nil || !planned.CanForward(s.cfg.Node) || t.rival.isNew(time.Now()):
 		delete(s.addrs, a)
 	case t.until.IsZero():
 		t.until = time.Now().Add(handoverLimit)
@@ -214,7 +216,7 @@ func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) 
 		s.reannounce()
 	}
 	for a := range s.waiting {
-		services := s.plan.Of(a).Services
+		services := s.plan.Lookup(a).Services
 		if !slices.ContainsFunc(services, func(n model.ServiceName) bool { return !held(n) }) {
 			continue
 		}
@@ -228,10 +230,10 @@ func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) 
 	return true, s.unlinked()
 }
 
-// Announced reports whether requests for the address are answered now. They are not while another machine has just
+// IsAnnounced reports whether requests for the address are answered now. They are not while another machine has just
 // claimed it: that may be the node to which the address moves, which has learned of the move before this one, and an
 // answer would take the clients back.
-func (s *Speaker) Announced(a netip.Addr) bool {
+func (s *Speaker) IsAnnounced(a netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, now := s.addrs[a], time.Now()
@@ -242,18 +244,18 @@ func (s *Speaker) Announced(a netip.Addr) bool {
 // outdated reports whether the plan is from before a stall of this process. To announce by it would take the clients
 // from the node that has stepped in, before this node relays their connections. The caller holds the mutex.
 func (s *Speaker) outdated() bool {
-	if s.cfg.Unfit == nil || s.plan.Snapshot() == nil {
+	if s.cfg.MayHaveFailedOver == nil || s.plan.Snapshot() == nil {
 		return false
 	}
 	plannedAsFit := slices.ContainsFunc(s.plan.Snapshot().Peers, func(p model.Peer) bool {
-		return p.NodeName == s.cfg.Node && p.State == model.PeerFit
+		return p.NodeName == s.cfg.Node && p.State == model.PeerHealthy
 	})
-	return plannedAsFit && s.cfg.Unfit()
+	return plannedAsFit && s.cfg.MayHaveFailedOver()
 }
 
-// Mute silences the Speaker without withdrawing anything, as if its program hung. Afterwards, it announces nothing
+// SetMuted silences the Speaker without withdrawing anything, as if its program hung. Afterwards, it announces nothing
 // before the next Publish.
-func (s *Speaker) Mute(muted bool) {
+func (s *Speaker) SetMuted(muted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.muted = muted; muted {

@@ -24,8 +24,8 @@ func start(t *testing.T, open func() (Transport, error)) *Speaker {
 
 func startWith(t *testing.T, open func() (Transport, error), cfg Config) *Speaker {
 	t.Helper()
-	cfg.Open = func(netns.NS, Link, netip.Addr) (Transport, error) { return open() }
-	cfg.Watch = func(ctx context.Context, _ netns.NS, _ []netip.Addr, found func([]Link)) error {
+	cfg.OpenTransport = func(netns.NS, Link, netip.Addr) (Transport, error) { return open() }
+	cfg.WatchLinks = func(ctx context.Context, _ netns.NS, _ []netip.Addr, found func([]Link)) error {
 		found([]Link{{Name: "eth0"}})
 		<-ctx.Done()
 		return nil
@@ -85,12 +85,12 @@ func TestAfterAStallNothingIsAnnouncedUntilThePlanKnowsOfIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var unfit atomic.Bool
 		w := newFakeLink()
-		s := startWith(t, on(w), Config{Unfit: unfit.Load})
+		s := startWith(t, on(w), Config{MayHaveFailedOver: unfit.Load})
 		apply := func(own model.PeerState) {
 			Apply(t, s, World(vip, "web").WithPeers([]model.Peer{{NodeName: "node1", State: own}}), Nobody)
 			synctest.Wait()
 		}
-		apply(model.PeerFit)
+		apply(model.PeerHealthy)
 		w.take()
 
 		unfit.Store(true)
@@ -162,13 +162,14 @@ func TestAnAddressIsAnnouncedOnlyWhereItsAdvertisementAllows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()
 		var failed []string
-		s := startWith(t, on(w), Config{Failed: func(_ []model.ServiceName, text string) { failed = append(failed, text) }})
+		s := startWith(t, on(w),
+			Config{OnMissingInterface: func(_ []model.ServiceName, text string) { failed = append(failed, text) }})
 		only := func(link string) *model.Snapshot {
 			all := World(vip, "web")
-			return all.With(func(e *model.Edit) {
+			return all.Edit(func(e *model.Editor) {
 				l := *all.LoadBalancing
 				l.Pools = slices.Clone(l.Pools)
-				l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.Advertisement{{Interfaces: []string{link}}}
+				l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Interfaces: []string{link}}}
 				e.SetLoadBalancing(&l)
 			})
 		}
@@ -177,8 +178,8 @@ func TestAnAddressIsAnnouncedOnlyWhereItsAdvertisementAllows(t *testing.T) {
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			allowed := link == "eth0"
-			if got := w.take(); len(got) > 0 != allowed || s.Announced(vip) != allowed || (s.Problem() == "") != allowed {
-				t.Errorf("only at %s: said %+v, answers: %t, problem %q", link, got, s.Announced(vip), s.Problem())
+			if got := w.take(); len(got) > 0 != allowed || s.IsAnnounced(vip) != allowed || (s.Problem() == "") != allowed {
+				t.Errorf("only at %s: said %+v, answers: %t, problem %q", link, got, s.IsAnnounced(vip), s.Problem())
 			}
 			if all := s.Addresses(); len(all) != 1 || all[0].Addr != vip || all[0].Problem != s.Problem() {
 				t.Errorf("only at %s: the addresses are %+v", link, all)
@@ -198,7 +199,7 @@ func TestAddressesOfTheOtherFamilyAreLeftToTheOtherWire(t *testing.T) {
 		Apply(t, s, World(other, "web"), Nobody)
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if got := w.take(); len(got) > 0 || s.Announced(other) {
+		if got := w.take(); len(got) > 0 || s.IsAnnounced(other) {
 			t.Errorf("said %+v", got)
 		}
 	})
@@ -228,12 +229,12 @@ func TestAHeldServiceIsNotAnnouncedButStaysSo(t *testing.T) {
 		s := start(t, on(newFakeLink()))
 		held := func(model.ServiceName) bool { return true }
 		Apply(t, s, World(vip, "web"), held)
-		if s.Announced(vip) {
+		if s.IsAnnounced(vip) {
 			t.Error("announced before it was programmed")
 		}
 		Apply(t, s, World(vip, "web"), Nobody)
 		Apply(t, s, World(vip, "web"), held)
-		if !s.Announced(vip) {
+		if !s.IsAnnounced(vip) {
 			t.Error("no longer announced, although what was programmed is still there")
 		}
 	})
@@ -288,13 +289,13 @@ func TestAMutedSpeakerSaysNothingUntilItIsToldAnewWhatToAnnounce(t *testing.T) {
 		Apply(t, s, World(vip, "web"), Nobody)
 		synctest.Wait()
 		w.take()
-		s.Mute(true)
+		s.SetMuted(true)
 		Apply(t, s, World(vip, "web"), Nobody)
 		w.in <- Message{Addr: vip, From: client, MAC: asker}
 		time.Sleep(time.Hour)
-		s.Mute(false)
+		s.SetMuted(false)
 		synctest.Wait()
-		if got := w.take(); len(got) > 0 || s.Announced(vip) {
+		if got := w.take(); len(got) > 0 || s.IsAnnounced(vip) {
 			t.Errorf("said %+v", got)
 		}
 		began := time.Now()
@@ -331,7 +332,7 @@ func TestAClaimThatIsRepeatedIsAConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()
 		var told []string
-		s := startWith(t, on(w), Config{Conflict: func(_ []model.ServiceName, text string) { told = append(told, text) }})
+		s := startWith(t, on(w), Config{OnConflict: func(_ []model.ServiceName, text string) { told = append(told, text) }})
 		Apply(t, s, World(vip, "web"), Nobody)
 		time.Sleep(20 * time.Second)
 		synctest.Wait()
@@ -389,7 +390,7 @@ func TestPublishReturnsWhenEverybodyHasBeenToldOfNewAddresses(t *testing.T) {
 
 // moved is World with the address on its way from node1, where the only endpoint terminates, to node2.
 func moved() *model.Snapshot {
-	return World(vip, "web").With(func(e *model.Edit) {
+	return World(vip, "web").Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node2", Ready: true, Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.12")}})
 		web := *World(vip, "web").Service(model.ServiceName{Namespace: "default", Name: "web"})
 		web.ExternalTrafficPolicy = model.Local
@@ -480,12 +481,12 @@ func TestAReplacedProcessGivesUpAnAddressThatAnotherNodeAnnounces(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()
 		var replaced atomic.Bool
-		s := startWith(t, on(w), Config{Replaced: replaced.Load,
-			Conflict: func(_ []model.ServiceName, text string) { t.Errorf("reported a conflict: %s", text) }})
+		s := startWith(t, on(w), Config{HasSuccessor: replaced.Load,
+			OnConflict: func(_ []model.ServiceName, text string) { t.Errorf("reported a conflict: %s", text) }})
 		Apply(t, s, World(vip, "web"), Nobody)
 		time.Sleep(10 * time.Second)
 		replaced.Store(true)
-		if !s.Announced(vip) {
+		if !s.IsAnnounced(vip) {
 			t.Error("the address is given up before another node announces it")
 		}
 		synctest.Wait()
@@ -506,7 +507,7 @@ func TestOwnersAreThoseWhoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()
 		w.owners = map[netip.Addr]MAC{vip: asker, client: asker}
-		owners, err := Owners(t.Context(), w, []netip.Addr{vip, vip.Next()})
+		owners, err := ProbeOwners(t.Context(), w, []netip.Addr{vip, vip.Next()})
 		if d := cmp.Diff(map[netip.Addr]MAC{vip: asker}, owners,
 			cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" || err != nil {
 			t.Errorf("%v (-want +got):\n%s", err, d)

@@ -28,8 +28,8 @@ type Link struct {
 	Down  bool           // it has no carrier; Addrs are those that it had before
 }
 
-// Owns reports whether the link has the address itself.
-func (l Link) Owns(a netip.Addr) bool {
+// HasAddr reports whether the link has the address itself.
+func (l Link) HasAddr(a netip.Addr) bool {
 	return slices.ContainsFunc(l.Addrs, func(p netip.Prefix) bool { return p.Addr() == a })
 }
 
@@ -45,10 +45,10 @@ func Networks(links []Link) (all []netip.Prefix) {
 	return all
 }
 
-// States returns what other nodes need to know about links.
-func States(links []Link) (all model.LANLinks) {
+// LinkStates returns what other nodes need to know about links.
+func LinkStates(links []Link) (all model.LANInterfaces) {
 	for _, l := range links {
-		all = append(all, model.LANLink{Name: l.Name, Down: l.Down, Networks: Networks([]Link{l})})
+		all = append(all, model.LANInterface{Name: l.Name, Down: l.Down, Networks: Networks([]Link{l})})
 	}
 	return all
 }
@@ -59,8 +59,8 @@ var guestLinks = regexp.MustCompile(`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl
 	`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
 	`(pod|eni|azv|gke|br-)[0-9a-f]{11,}$)`)
 
-// Links lists the links that WatchLinks would find.
-func Links(ns netns.NS, own []netip.Addr) ([]Link, error) { return listLinks(ns, own, nil) }
+// ListLinks lists the links that WatchLinks would find.
+func ListLinks(ns netns.NS, own []netip.Addr) ([]Link, error) { return listLinks(ns, own, nil) }
 
 // WatchLinks calls found with the links of a namespace, and again whenever they have changed, until ctx ends. Then it
 // returns nil. A link with one of the node's own addresses counts whatever its name is.
@@ -107,7 +107,7 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 			continue
 		}
 		l := Link{Name: a.Name, Index: a.Index, MAC: MAC(a.HardwareAddr), Addrs: byLink[a.Index]}
-		if !up || !slices.ContainsFunc(own, l.Owns) {
+		if !up || !slices.ContainsFunc(own, l.HasAddr) {
 			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {
 				continue
 			}

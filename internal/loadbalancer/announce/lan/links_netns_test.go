@@ -39,10 +39,10 @@ func wantOwner(t *testing.T, client netns.NS, a netip.Addr, node netns.NS, link 
 }
 
 func onlyAt(s *model.Snapshot, links ...string) *model.Snapshot {
-	return s.With(func(e *model.Edit) {
+	return s.Edit(func(e *model.Editor) {
 		l := *s.LoadBalancing
 		l.Pools = slices.Clone(l.Pools)
-		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.Advertisement{{Interfaces: links}}
+		l.Pools[0].Advertised, l.Pools[0].Advertisements = true, []model.L2Advertisement{{Interfaces: links}}
 		e.SetLoadBalancing(&l)
 	})
 }
@@ -55,11 +55,11 @@ func TestAPoolOnASecondLinkIsReached(t *testing.T) {
 	} {
 		t.Run(tt.vip, func(t *testing.T) {
 			t.Parallel()
-			node, client := netnstest.Namespace(t, "node"), netnstest.Namespace(t, "client")
-			netnstest.Link(t, node, "eth0", tt.first, netnstest.Namespace(t, "other"), "lan0", "")
+			node, client := netnstest.NewNamespace(t, "node"), netnstest.NewNamespace(t, "client")
+			netnstest.AddVethPair(t, node, "eth0", tt.first, netnstest.NewNamespace(t, "other"), "lan0", "")
 			vip, outside := netip.MustParseAddr(tt.vip), make(chan string, 10)
 			s := run(t, Config{Netns: node, Addr: netip.MustParseAddr(tt.own),
-				Outside: func(_ []model.ServiceName, text string) { outside <- text }})
+				OnOutsideSubnet: func(_ []model.ServiceName, text string) { outside <- text }})
 			Apply(t, s, World(vip, "web"), Nobody)
 			select {
 			case <-outside:
@@ -67,7 +67,7 @@ func TestAPoolOnASecondLinkIsReached(t *testing.T) {
 				t.Fatal("nothing says that no link has the network")
 			}
 			for range 2 {
-				netnstest.Link(t, node, "eth1", tt.second, client, "lan0", tt.client)
+				netnstest.AddVethPair(t, node, "eth1", tt.second, client, "lan0", tt.client)
 				wantOwner(t, client, vip, node, "eth1")
 				netnstest.Run(t, node, "ip", "link", "del", "eth1")
 			}
@@ -77,15 +77,15 @@ func TestAPoolOnASecondLinkIsReached(t *testing.T) {
 
 // Both links are at one switch, and so each hears the other one.
 func TestTwoLinksAtOneSwitchGiveOneAnswerAndNoConflict(t *testing.T) {
-	l := link{node: netnstest.Namespace(t, "node"), client: netnstest.Namespace(t, "client")}
-	netnstest.Link(t, l.node, "eth0", "198.51.100.11/24", l.client, "port0", "")
-	netnstest.Link(t, l.node, "eth1", "192.0.2.11/24", l.client, "port1", "")
+	l := link{node: netnstest.NewNamespace(t, "node"), client: netnstest.NewNamespace(t, "client")}
+	netnstest.AddVethPair(t, l.node, "eth0", "198.51.100.11/24", l.client, "port0", "")
+	netnstest.AddVethPair(t, l.node, "eth1", "192.0.2.11/24", l.client, "port1", "")
 	for _, line := range []string{"link add lan0 up type bridge", "link set port0 master lan0",
 		"link set port1 master lan0", "address add 192.0.2.1/24 dev lan0"} {
 		netnstest.Run(t, l.client, append([]string{"ip"}, strings.Fields(line)...)...)
 	}
 	s := run(t, Config{Netns: l.node, Addr: netip.MustParseAddr("198.51.100.11"),
-		Conflict: func(_ []model.ServiceName, text string) { t.Errorf("conflict: %s", text) }})
+		OnConflict: func(_ []model.ServiceName, text string) { t.Errorf("conflict: %s", text) }})
 	Apply(t, s, World(vip, "web"), Nobody)
 	for range 5 {
 		if from, _ := l.ask(t, vip, patience); net.HardwareAddr(from[:]).String() != linkAddress(t, l.node, "eth1") {
@@ -106,11 +106,11 @@ func TestTwoLinksAtOneSwitchGiveOneAnswerAndNoConflict(t *testing.T) {
 }
 
 func TestWhichLinksAnswer(t *testing.T) {
-	node := netnstest.Namespace(t, "node")
+	node := netnstest.NewNamespace(t, "node")
 	peers := map[string]link{}
 	for name, addr := range map[string]string{"eth0": "198.51.100.11/24", "vlan7": "", "cali0123456789a": ""} {
-		peers[name] = link{node: node, client: netnstest.Namespace(t, "client")}
-		netnstest.Link(t, node, name, addr, peers[name].client, "lan0", "192.0.2.1/24")
+		peers[name] = link{node: node, client: netnstest.NewNamespace(t, "client")}
+		netnstest.AddVethPair(t, node, name, addr, peers[name].client, "lan0", "192.0.2.1/24")
 	}
 	s := run(t, Config{Netns: node, Addr: netip.MustParseAddr("198.51.100.11")})
 	want := func(answering ...string) {
@@ -144,7 +144,7 @@ func TestWhichLinksAnswer(t *testing.T) {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(200 * time.Millisecond); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if !s.Announced(vip) {
+		if !s.IsAnnounced(vip) {
 			t.Fatal("a claim on another link has silenced the node")
 		}
 	}

@@ -23,8 +23,9 @@ type link6 struct {
 
 func newLink6(t *testing.T) link6 {
 	t.Helper()
-	l := link6{node: netnstest.Namespace(t, "node"), client: netnstest.Namespace(t, "client"), mac: "02:00:00:00:00:0b"}
-	netnstest.Link(t, l.node, "eth0", "2001:db8::11/64", l.client, "lan0", "2001:db8::1/64")
+	l := link6{node: netnstest.NewNamespace(t, "node"), client: netnstest.NewNamespace(t, "client"),
+		mac: "02:00:00:00:00:0b"}
+	netnstest.AddVethPair(t, l.node, "eth0", "2001:db8::11/64", l.client, "lan0", "2001:db8::1/64")
 	netnstest.Run(t, l.node, "ip", "link", "set", "eth0", "address", l.mac)
 	return l
 }
@@ -37,7 +38,7 @@ func (l link6) speak(t *testing.T) *Speaker {
 
 func (l link6) speakWith(t *testing.T, conflict func([]model.ServiceName, string)) *Speaker {
 	t.Helper()
-	s := New(Config{Node: "node1", Netns: l.node, Addr: node6, Log: Log(t), Conflict: conflict})
+	s := New(Config{Node: "node1", Netns: l.node, Addr: node6, Log: Log(t), OnConflict: conflict})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()

@@ -16,9 +16,9 @@ const (
 	probeGap = 500 * time.Microsecond
 )
 
-// Owners probes for addresses on a link, as a machine does before it takes one itself (RFC 5227, 2.1.1 and RFC 4862,
-// 5.4), and returns the owners that answer. It closes the link.
-func Owners(ctx context.Context, link Transport, addrs []netip.Addr) (map[netip.Addr]MAC, error) {
+// ProbeOwners probes for addresses on a link, as a machine does before it takes one itself (RFC 5227, 2.1.1 and RFC
+// 4862, 5.4), and returns the owners that answer. It closes the link.
+func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[netip.Addr]MAC, error) {
 	owners := make(map[netip.Addr]MAC)
 	wanted := make(map[netip.Addr]bool, len(addrs))
 	for _, a := range addrs {

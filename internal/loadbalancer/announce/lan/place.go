@@ -12,7 +12,7 @@ import (
 // source returns the address from which the link sends in the IP family of own, the node's address. It is invalid if
 // the link does not speak that family. ARP needs no address, so it also works on a VLAN without one.
 func (l Link) source(own netip.Addr) (from netip.Addr) {
-	if !own.Is6() || l.Owns(own) {
+	if !own.Is6() || l.HasAddr(own) {
 		return own
 	}
 	for _, p := range l.Addrs {
@@ -23,11 +23,11 @@ func (l Link) source(own netip.Addr) (from netip.Addr) {
 	return from
 }
 
-func (s *Speaker) own() []netip.Addr { return append([]netip.Addr{s.cfg.Addr}, s.cfg.More...) }
+func (s *Speaker) own() []netip.Addr { return append([]netip.Addr{s.cfg.Addr}, s.cfg.ExtraAddrs...) }
 
 // interfaces returns the links to which L2Advertisements limit an address; nil: all. The caller holds the mutex.
 func (s *Speaker) interfaces(a netip.Addr) []string {
-	if planned := s.plan.Of(a); planned != nil {
+	if planned := s.plan.Lookup(a); planned != nil {
 		return planned.Interfaces
 	}
 	return nil
@@ -43,10 +43,12 @@ func (s *Speaker) homes(a netip.Addr) []*port {
 		return where(func(p *port) bool { return slices.Contains(names, p.Name) })
 	}
 	// Of two links in one network, such as a cable and Wi-Fi, the cluster uses the one with the node's address.
-	if own := where(func(p *port) bool { return model.Within(p.Addrs, a) && p.Owns(s.cfg.Addr) }); len(own) > 0 {
+	if own := where(func(p *port) bool {
+		return model.PrefixesContain(p.Addrs, a) && p.HasAddr(s.cfg.Addr)
+	}); len(own) > 0 {
 		return own
 	}
-	if inside := where(func(p *port) bool { return model.Within(p.Addrs, a) }); len(inside) > 0 {
+	if inside := where(func(p *port) bool { return model.PrefixesContain(p.Addrs, a) }); len(inside) > 0 {
 		return inside
 	}
 	return s.ports
@@ -60,32 +62,32 @@ func (s *Speaker) answersAt(p *port, m Message) bool {
 	defer s.mu.Unlock()
 	homes := s.homes(m.Addr)
 	return slices.Contains(homes, p) || s.interfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
-		!slices.ContainsFunc(homes, func(home *port) bool { return model.Within(home.Addrs, m.From) })
+		!slices.ContainsFunc(homes, func(home *port) bool { return model.PrefixesContain(home.Addrs, m.From) })
 }
 
 // place returns the links on which an address is announced, and reports once if it has none, or is in the network of
 // none. The caller holds the mutex.
 func (s *Speaker) place(a netip.Addr, t *announced) []*port {
-	homes, planned := s.homes(a), s.plan.Of(a)
+	homes, planned := s.homes(a), s.plan.Lookup(a)
 	if planned == nil || len(s.ports) == 0 {
 		return homes
 	}
 	misplaced := len(homes) == 0
-	outside := planned.Interfaces == nil && !model.Within(homes[0].Addrs, a) && s.unplugged(a) == ""
+	outside := planned.Interfaces == nil && !model.PrefixesContain(homes[0].Addrs, a) && s.unplugged(a) == ""
 	if misplaced && !t.misplaced {
 		text := s.misplacement(a)
 		s.cfg.Log.Warn("a load balancer address is not announced", "address", a, "reason", text)
-		s.cfg.Failed(planned.Services, text)
+		s.cfg.OnMissingInterface(planned.Services, text)
 	}
 	if outside && !t.outside {
-		s.cfg.Outside(planned.Services, s.outsideText(a))
+		s.cfg.OnOutsideSubnet(planned.Services, s.outsideText(a))
 	}
 	t.misplaced, t.outside = misplaced, outside
 	return homes
 }
 
-// Misplaced says why an address for which this node is chosen is announced on no link; empty if it is on one.
-func (s *Speaker) Misplaced(a netip.Addr) string {
+// NoInterfaceReason says why an address for which this node is chosen is announced on no link; empty if it is on one.
+func (s *Speaker) NoInterfaceReason(a netip.Addr) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t := s.addrs[a]; t == nil || !t.misplaced && s.unplugged(a) == "" {
@@ -95,7 +97,7 @@ func (s *Speaker) Misplaced(a netip.Addr) string {
 }
 
 // unplugged returns the link that an address needs, if it is down. The caller holds the mutex.
-func (s *Speaker) unplugged(a netip.Addr) string { return s.links.Unplugged(a, s.interfaces(a)) }
+func (s *Speaker) unplugged(a netip.Addr) string { return s.links.DownInterface(a, s.interfaces(a)) }
 
 func (s *Speaker) misplacement(a netip.Addr) string {
 	if link := s.unplugged(a); link != "" {

@@ -31,7 +31,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	defer running.Wait()
 	running.Go(func() { s.announce(ctx) })
 	retry(ctx, func() error {
-		return s.cfg.Watch(ctx, s.cfg.Netns, s.own(), func(links []Link) { s.setLinks(ctx, &running, links) })
+		return s.cfg.WatchLinks(ctx, s.cfg.Netns, s.own(), func(links []Link) { s.setLinks(ctx, &running, links) })
 	}, func(err error, delay time.Duration) {
 		s.cfg.Log.Warn("cannot follow the node's links; trying again", "in", delay, "error", err)
 	})
@@ -63,7 +63,7 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.ports
-	s.ports, s.links, s.listed = nil, States(links), true
+	s.ports, s.links, s.listed = nil, LinkStates(links), true
 	for _, l := range links {
 		from := l.source(s.cfg.Addr)
 		if l.Down || !from.IsValid() {
@@ -94,7 +94,7 @@ func (s *Speaker) setLinks(ctx context.Context, running *sync.WaitGroup, links [
 
 // serve opens a link, and answers on it until ctx ends or the link fails.
 func (s *Speaker) serve(ctx context.Context, p *port, l Link) error {
-	transport, err := s.cfg.Open(s.cfg.Netns, l, l.source(s.cfg.Addr))
+	transport, err := s.cfg.OpenTransport(s.cfg.Netns, l, l.source(s.cfg.Addr))
 	if err == nil {
 		ctx, fail := context.WithCancelCause(ctx)
 		s.setOpen(p, &openLink{transport, fail}, nil)
@@ -131,7 +131,7 @@ func (s *Speaker) answer(p *port, link Transport) error {
 		}
 		s.claimed(p, m.From, m.MAC, time.Now())
 		// An announcement gets no answer, or two machines with the address would answer each other for ever.
-		if m.From == m.Addr || !s.Announced(m.Addr) || !s.answersAt(p, m) {
+		if m.From == m.Addr || !s.IsAnnounced(m.Addr) || !s.answersAt(p, m) {
 			continue
 		}
 		if err := link.Answer(m); err != nil {

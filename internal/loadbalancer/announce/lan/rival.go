@@ -37,7 +37,7 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 		slices.ContainsFunc(s.ports, func(p *port) bool { return p.MAC == by }) {
 		return
 	}
-	if !t.until.IsZero() || s.cfg.Replaced() { // by is the node to which the address moves
+	if !t.until.IsZero() || s.cfg.HasSuccessor() { // by is the node to which the address moves
 		delete(s.addrs, a)
 		return
 	}
@@ -53,14 +53,14 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 		}
 		s.wake.Notify()
 	}
-	if r.reported || r.isNew(now) || s.cfg.IsNode != nil && s.cfg.IsNode(by[:]) {
+	if r.reported || r.isNew(now) || s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:]) {
 		return
 	}
 	r.reported = true
 	s.cfg.Log.Warn("another machine uses a load balancer address", "address", a, "machine",
 		net.HardwareAddr(by[:]).String())
-	if planned := s.plan.Of(a); planned != nil {
-		s.cfg.Conflict(planned.Services, r.text(a))
+	if planned := s.plan.Lookup(a); planned != nil {
+		s.cfg.OnConflict(planned.Services, r.text(a))
 	}
 }
 
@@ -83,7 +83,7 @@ func (s *Speaker) Problem() string {
 		if t.rival.reported && time.Since(t.rival.last) <= forgetAfter {
 			all = append(all, t.rival.text(a))
 		}
-		if t.misplaced && len(s.ports) > 0 && s.plan.Of(a) != nil {
+		if t.misplaced && len(s.ports) > 0 && s.plan.Lookup(a) != nil {
 			all = append(all, s.misplacement(a))
 		}
 	}

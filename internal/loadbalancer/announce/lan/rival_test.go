@@ -12,8 +12,8 @@ import (
 func TestASlowNodeIsNotAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeLink()
-		s := startWith(t, on(w), Config{IsNode: func(mac net.HardwareAddr) bool { return MAC(mac) == asker },
-			Conflict: func(_ []model.ServiceName, text string) { t.Error(text) }})
+		s := startWith(t, on(w), Config{IsNodeMAC: func(mac net.HardwareAddr) bool { return MAC(mac) == asker },
+			OnConflict: func(_ []model.ServiceName, text string) { t.Error(text) }})
 		Apply(t, s, World(vip, "web"), Nobody)
 		for range 3 {
 			w.in <- Message{Addr: vip, From: vip, MAC: asker}

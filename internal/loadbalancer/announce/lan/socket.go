@@ -50,7 +50,7 @@ func Open(ns netns.NS, own netip.Addr) (Transport, error) {
 // linkWith finds the link that has an address.
 func linkWith(ns netns.NS, addr netip.Addr) (Link, error) {
 	links, err := listLinks(ns, []netip.Addr{addr}, nil)
-	if i := slices.IndexFunc(links, func(l Link) bool { return l.Owns(addr) && !l.Down }); i >= 0 {
+	if i := slices.IndexFunc(links, func(l Link) bool { return l.HasAddr(addr) && !l.Down }); i >= 0 {
 		return links[i], nil
 	}
 	return Link{}, fmt.Errorf("open the LAN of %s in %s: %w", addr, ns, cmp.Or(err, ErrNoLink))
@@ -88,8 +88,8 @@ func openSocket(ns netns.NS, link Link, protocol uint16, filter []bpf.Instructio
 	return s, nil
 }
 
-// LinkOf finds the link that has an address, in the namespace of the calling thread.
-func LinkOf(addr netip.Addr) (*net.Interface, error) {
+// InterfaceByAddr finds the link that has an address, in the namespace of the calling thread.
+func InterfaceByAddr(addr netip.Addr) (*net.Interface, error) {
 	links, err := net.Interfaces()
 	if err != nil {
 		return nil, err

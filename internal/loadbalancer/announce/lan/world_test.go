@@ -14,7 +14,7 @@ func World(vip netip.Addr, names ...string) *model.Snapshot {
 	for range names {
 		last = last.Next()
 	}
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetNode(&model.Node{Name: "node1", Ready: true, Addrs: []netip.Addr{
 			netip.MustParseAddr("192.0.2.11"), netip.MustParseAddr("2001:db8::11"),

@@ -26,16 +26,16 @@ const (
 
 // Config is what Neighbours work with. All must be set.
 type Config struct {
-	// Ask returns the owners of those addresses that another machine has.
-	Ask func(context.Context, []netip.Addr) (map[netip.Addr]lan.MAC, error)
-	// Taken is called after every change, with all addresses that other machines have and their owners in words. It
+	// Probe returns the owners of those addresses that another machine has.
+	Probe func(context.Context, []netip.Addr) (map[netip.Addr]lan.MAC, error)
+	// OnChange is called after every change, with all addresses that other machines have and their owners in words. It
 	// must not call Neighbours.
-	Taken func(map[netip.Addr]string)
-	Log   *slog.Logger
+	OnChange func(map[netip.Addr]string)
+	Log      *slog.Logger
 }
 
-// Neighbours are the other machines of a network. New makes them; Run keeps them up to date.
-type Neighbours struct {
+// Prober are the other machines of a network. New makes them; Run keeps them up to date.
+type Prober struct {
 	cfg Config
 
 	mu    sync.Mutex
@@ -49,11 +49,11 @@ type claim struct {
 }
 
 // New makes Neighbours without any known address.
-func New(cfg Config) *Neighbours { return &Neighbours{cfg: cfg, known: map[netip.Addr]claim{}} }
+func New(cfg Config) *Prober { return &Prober{cfg: cfg, known: map[netip.Addr]claim{}} }
 
-// Look probes for addresses and returns those that another machine has, in order.
-func (n *Neighbours) Look(ctx context.Context, addrs []netip.Addr) ([]netip.Addr, error) {
-	owners, err := n.cfg.Ask(ctx, addrs)
+// Probe probes for addresses and returns those that another machine has, in order.
+func (n *Prober) Probe(ctx context.Context, addrs []netip.Addr) ([]netip.Addr, error) {
+	owners, err := n.cfg.Probe(ctx, addrs)
 	if err != nil {
 		return nil, err
 	}
@@ -65,15 +65,15 @@ func (c claim) String() string {
 	return "another machine on the LAN, " + net.HardwareAddr(c.owner[:]).String()
 }
 
-// Taken returns all addresses that other machines have, with their owners in words.
-func (n *Neighbours) Taken() map[netip.Addr]string {
+// AddrsInUse returns all addresses that other machines have, with their owners in words.
+func (n *Prober) AddrsInUse() map[netip.Addr]string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.words()
 }
 
 // record adds the owners that have just answered, and removes those that have been silent for long.
-func (n *Neighbours) record(owners map[netip.Addr]lan.MAC, now time.Time) {
+func (n *Prober) record(owners map[netip.Addr]lan.MAC, now time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	before := n.words()
@@ -82,11 +82,11 @@ func (n *Neighbours) record(owners map[netip.Addr]lan.MAC, now time.Time) {
 	}
 	maps.DeleteFunc(n.known, func(_ netip.Addr, c claim) bool { return now.Sub(c.last) >= freeAfter })
 	if after := n.words(); !maps.Equal(before, after) {
-		n.cfg.Taken(after)
+		n.cfg.OnChange(after)
 	}
 }
 
-func (n *Neighbours) words() map[netip.Addr]string {
+func (n *Prober) words() map[netip.Addr]string {
 	all := make(map[netip.Addr]string, len(n.known))
 	for a, c := range n.known {
 		all[a] = c.String()
@@ -95,7 +95,7 @@ func (n *Neighbours) words() map[netip.Addr]string {
 }
 
 // Run probes for the addresses in use again and again until ctx ends, and then returns nil.
-func (n *Neighbours) Run(ctx context.Context) error {
+func (n *Prober) Run(ctx context.Context) error {
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
 	for {
@@ -110,7 +110,7 @@ func (n *Neighbours) Run(ctx context.Context) error {
 		if len(addrs) == 0 {
 			continue
 		}
-		if _, err := n.Look(ctx, addrs); err != nil && ctx.Err() == nil {
+		if _, err := n.Probe(ctx, addrs); err != nil && ctx.Err() == nil {
 			n.cfg.Log.Warn("probing for the addresses of other machines failed; trying again", "in", askEvery, "error", err)
 		}
 	}

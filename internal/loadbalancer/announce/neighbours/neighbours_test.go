@@ -21,15 +21,15 @@ func TestAnAddressIsTakenUntilItsOwnerIsSilentForLong(t *testing.T) {
 		var gone atomic.Bool
 		var taken map[netip.Addr]string
 		n := neighbours.New(neighbours.Config{
-			Ask: func(_ context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
+			Probe: func(_ context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 				if !gone.Load() && slices.Contains(addrs, laptop) {
 					return map[netip.Addr]lan.MAC{laptop: {2, 0, 0, 0, 0, 9}}, nil
 				}
 				return nil, nil
 			},
-			Taken: func(all map[netip.Addr]string) { taken = all }, Log: slog.New(slog.DiscardHandler),
+			OnChange: func(all map[netip.Addr]string) { taken = all }, Log: slog.New(slog.DiscardHandler),
 		})
-		found, err := n.Look(t.Context(), []netip.Addr{laptop, free})
+		found, err := n.Probe(t.Context(), []netip.Addr{laptop, free})
 		if err != nil || !slices.Equal(found, []netip.Addr{laptop}) {
 			t.Errorf("found %v (%v)", found, err)
 		}
@@ -41,7 +41,7 @@ func TestAnAddressIsTakenUntilItsOwnerIsSilentForLong(t *testing.T) {
 		gone.Store(true)
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		if !maps.Equal(taken, want) || !maps.Equal(n.Taken(), want) {
+		if !maps.Equal(taken, want) || !maps.Equal(n.AddrsInUse(), want) {
 			t.Errorf("after ten silent minutes: %v", taken)
 		}
 		time.Sleep(10 * time.Minute)

@@ -24,7 +24,7 @@ const (
 )
 
 // acceptedKey is the key of that element.
-func acceptedKey() []byte { return nfnl.Number(probePriority) }
+func acceptedKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall returns those ports of one IP family for which a firewall drops the copies.
 func (p *Path) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropped []netip.AddrPort, err error) {
@@ -69,17 +69,17 @@ func firewallObstacle(link lan.Link, to netip.AddrPort) string {
 func (p *Path) ensureProbeTable(f nfnl.Family) error {
 	r := nfnl.R(0)
 	onProbe := func(chain string, then ...nfnl.Expr) nfnl.Rule {
-		isProbe := []nfnl.Expr{nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.Equal, r, nfnl.Number(probePriority))}
+		isProbe := []nfnl.Expr{nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.Equal, r, nfnl.NativeU32(probePriority))}
 		return nfnl.Rule{Family: f, Table: tableName, Chain: chain, Exprs: append(isProbe, then...)}
 	}
 	rules := []nfnl.Rule{
 		onProbe("first", nfnl.NoTrack()),
-		onProbe("last", nfnl.Lookup(setAccepted, r), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop})),
+		onProbe("last", nfnl.Lookup(setAccepted, r), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
 	}
 
 	return p.ensureTable(f, "probes of the firewall, for packets that are passed on", rules, func(b *nfnl.Batch) {
 		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: setAccepted, KeyType: nfnl.TypeMark, KeyLen: 4})
-		b.AddElements(f, tableName, setAccepted, nfnl.Element{Key: acceptedKey(), Counted: true})
+		b.AddElements(f, tableName, setAccepted, nfnl.Element{Key: acceptedKey(), HasCounter: true})
 
 		chain := nfnl.Chain{Family: f, Table: tableName, Type: "filter", Hook: nfnl.Output}
 		chain.Name, chain.Priority = "first", nfnl.PriorityRaw-1
@@ -112,7 +112,7 @@ func sendProbe(link string, to netip.AddrPort) error {
 	}
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, probePriority),
-		unix.SetsockoptInt(fd, level, ttl, int(Direct().Bits)),
+		unix.SetsockoptInt(fd, level, ttl, int(DSRMark().Bits)),
 		unix.BindToDevice(fd, link))
 	if err != nil {
 		return fmt.Errorf("prepare the socket for a probe: %w", err)

@@ -39,16 +39,16 @@ const (
 type Config struct {
 	Node   model.Node              // its namespace and its Addrs
 	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
-	// SetSpreads tells the other nodes whether they may pass packets to this one. It is nil without heartbeats.
-	SetSpreads func(bool)
-	Report     func(obstacle string) // is called when Obstacles.Node changes; it may be nil
-	Log        *slog.Logger
+	// SetSupportsDSR tells the other nodes whether they may pass packets to this one. It is nil without heartbeats.
+	SetSupportsDSR   func(bool)
+	OnObstacleChange func(obstacle string) // is called when Obstacles.NodeWide changes; it may be nil
+	Log              *slog.Logger
 }
 
 // Obstacles says why the node would drop packets that it passes on, and what helps. It is immutable.
 type Obstacles struct {
-	Node  string // concerns all ports; empty if nothing does
-	ports map[port]string
+	NodeWide string // concerns all ports; empty if nothing does
+	ports    map[port]string
 }
 
 // port stands for all addresses of an IP family, because firewalls tell ports apart more often than addresses.
@@ -59,8 +59,8 @@ type port struct {
 
 func portOf(at netip.AddrPort) port { return port{at.Addr().Is6(), at.Port()} }
 
-// At returns the obstacle for the packets to one TCP port; empty if there is none.
-func (o *Obstacles) At(at netip.AddrPort) string { return cmp.Or(o.Node, o.ports[portOf(at)]) }
+// ForPort returns the obstacle for the packets to one TCP port; empty if there is none.
+func (o *Obstacles) ForPort(at netip.AddrPort) string { return cmp.Or(o.NodeWide, o.ports[portOf(at)]) }
 
 // Path is the way on which a node's copies leave it. Its methods may be called from any goroutine.
 type Path struct {
@@ -79,7 +79,7 @@ type Path struct {
 
 // New returns a Path that has no obstacle until it is checked.
 func New(cfg Config) (*Path, error) {
-	ns := netns.At(cfg.Node.Netns)
+	ns := netns.FromPath(cfg.Node.Netns)
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return nil, err
@@ -93,23 +93,23 @@ func New(cfg Config) (*Path, error) {
 // Close leaves the rules in the kernel, so that connections go on.
 func (p *Path) Close() error { return p.conn.Close() }
 
-// Remove deletes the rules that any Path has left.
-func Remove(ns netns.NS, commit func(*nfnl.Batch) error) error {
+// RemoveRules deletes the rules that any Path has left.
+func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
-// AddUser adds a function that lists the TCP ports whose packets are passed on, or would be without an obstacle.
-func (p *Path) AddUser(ports func() []netip.AddrPort) {
+// AddPortSource adds a function that lists the TCP ports whose packets are passed on, or would be without an obstacle.
+func (p *Path) AddPortSource(ports func() []netip.AddrPort) {
 	p.checking.Lock()
 	defer p.checking.Unlock()
 	p.users = append(p.users, ports)
 }
 
-// Need makes an idle Path ask its users for their ports. It does not block.
-func (p *Path) Need() { p.needed.Notify() }
+// RequestCheck makes an idle Path ask its users for their ports. It does not block.
+func (p *Path) RequestCheck() { p.needed.Notify() }
 
-// Join tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
-func (p *Path) Join() {
+// AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
+func (p *Path) AdvertiseDSRSupport() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.joined = true
@@ -118,8 +118,8 @@ func (p *Path) Join() {
 
 // tellPeers needs the mutex.
 func (p *Path) tellPeers() {
-	if p.cfg.SetSpreads != nil {
-		p.cfg.SetSpreads(p.joined && p.obstacles.Node == "")
+	if p.cfg.SetSupportsDSR != nil {
+		p.cfg.SetSupportsDSR(p.joined && p.obstacles.NodeWide == "")
 	}
 }
 
@@ -134,14 +134,14 @@ func (p *Path) setObstacles(found *Obstacles) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.obstacles
-	if found.Node == old.Node && maps.Equal(found.ports, old.ports) {
+	if found.NodeWide == old.NodeWide && maps.Equal(found.ports, old.ports) {
 		return
 	}
 
 	p.obstacles = found
 	p.tellPeers()
-	if p.cfg.Report != nil && found.Node != old.Node {
-		p.cfg.Report(found.Node)
+	if p.cfg.OnObstacleChange != nil && found.NodeWide != old.NodeWide {
+		p.cfg.OnObstacleChange(found.NodeWide)
 	}
 }
 
@@ -175,7 +175,7 @@ func (p *Path) Check() (inUse bool) {
 	}
 	if len(ports) == 0 {
 		p.setObstacles(&Obstacles{})
-		if err := Remove(p.netns, p.cfg.Commit); err != nil {
+		if err := RemoveRules(p.netns, p.cfg.Commit); err != nil {
 			p.cfg.Log.Warn("cannot remove the nftables table "+tableName, "error", err)
 		}
 		return false
@@ -191,7 +191,7 @@ func (p *Path) Check() (inUse bool) {
 }
 
 func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
-	links, err := lan.Links(p.netns, p.cfg.Node.Addrs)
+	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err
 	}
@@ -200,7 +200,7 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 	var used []lan.Link
 	for _, own := range []netip.Addr{p.cfg.Node.Addr(false), p.cfg.Node.Addr(true)} {
 		ports := samples(all, own.Is6())
-		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.Owns(own) })
+		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(own) })
 		if i < 0 || len(ports) == 0 {
 			continue // the users pass nothing on
 		}
@@ -217,12 +217,12 @@ func (p *Path) findObstacles(all []netip.AddrPort) (*Obstacles, error) {
 			found.ports[portOf(at)] = firewallObstacle(link, at)
 		}
 		if len(dropped) == len(ports) { // otherwise one Service could take the node away from all others
-			found.Node = cmp.Or(found.Node, firewallObstacle(link, dropped[0]))
+			found.NodeWide = cmp.Or(found.NodeWide, firewallObstacle(link, dropped[0]))
 		}
 	}
 
 	queue, err := p.cureQueues(used)
-	found.Node = cmp.Or(found.Node, queue)
+	found.NodeWide = cmp.Or(found.NodeWide, queue)
 	return found, err
 }
 

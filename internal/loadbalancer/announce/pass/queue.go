@@ -42,7 +42,7 @@ func (p *Path) cureQueues(links []lan.Link) (obstacle string, err error) {
 				Hook: nfnl.Egress, Device: link.Name})
 		}
 	})
-	if nfnl.Absent(err) {
+	if nfnl.IsUnsupported(err) {
 		return fmt.Sprintf("the queue fq of %s would drop the packets; choose another queue, such as fq_codel, or a "+
 			"kernel from Linux 5.17 on with nft_fwd_netdev", paced[0].Name), nil
 	}
@@ -57,10 +57,10 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 
 	r := nfnl.R(0)
 	resend := []nfnl.Expr{
-		nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.NotEqual, r, nfnl.Number(cleared)),
-		nfnl.Immediate(r, nfnl.Number(cleared)), nfnl.SetMeta(nfnl.MetaPriority, r),
+		nfnl.Meta(nfnl.MetaPriority, r), nfnl.Cmp(nfnl.NotEqual, r, nfnl.NativeU32(cleared)),
+		nfnl.Immediate(r, nfnl.NativeU32(cleared)), nfnl.SetMeta(nfnl.MetaPriority, r),
 		nfnl.Counter(),
-		nfnl.Immediate(r, nfnl.Number(uint32(link.Index))), nfnl.ForwardTo(r),
+		nfnl.Immediate(r, nfnl.NativeU32(uint32(link.Index))), nfnl.ForwardTo(r),
 	}
 
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
@@ -72,9 +72,9 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 			nfnl.Meta(nfnl.MetaEtherType, r), nfnl.Cmp(nfnl.Equal, r, binary.BigEndian.AppendUint16(nil, etherType)),
 		}
 
-		for _, mark := range []Mark{Direct(), Relayed()} {
+		for _, mark := range []TTLMark{DSRMark(), RelayMark()} {
 			rules = append(rules, nfnl.Rule{Family: nfnl.Netdev, Table: tableName, Chain: egressChain(link),
-				Exprs: slices.Concat(ofFamily, TTL{f.Header()}.Has(mark), resend)})
+				Exprs: slices.Concat(ofFamily, TTL{f.Header()}.MatchMark(mark), resend)})
 		}
 	}
 	return rules

@@ -33,10 +33,10 @@ func (a *address) record(s *model.Snapshot, planned *announce.Announcement, gone
 
 	a.history = slices.DeleteFunc(a.history, func(node string) bool {
 		// After a wrong guess, the node may have no rules to return a packet, so only its endpoint can reset the client.
-		if node == a.guessed && !planned.Forwards(node) {
+		if node == a.guessed && !planned.HasEndpointForNode(node) {
 			return true
 		}
-		n := s.NodeNamed(node)
+		n := s.NodeByName(node)
 		return n == nil || !n.Addr(planned.Addr.Is6()).IsValid() || slices.Contains(gone, node)
 	})
 
@@ -66,7 +66,7 @@ func (h history) order(peers []model.Peer, silent silence) []string {
 		switch stateOf(peers, node) {
 		case model.PeerStopped:
 			return 2
-		case model.PeerNew, model.PeerCutOff:
+		case model.PeerNew, model.PeerPartitioned:
 			return 1
 		}
 		return 0
@@ -84,7 +84,7 @@ func stateOf(peers []model.Peer, node string) model.PeerState {
 			return p.State
 		}
 	}
-	return model.PeerFit
+	return model.PeerHealthy
 }
 
 // historyOf reads the elements of an address that the last process has left. names has the nodes by their addresses.
@@ -112,11 +112,11 @@ func historyOf(elements []element, self string, names map[netip.Addr]string) his
 // silence says since when other nodes may be dead.
 type silence map[string]time.Time
 
-// next returns the silence as of a snapshot, and the nodes that have been silent for longer than model.StallGrace.
-// These may have rebooted, even if they are heard again.
+// next returns the silence as of a snapshot, and the nodes that have been silent for longer than
+// model.StallGracePeriod. These may have rebooted, even if they are heard again.
 func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent silence, gone []string) {
 	for node, since := range old {
-		if now.Sub(since) >= model.StallGrace {
+		if now.Sub(since) >= model.StallGracePeriod {
 			gone = append(gone, node)
 		}
 	}
@@ -131,7 +131,7 @@ func (old silence) next(s *model.Snapshot, self string, now time.Time) (silent s
 	heard := map[string]bool{}
 	for _, p := range s.Peers {
 		heard[p.NodeName] = true
-		if p.State == model.PeerSilent || p.State == model.PeerCutOff {
+		if p.State == model.PeerDead || p.State == model.PeerPartitioned {
 			add(p.NodeName)
 		}
 	}
@@ -152,5 +152,5 @@ func (s silence) settleTime(order []string) time.Duration {
 	if _, silent := s[order[len(order)-1]]; silent {
 		return time.Second
 	}
-	return announce.SettleTime
+	return announce.ConvergencePeriod
 }

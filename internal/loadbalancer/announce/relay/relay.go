@@ -14,8 +14,8 @@
 // returns to the announcer, whose endpoint resets the connection. For some seconds after a change, it is dropped
 // instead, because nodes that disagree about the order may have skipped one. TCP then sends it again.
 //
-// A node without heartbeats may only have a stalled agent, so it gets packets for model.StallGrace. The kernel ends
-// that time, because the agent of this node may stall too.
+// A node without heartbeats may only have a stalled agent, so it gets packets for model.StallGracePeriod. The kernel
+// ends that time, because the agent of this node may stall too.
 //
 // Until a client has learned that the address has moved, the old node gets its packets. If the old node has no endpoint
 // for them, it relays UDP datagrams that belong to no flow to the new node. TCP clients need no help, because they send
@@ -57,10 +57,10 @@ type Config struct {
 	Netns netns.NS
 	Addr  netip.Addr // the node's own address. Only packets from the link that has it are relayed, and not those of pods
 	Path  *pass.Path
-	// Succeeding says that this process takes over from a running one, so the node has not missed any move.
-	Succeeding bool
-	Warn       func(services []model.ServiceName, text string) // records an Event; it must not block
-	Log        *slog.Logger
+	// HasPredecessor says that this process takes over from a running one, so the node has not missed any move.
+	HasPredecessor bool
+	Warn           func(services []model.ServiceName, text string) // records an Event; it must not block
+	Log            *slog.Logger
 }
 
 // Relay relays packets on one node. Its methods may be called from any goroutine.
@@ -92,15 +92,15 @@ func New(cfg Config) (*Relay, error) {
 		moved:     map[netip.Addr]*address{},
 		inherited: true,
 	}
-	cfg.Path.AddUser(r.ports)
+	cfg.Path.AddPortSource(r.ports)
 	return r, nil
 }
 
 // Close leaves the rules in the kernel, so that connections go on.
 func (r *Relay) Close() error { return r.tables.conn.Close() }
 
-// Remove removes the rules that any Relay has left.
-func Remove(ns netns.NS, commit func(*nfnl.Batch) error) error {
+// RemoveRules removes the rules that any Relay has left.
+func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
@@ -147,7 +147,7 @@ func (r *Relay) follow(next *model.Snapshot) {
 		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
 			r.moved[addr] = &address{history: history{old.Node}}
 		}
-		if r.inherited && !r.cfg.Succeeding && now != nil && now.Node == r.cfg.Node {
+		if r.inherited && !r.cfg.HasPredecessor && now != nil && now.Node == r.cfg.Node {
 			r.guessLastAnnouncer(now)
 		}
 		if r.moved[addr] != nil {
@@ -165,7 +165,7 @@ func (r *Relay) follow(next *model.Snapshot) {
 
 	r.obstacles = obstacles
 	for addr := range changed {
-		r.update(next, addr, plan.Of(addr), gone)
+		r.update(next, addr, plan.Lookup(addr), gone)
 	}
 	r.plan, r.inherited = plan, false // last, so that the next call repeats the work after a panic
 }
@@ -221,7 +221,7 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 
 	var stored []element // for the next process
 	for i, node := range a.history {
-		stored = append(stored, element{set: setAnnouncers, number: uint16(i), node: s.NodeNamed(node).Addr(addr.Is6())})
+		stored = append(stored, element{set: setAnnouncers, number: uint16(i), node: s.NodeByName(node).Addr(addr.Is6())})
 	}
 
 	for _, f := range planned.Frontends() {
@@ -229,7 +229,7 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 			a.ports = append(a.ports, f.Addr)
 		}
 	}
-	r.cfg.Path.Need()
+	r.cfg.Path.RequestCheck()
 
 	if order := a.history.order(s.Peers, r.silence); !slices.Equal(order, a.order) {
 		a.order, a.settled = order, r.now().Add(r.silence.settleTime(order))
@@ -249,21 +249,21 @@ func (r *Relay) update(s *model.Snapshot, addr netip.Addr, planned *announce.Ann
 
 // obstacleAt returns the first obstacle at the ports of an address, and whether the other ports can still be relayed.
 func (r *Relay) obstacleAt(ports []netip.AddrPort) (obstacle string, relayed bool) {
-	if r.obstacles.Node != "" {
-		return r.obstacles.Node, false
+	if r.obstacles.NodeWide != "" {
+		return r.obstacles.NodeWide, false
 	}
 
 	relayed = len(ports) == 0 // then only datagrams are relayed
 	for _, at := range ports {
-		obstacle = cmp.Or(obstacle, r.obstacles.At(at))
-		relayed = relayed || r.obstacles.At(at) == ""
+		obstacle = cmp.Or(obstacle, r.obstacles.ForPort(at))
+		relayed = relayed || r.obstacles.ForPort(at) == ""
 	}
 	return obstacle, relayed
 }
 
 // elements returns this node's part of the way along the announcers of an address.
 func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *address) []element {
-	addrOf := func(node string) netip.Addr { return s.NodeNamed(node).Addr(planned.Addr.Is6()) }
+	addrOf := func(node string) netip.Addr { return s.NodeByName(node).Addr(planned.Addr.Is6()) }
 
 	all := []element{{set: setMoved}, {set: setUnsettled, until: a.settled}}
 
@@ -274,7 +274,7 @@ func (r *Relay) elements(s *model.Snapshot, planned *announce.Announcement, a *a
 
 	_, announcerIsSilent := r.silence[announcer]
 	hasAnnounced := slices.Contains(a.order[1:], r.cfg.Node)
-	if hasAnnounced && planned.Node == announcer && !announcerIsSilent && !planned.Able(r.cfg.Node) {
+	if hasAnnounced && planned.Node == announcer && !announcerIsSilent && !planned.CanForward(r.cfg.Node) {
 		all = append(all, element{set: setNow, node: addrOf(announcer)})
 	}
 
@@ -298,7 +298,12 @@ func nextAfter(node string, earlier []string) string {
 func stalled(planned *announce.Announcement, node netip.Addr, since time.Time) (all []element) {
 	for s, f := range planned.Frontends() {
 		if f.Protocol == model.TCP {
-			all = append(all, element{set: setStalled, number: f.Addr.Port(), node: node, until: since.Add(s.StallGrace())})
+			all = append(all, element{
+				set:    setStalled,
+				number: f.Addr.Port(),
+				node:   node,
+				until:  since.Add(s.StallGracePeriod()),
+			})
 		}
 	}
 	return all
@@ -310,7 +315,7 @@ func (r *Relay) commit() {
 	}
 
 	err := r.cfg.Netns.Do(func() error {
-		link, err := lan.LinkOf(r.cfg.Addr)
+		link, err := lan.InterfaceByAddr(r.cfg.Addr)
 		if errors.Is(err, lan.ErrNoLink) { // as behind NAT; no packet can be relayed, and another attempt would not help
 			r.tables.discard()
 			return nil

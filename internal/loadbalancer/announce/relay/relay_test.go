@@ -31,20 +31,20 @@ type link struct {
 
 func newLink(t *testing.T, vip string) link {
 	t.Helper()
-	l := link{netip.MustParseAddr(vip), netnstest.Namespace(t, "client"), netnstest.Namespace(t, "node1"),
-		netnstest.Namespace(t, "node2")}
-	lan := netnstest.Namespace(t, "lan")
+	l := link{netip.MustParseAddr(vip), netnstest.NewNamespace(t, "client"), netnstest.NewNamespace(t, "node1"),
+		netnstest.NewNamespace(t, "node2")}
+	lan := netnstest.NewNamespace(t, "lan")
 	netnstest.Run(t, lan, "ip", "link", "add", "br0", "type", "bridge", "mcast_snooping", "0")
 	netnstest.Run(t, lan, "ip", "link", "set", "br0", "up")
 	for i, ns := range []netns.NS{l.client, l.node1, l.node2} {
 		port := fmt.Sprint("p", i)
-		netnstest.Link(t, ns, "eth0", fmt.Sprintf("192.0.2.1%d/24", i), lan, port, "")
+		netnstest.AddVethPair(t, ns, "eth0", fmt.Sprintf("192.0.2.1%d/24", i), lan, port, "")
 		netnstest.Run(t, ns, "ip", "address", "add", fmt.Sprintf("2001:db8::1%d/64", i), "dev", "eth0", "nodad")
 		netnstest.Run(t, lan, "ip", "link", "set", port, "master", "br0")
-		netnstest.Settle(t, ns)
+		netnstest.WaitForIPv6Addrs(t, ns)
 	}
 	netnstest.Run(t, l.node1, "ip", "address", "add", vip, "dev", "lo")
-	netnstest.Settle(t, l.node1)
+	netnstest.WaitForIPv6Addrs(t, l.node1)
 	return l
 }
 
@@ -62,7 +62,7 @@ func (l link) announcedBy(name string, node1 model.PeerState) *model.Snapshot {
 	if l.vip.Is6() {
 		endpoint.Addr = netip.MustParseAddrPort("[fd00::1]:80")
 	}
-	return model.Empty().With(func(e *model.Edit) {
+	return model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetComplete()
 		e.SetLoadBalancing(&model.LoadBalancing{Pools: []model.Pool{{Name: "default",
 			Ranges: []model.AddrRange{{First: l.vip, Last: l.vip}}}}})
@@ -156,13 +156,13 @@ func TestAConnectionGoesOnWhenItsAddressMoves(t *testing.T) {
 			defer c.Close()
 			ask(t, c, "through node1")
 			r := l.relay(t)
-			apply(t, r, l.announcedBy("node1", model.PeerFit))
-			apply(t, r, l.announcedBy("node2", model.PeerFit))
+			apply(t, r, l.announcedBy("node1", model.PeerHealthy))
+			apply(t, r, l.announcedBy("node2", model.PeerHealthy))
 			l.to(t, l.node2)
 			ask(t, c, "through node2")
 
 			after := l.relay(t) // of another process in the place of the first
-			apply(t, after, l.announcedBy("node2", model.PeerFit))
+			apply(t, after, l.announcedBy("node2", model.PeerHealthy))
 			ask(t, c, "after a restart")
 		})
 	}
@@ -175,23 +175,23 @@ func TestADatagramToTheOldNodeIsAnsweredByTheNewOne(t *testing.T) {
 			l := newLink(t, vip) // node1 has the address now, node2 had it
 			netnstest.ServeUDP(t, l.node1, "node1", netip.AddrPortFrom(l.vip, 80).String())
 			r := l.relay(t)
-			apply(t, r, l.announcedBy("node2", model.PeerFit))
-			apply(t, r, l.announcedBy("node1", model.PeerFit))
+			apply(t, r, l.announcedBy("node2", model.PeerHealthy))
+			apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 			l.to(t, l.node2)
-			if got := netnstest.MustAsk(t, l.client, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node1" {
+			if got := netnstest.MustEcho(t, l.client, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node1" {
 				t.Errorf("answered by %+v", got)
 			}
 			// A pod of the old node has its endpoint from that node.
-			pod := netnstest.Namespace(t, "pod")
-			netnstest.Link(t, l.node2, "pod0", "10.244.2.1/24", pod, "eth0", "10.244.2.2/24")
+			pod := netnstest.NewNamespace(t, "pod")
+			netnstest.AddVethPair(t, l.node2, "pod0", "10.244.2.1/24", pod, "eth0", "10.244.2.2/24")
 			netnstest.Run(t, l.node2, "ip", "address", "add", "fd00:244::1/64", "dev", "pod0", "nodad")
 			netnstest.Run(t, pod, "ip", "address", "add", "fd00:244::2/64", "dev", "eth0", "nodad")
 			netnstest.Run(t, pod, "ip", "route", "add", "default", "via", "10.244.2.1")
 			netnstest.Run(t, pod, "ip", "-6", "route", "add", "default", "via", "fd00:244::1")
 			netnstest.Run(t, l.node2, "ip", "address", "add", vip, "dev", "lo")
-			netnstest.Settle(t, l.node2)
+			netnstest.WaitForIPv6Addrs(t, l.node2)
 			netnstest.ServeUDP(t, l.node2, "node2", netip.AddrPortFrom(l.vip, 80).String())
-			if got := netnstest.MustAsk(t, pod, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node2" {
+			if got := netnstest.MustEcho(t, pod, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node2" {
 				t.Errorf("a pod is answered by %+v", got)
 			}
 		})
@@ -205,12 +205,12 @@ func TestADatagramArrivesAlthoughTwoNodesRelayItToEachOther(t *testing.T) {
 			l := newLink(t, vip)
 			netnstest.ServeUDP(t, l.node1, "node1", netip.AddrPortFrom(l.vip, 80).String())
 			one, two := l.relayOn(t, Config{Node: "node1", Netns: l.node1, Addr: netip.MustParseAddr("192.0.2.11")}), l.relay(t)
-			apply(t, one, l.announcedBy("node1", model.PeerFit))
-			apply(t, one, l.announcedBy("node2", model.PeerFit))
-			apply(t, two, l.announcedBy("node2", model.PeerFit))
-			apply(t, two, l.announcedBy("node1", model.PeerFit))
+			apply(t, one, l.announcedBy("node1", model.PeerHealthy))
+			apply(t, one, l.announcedBy("node2", model.PeerHealthy))
+			apply(t, two, l.announcedBy("node2", model.PeerHealthy))
+			apply(t, two, l.announcedBy("node1", model.PeerHealthy))
 			l.to(t, l.node1)
-			if got := netnstest.MustAsk(t, l.client, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node1" {
+			if got := netnstest.MustEcho(t, l.client, "udp", netip.AddrPortFrom(l.vip, 80).String()); got.Name != "node1" {
 				t.Errorf("answered by %+v", got)
 			}
 		})
@@ -233,17 +233,17 @@ func TestASilentNodeGetsPacketsOnlyForTheGracePeriod(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
 	r, now := l.relay(t), time.Now()
 	r.now = func() time.Time { return now }
-	apply(t, r, l.announcedBy("node1", model.PeerFit))
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 
 	for _, step := range []struct {
 		after time.Duration
 		node1 model.PeerState
 		want  string
 	}{
-		{0, model.PeerSilent, "[stalled]"},
+		{0, model.PeerDead, "[stalled]"},
 		{9 * time.Second, model.PeerNew, "[before]"},
-		{0, model.PeerCutOff, "[stalled]"},
-		{10 * time.Second, model.PeerSilent, "[]"},
+		{0, model.PeerPartitioned, "[stalled]"},
+		{10 * time.Second, model.PeerDead, "[]"},
 		{0, model.PeerNew, "[]"}, // it may have rebooted
 	} {
 		now = now.Add(step.after)
@@ -257,13 +257,13 @@ func TestASilentNodeGetsPacketsOnlyForTheGracePeriod(t *testing.T) {
 func TestNoDatagramIsRelayedToASilentNode(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
 	r := l.relay(t)
-	apply(t, r, l.announcedBy("node2", model.PeerFit))
-	apply(t, r, l.announcedBy("node1", model.PeerFit))
+	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 	if got := relays(r); !slices.Contains(got, setNow) {
 		t.Errorf("relays by %v", got)
 	}
 
-	apply(t, r, l.announcedBy("node1", model.PeerSilent))
+	apply(t, r, l.announcedBy("node1", model.PeerDead))
 	if got := relays(r); slices.Contains(got, setNow) {
 		t.Errorf("relays to a dead node by %v", got)
 	}
@@ -272,7 +272,7 @@ func TestNoDatagramIsRelayedToASilentNode(t *testing.T) {
 func TestANodeWhoseAgentIsGoneKeepsItsConnections(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
 	r := l.relay(t)
-	apply(t, r, l.announcedBy("node1", model.PeerFit))
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 	apply(t, r, l.announcedBy("node2", model.PeerStopped))
 	if got := relays(r); !slices.Equal(got, []string{setBefore}) {
 		t.Errorf("relays by %v", got)
@@ -282,10 +282,10 @@ func TestANodeWhoseAgentIsGoneKeepsItsConnections(t *testing.T) {
 // The old node no longer counts for the address, so its end does not change the announcement.
 func TestNothingIsRelayedToADeletedNode(t *testing.T) {
 	l := newLink(t, "192.0.2.200")
-	r, moved := l.relay(t), l.announcedBy("node2", model.PeerFit)
-	apply(t, r, l.announcedBy("node1", model.PeerFit))
+	r, moved := l.relay(t), l.announcedBy("node2", model.PeerHealthy)
+	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 	apply(t, r, moved)
-	apply(t, r, moved.With(func(e *model.Edit) { e.DeleteNode("node1") }))
+	apply(t, r, moved.Edit(func(e *model.Editor) { e.DeleteNode("node1") }))
 	if tables := netnstest.Run(t, l.node2, "nft", "list", "tables"); tables != "" {
 		t.Errorf("the node has %s", tables)
 	}
@@ -311,10 +311,10 @@ func TestTheTableOfTheLastReleaseIsAdoptedAndAFlushedOneRestored(t *testing.T) {
 
 	netnstest.Run(t, l.node2, "nft", tableOfC9e19091)
 	r := l.relay(t)
-	apply(t, r, l.announcedBy("node2", model.PeerFit))
+	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
 	ask(t, c, "after the upgrade")
 
 	netnstest.Run(t, l.node2, "nft", "flush ruleset")
-	apply(t, r, l.announcedBy("node2", model.PeerSilent))
+	apply(t, r, l.announcedBy("node2", model.PeerDead))
 	ask(t, c, "after the next change")
 }

@@ -32,7 +32,7 @@ func hasNumber(set string) bool { return set == setStalled || set == setAnnounce
 func hasNode(set string) bool   { return set != setMoved && set != setUnsettled }
 func expires(set string) bool   { return set == setStalled || set == setUnsettled }
 
-// A relayed packet has a TTL of the form 1001 DHHH; see pass.Mark. Agents of all releases must agree on this form.
+// A relayed packet has a TTL of the form 1001 DHHH; see pass.TTLMark. Agents of all releases must agree on this form.
 const (
 	doubted  = 0b1000 // some node may have the connection although none was found, so it is not reset
 	hopsMask = 0b0111
@@ -84,7 +84,7 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 			Exprs: slices.Concat(parts...)})
 	}
 
-	drop := []nfnl.Expr{nfnl.Counter(), nfnl.Decide(nfnl.Verdict{Code: nfnl.Drop})}
+	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
 	send := append([]nfnl.Expr{nfnl.Duplicate(node)}, drop...)
 	lookUp := func(set string) []nfnl.Expr {
 		exprs := []nfnl.Expr{h.LoadDestination(key)}
@@ -98,24 +98,24 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 	}
 
 	state := nfnl.Ct(nfnl.CtState, key)
-	unknown := nfnl.HasBits(state, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
+	unknown := nfnl.MatchBits(state, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
 	enter := func(inSet []nfnl.Expr, chain string) []nfnl.Expr {
 		fromLink := []nfnl.Expr{nfnl.Meta(nfnl.MetaIIFName, key), nfnl.Cmp(nfnl.Equal, key, nfnl.InterfaceName(link))}
-		return slices.Concat(fromLink, inSet, []nfnl.Expr{nfnl.Decide(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})})
+		return slices.Concat(fromLink, inSet, []nfnl.Expr{nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: chain})})
 	}
 	add("prerouting", "unknown to conntrack, and not handled by direct server return", unknown,
-		nfnl.IsProtocol(unix.IPPROTO_TCP), nfnl.HasTCPFlags(nfnl.SYN, nfnl.Equal), ttl.Lacks(pass.Direct()),
+		nfnl.MatchProtocol(unix.IPPROTO_TCP), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal), ttl.MatchWithoutMark(pass.DSRMark()),
 		enter(lookUp(setMoved), "segments"))
-	add("prerouting", "unknown to conntrack", unknown, nfnl.IsProtocol(unix.IPPROTO_UDP),
+	add("prerouting", "unknown to conntrack", unknown, nfnl.MatchProtocol(unix.IPPROTO_UDP),
 		enter(lookUp(setNow), "datagrams"))
 
-	fromClient := slices.Concat(ttl.Lacks(pass.Relayed()), ttl.Set(pass.Relayed().Bits|entering))
+	fromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|entering))
 	mayWalk := ttl.Compare(walking, nfnl.NotEqual, 0)
 	doubt, inDoubt := ttl.SetBits(doubted, doubted), ttl.Compare(doubted, nfnl.NotEqual, 0)
 
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, usedUp), drop)
 	add("segments", "from the client", fromClient)
-	add("segments", "maybe only outside the window", nfnl.HasBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
+	add("segments", "maybe only outside the window", nfnl.MatchBits(state, nfnl.CtStateInvalid, nfnl.NotEqual), doubt)
 	add("segments", "nodes may disagree", lookUp(setUnsettled), doubt)
 	add("segments", "to the next node", mayWalk, lookUp(setBefore), send)
 	add("segments", "to a node that may be stalled", mayWalk, lookUp(setStalled), send)

@@ -91,8 +91,8 @@ func (t *tables) set(addr netip.Addr, want []element) {
 
 func (t *tables) discard() { t.changes = map[netip.Addr][]element{} }
 
-// commit applies the changes in one transaction. If the kernel refuses it, as after `nft flush ruleset`, commit reads the
-// kernel and tries once more.
+// commit applies the changes in one transaction. If the kernel refuses it, as after `nft flush ruleset`, commit reads
+// the kernel and tries once more.
 func (t *tables) commit(link string, now time.Time) error {
 	err := t.conn.Commit(t.batch(link, now))
 	if err != nil {
@@ -166,7 +166,7 @@ func writeDifference(b *nfnl.Batch, addr netip.Addr, have, want []element, now t
 			if left <= 0 {
 				continue
 			}
-			added.Timeout = uint64(left)
+			added.TimeoutMS = uint64(left)
 		}
 		b.AddElements(f, tableName, e.set, added)
 	}

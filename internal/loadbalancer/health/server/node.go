@@ -37,14 +37,14 @@ type nodeHealth struct {
 	Status       map[string]family `json:"status,omitempty"`
 }
 
-// Health serves /healthz, /livez and /readyz. Load balancers ask /healthz for Services with externalTrafficPolicy
-// Cluster (KEP-3836). The others ignore whether the node is being deleted.
-func (s *Server) Health() http.Handler {
+// HealthHandler serves /healthz, /livez and /readyz. Load balancers ask /healthz for Services with
+// externalTrafficPolicy Cluster (KEP-3836). The others ignore whether the node is being deleted.
+func (s *Server) HealthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { s.answerNode(w, true) })
 	mux.HandleFunc("/livez", func(w http.ResponseWriter, _ *http.Request) { s.answerNode(w, false) })
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := s.Ready(); err != nil {
+		if err := s.CheckReady(); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -53,10 +53,10 @@ func (s *Server) Health() http.Handler {
 	return mux
 }
 
-// Ready returns an error unless a complete snapshot is applied, and later ones are applied in time.
-func (s *Server) Ready() error {
-	if s.cfg.Ready != nil {
-		if err := s.cfg.Ready(); err != nil {
+// CheckReady returns an error unless a complete snapshot is applied, and later ones are applied in time.
+func (s *Server) CheckReady() error {
+	if s.cfg.CheckReady != nil {
+		if err := s.cfg.CheckReady(); err != nil {
 			return err
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Server) Ready() error {
 	case updated.IsZero():
 		return errors.New("no state of the cluster has been applied yet")
 	case !healthy:
-		return fmt.Errorf("a change has not been applied for %s", s.cfg.Timeout)
+		return fmt.Errorf("a change has not been applied for %s", s.cfg.SyncTimeout)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func newFigures(p *apply.Progress) figures {
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "kubeproxy",
 			Name: "sync_proxy_rules_last_queued_timestamp_seconds", Help: "When something was last there to be programmed."},
 			func() float64 {
-				if at := p.Queued(); !at.IsZero() {
+				if at := p.QueuedAt(); !at.IsZero() {
 					return float64(at.UnixNano()) / 1e9
 				}
 				return 0
@@ -100,7 +100,7 @@ func (s *Server) metrics() http.Handler {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	r.MustRegister(s.figures.healthz, s.figures.livez, s.figures.queued)
-	r.MustRegister(s.cfg.Figures...)
+	r.MustRegister(s.cfg.Collectors...)
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError,
 		MaxRequestsInFlight: mostScrapes}))
@@ -128,7 +128,7 @@ func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h ht
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
 	pause, warn := 10*time.Second, time.Now()
-	if s.cfg.Sockets.Succeeding() { // the last process may have the port at other addresses, and frees it soon
+	if s.cfg.Sockets.HasPredecessor() { // the last process may have the port at other addresses, and frees it soon
 		pause, warn = 20*time.Millisecond, warn.Add(pause)
 	}
 	for {

@@ -28,7 +28,7 @@ func (s slow) Collect(chan<- prometheus.Metric) {
 
 func TestManyScrapesAtATimeAreRefused(t *testing.T) {
 	figures := slow{make(chan struct{}), make(chan struct{})}
-	metrics := New(Config{Progress: &apply.Progress{}, Figures: []prometheus.Collector{figures}}).metrics()
+	metrics := New(Config{Progress: &apply.Progress{}, Collectors: []prometheus.Collector{figures}}).metrics()
 	scrape := func() int {
 		answer := httptest.NewRecorder()
 		metrics.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/metrics", nil))

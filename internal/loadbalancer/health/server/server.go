@@ -42,25 +42,25 @@ type Config struct {
 	Progress *apply.Progress // of the node's Loop
 	Log      *slog.Logger
 
-	// Timeout is how long a change may wait to be applied before the node counts as unhealthy. 0 means 1 minute, as in
+	// SyncTimeout is how long a change may wait to be applied before the node counts as unhealthy. 0 means 1 minute, as in
 	// kube-proxy (twice its syncPeriod).
-	Timeout time.Duration
+	SyncTimeout time.Duration
 	// Port is the port of /healthz and /livez; 0 means 10256.
 	Port uint16
-	// Figures are additional metrics, besides those of the process and of the Server itself. /metrics is served at
+	// Collectors are additional metrics, besides those of the process and of the Server itself. /metrics is served at
 	// MetricsAddrs and MetricsPort. The defaults are the addresses of /healthz and port 10249.
-	Figures      []prometheus.Collector
+	Collectors   []prometheus.Collector
 	MetricsAddrs []netip.Addr
 	MetricsPort  uint16
-	// Eager opens a port within milliseconds after another program has freed it. That suits only the successor of
+	// BindEagerly opens a port within milliseconds after another program has freed it. That suits only the successor of
 	// kube-proxy: others would take its ports whenever it restarts.
-	Eager bool
-	// NoServices leaves each healthCheckNodePort to another Service proxy.
-	NoServices bool
-	// Ready says why /readyz must fail although a snapshot is applied. It may be nil.
-	Ready func() error
-	// Failed is called whenever a Service's port cannot be opened. It must not block; it may be nil.
-	Failed func(service model.ServiceName, port uint16, err error)
+	BindEagerly bool
+	// SkipServicePorts leaves each healthCheckNodePort to another Service proxy.
+	SkipServicePorts bool
+	// CheckReady says why /readyz must fail although a snapshot is applied. It may be nil.
+	CheckReady func() error
+	// OnListenError is called whenever a Service's port cannot be opened. It must not block; it may be nil.
+	OnListenError func(service model.ServiceName, port uint16, err error)
 }
 
 // Server serves the ports of one node. Withdraw and Publish may be called before and during Run.
@@ -88,11 +88,11 @@ type port struct {
 
 // New makes a Server without open ports.
 func New(cfg Config) *Server {
-	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
+	cfg.SyncTimeout = cmp.Or(cfg.SyncTimeout, time.Minute)
 	cfg.Port = cmp.Or(cfg.Port, model.HealthPort)
 	cfg.MetricsPort = cmp.Or(cfg.MetricsPort, model.MetricsPort)
-	if cfg.Failed == nil {
-		cfg.Failed = func(model.ServiceName, uint16, error) {}
+	if cfg.OnListenError == nil {
+		cfg.OnListenError = func(model.ServiceName, uint16, error) {}
 	}
 	if cfg.MetricsAddrs == nil {
 		cfg.MetricsAddrs = withLoopback(cfg.Addrs)
@@ -118,7 +118,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 			s.close(name)
 			continue
 		}
-		least := c.Least(*p.check.Load())
+		least := c.Min(*p.check.Load())
 		p.check.Store(&least)
 	}
 	return nil
@@ -152,13 +152,13 @@ func (s *Server) nodePortAddrs(n *model.Node) []netip.Addr {
 	case len(n.NodePortRanges()) == 0:
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
-		if err := s.cfg.Netns.Do(func() (err error) { all, err = netns.OwnAddrs(); return err }); err != nil {
+		if err := s.cfg.Netns.Do(func() (err error) { all, err = netns.HostAddrs(); return err }); err != nil {
 			return s.addrs
 		}
 		slices.SortFunc(all, netip.Addr.Compare)
 		all = slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool { return a.Is6() && a.IsLinkLocalUnicast() })
 	}
-	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.AnswersNodePorts(a) })
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !n.ServesNodePortsAt(a) })
 }
 
 // Publish opens the ports in next and updates the responses, except for Services that are held. If a port cannot be
@@ -170,7 +170,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 		return err
 	}
 	s.take(next)
-	if s.cfg.NoServices {
+	if s.cfg.SkipServicePorts {
 		return nil
 	}
 	var errs []error
@@ -188,7 +188,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 		}
 		p.check.Store(&c)
 		if p.taken != nil {
-			s.cfg.Failed(name, c.Port, p.taken)
+			s.cfg.OnListenError(name, c.Port, p.taken)
 			errs = append(errs, fmt.Errorf("no health check of Service %s for load balancers (%w): %w", name,
 				apply.ErrWithdrawn, p.taken))
 		}
@@ -216,7 +216,9 @@ func (s *Server) add(name model.ServiceName, number uint16) *port {
 }
 
 // awaits reports whether a port that has failed with an error is to be opened as soon as it is free.
-func (s *Server) awaits(err error) bool { return s.cfg.Eager && errors.Is(err, syscall.EADDRINUSE) }
+func (s *Server) awaits(err error) bool {
+	return s.cfg.BindEagerly && errors.Is(err, syscall.EADDRINUSE)
+}
 
 // reopen tries a port that was taken, and reports whether it has to be tried again.
 func (s *Server) reopen(name model.ServiceName, p *port) (again bool) {
@@ -272,7 +274,7 @@ func (s *Server) close(name model.ServiceName) {
 func (s *Server) answer(w http.ResponseWriter, r *http.Request, c *health.Check) {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	healthy, _ := s.proxy(time.Now())
-	a := c.Answer(local != nil && local.IP.To4() == nil, healthy)
+	a := c.Response(local != nil && local.IP.To4() == nil, healthy)
 	w.Header().Set("X-Load-Balancing-Endpoint-Weight", a.Weight)
 	write(w, a.Status, a.Body)
 }
@@ -287,8 +289,8 @@ func write(w http.ResponseWriter, status int, body string) {
 // proxy reports whether the data path is up to date, and when it last was. Until the first snapshot is applied, it
 // counts as healthy.
 func (s *Server) proxy(now time.Time) (healthy bool, updated time.Time) {
-	waiting, reached := s.cfg.Progress.Read()
-	return reached.IsZero() || waiting.IsZero() || now.Sub(waiting) < s.cfg.Timeout, reached
+	waiting, reached := s.cfg.Progress.Times()
+	return reached.IsZero() || waiting.IsZero() || now.Sub(waiting) < s.cfg.SyncTimeout, reached
 }
 
 // Run serves the ports of the node itself until ctx ends, and then closes all ports.
@@ -296,7 +298,7 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.serves.Wait()
 	defer s.closeAll()
 	var always sync.WaitGroup
-	always.Go(func() { s.keep(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.Health()) })
+	always.Go(func() { s.keep(ctx, withLoopback(s.cfg.Addrs), s.cfg.Port, s.HealthHandler()) })
 	always.Go(func() { s.keep(ctx, s.cfg.MetricsAddrs, s.cfg.MetricsPort, s.metrics()) })
 	always.Wait()
 	return nil

@@ -44,27 +44,27 @@ type world struct {
 }
 
 func newWorld(t *testing.T, timeout time.Duration) *world {
-	w := &world{t: t, node: netnstest.Namespace(t, "node"), board: new(status.Board),
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node"), board: new(status.Board),
 		kernel: &programmer{make(chan error, 1)}, timeout: timeout, failed: make(chan string, 100),
 		source: &source{changed: make(chan struct{}, 1), now: make(chan *model.Snapshot, 1)}}
 	netnstest.Run(t, w.node, "ip", "address", "add", addr4+"/24", "dev", "lo")
 	netnstest.Run(t, w.node, "ip", "address", "add", addr6+"/64", "dev", "lo", "nodad")
-	netnstest.Settle(t, w.node)
-	w.source.now <- model.Empty()
+	netnstest.WaitForIPv6Addrs(t, w.node)
+	w.source.now <- model.EmptySnapshot()
 	node := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)}}
 	log := slog.New(slog.DiscardHandler)
 	progress := new(apply.Progress)
-	s := server.New(server.Config{Netns: w.node, Addrs: node.Addrs, Progress: progress, Log: log, Timeout: timeout,
-		Figures: []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "figures"},
+	s := server.New(server.Config{Netns: w.node, Addrs: node.Addrs, Progress: progress, Log: log, SyncTimeout: timeout,
+		Collectors: []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "figures"},
 			func() float64 { return 7 })},
-		Failed: func(service model.ServiceName, port uint16, err error) {
+		OnListenError: func(service model.ServiceName, port uint16, err error) {
 			select {
 			case w.failed <- fmt.Sprintf("%s %d %t", service, port, errors.Is(err, syscall.EADDRINUSE)):
 			default:
 			}
 		}})
 	loop := apply.New(apply.Config{Source: w.source, Node: node, Board: w.board, Log: log, Progress: progress,
-		Programmers: []apply.Programmer{w.kernel}, Publishers: []apply.Publisher{s}, RetryMax: 100 * time.Millisecond})
+		Programmers: []apply.Programmer{w.kernel}, Publishers: []apply.Publisher{s}, MaxRetryDelay: 100 * time.Millisecond})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 2)
 	go func() { done <- s.Run(ctx) }()
@@ -95,9 +95,9 @@ func (s *source) Current() *model.Snapshot {
 func (s *source) Subscribe() (<-chan struct{}, func()) { return s.changed, func() {} }
 
 // update publishes the next snapshot and waits until the node has tried to apply it.
-func (w *world) update(edit func(*model.Edit)) {
+func (w *world) update(edit func(*model.Editor)) {
 	w.t.Helper()
-	next := (<-w.source.now).With(func(e *model.Edit) { e.SetComplete(); edit(e) })
+	next := (<-w.source.now).Edit(func(e *model.Editor) { e.SetComplete(); edit(e) })
 	w.source.now <- next
 	w.source.changed <- struct{}{}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -183,7 +183,7 @@ func balanced(name string, port uint16, local ...string) *model.Service {
 
 func TestAnswersForEachFamily(t *testing.T) {
 	w := newWorld(t, 0)
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2", "10.244.1.3")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30081, "10.244.1.2", "10.244.1.3")) })
 	r := w.expect(addr4+":30081", "/", `200 weight "2"`)
 	w.expect(addr4+":30081", "/any/path", `200 weight "2"`)
 	if r.header.Get("Content-Type") != "application/json" || r.header.Get("X-Content-Type-Options") != "nosniff" {
@@ -198,10 +198,10 @@ func TestAnswersForEachFamily(t *testing.T) {
 // The tutorial "Using Source IP" of Kubernetes asks at localhost.
 func TestTheLoopbackAnswersIfItAnswersNodePorts(t *testing.T) {
 	w := newWorld(t, 0)
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
 	w.expect("127.0.0.1:30081", "/healthz", `200 weight "1"`)
 	w.expect("[::1]:30081", "/healthz", `503 weight "0"`)
-	w.update(func(e *model.Edit) {
+	w.update(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4)},
 			NodePorts: []netip.Prefix{netip.MustParsePrefix(addr4 + "/32")}})
 	})
@@ -213,15 +213,15 @@ func TestTheLoopbackAnswersIfItAnswersNodePorts(t *testing.T) {
 
 func TestPortsFollowTheServices(t *testing.T) {
 	w := newWorld(t, 0)
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30082, "10.244.1.2")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30082, "10.244.1.2")) })
 	w.expect(addr4+":30082", "/", `200 weight "1"`)
 	if r, err := w.get(addr4+":30081", "/"); err == nil {
 		t.Errorf("the former port answers %s", r)
 	}
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30082)) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30082)) })
 	w.expect(addr4+":30082", "/", `503 weight "0"`)
-	w.update(func(e *model.Edit) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
+	w.update(func(e *model.Editor) { e.DeleteService(model.ServiceName{Namespace: "default", Name: "web"}) })
 	if r, err := w.get(addr4+":30082", "/"); err == nil {
 		t.Errorf("the port of a Service that is gone answers %s", r)
 	}
@@ -234,7 +234,7 @@ func TestAPortInUseIsReportedAndTakenOnceItIsFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	w.update(func(e *model.Edit) {
+	w.update(func(e *model.Editor) {
 		e.SetService(balanced("web", 30081, "10.244.1.2"))
 		e.SetService(balanced("other", 30082, "10.244.1.2"))
 	})
@@ -266,7 +266,7 @@ func TestAPortInUseIsReportedAndTakenOnceItIsFree(t *testing.T) {
 func TestTheNodeAnswersForItself(t *testing.T) {
 	w := newWorld(t, 0)
 	stay := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)}}
-	w.update(func(e *model.Edit) { e.SetNode(stay) })
+	w.update(func(e *model.Editor) { e.SetNode(stay) })
 	w.becomes("["+addr6+"]:10256", "/livez", 200)
 	r := w.expect("["+addr6+"]:10256", "/healthz", `200 weight ""`)
 	var body struct {
@@ -283,7 +283,7 @@ func TestTheNodeAnswersForItself(t *testing.T) {
 		!body.Status["IPv4"].Healthy || body.Status["IPv6"].LastUpdated.IsZero() || body.LastUpdated != body.CurrentTime {
 		t.Errorf("%v: %s", err, r.body)
 	}
-	w.update(func(e *model.Edit) { leaving := *stay; leaving.Leaving = true; e.SetNode(&leaving) })
+	w.update(func(e *model.Editor) { leaving := *stay; leaving.Leaving = true; e.SetNode(&leaving) })
 	w.expect(addr4+":10256", "/healthz", `503 weight ""`)
 	w.expect(addr4+":10256", "/livez", `200 weight ""`)
 	if r := w.expect(addr4+":10256", "/", `404 weight ""`); r.body == "" {
@@ -323,10 +323,10 @@ func TestKubeProxysPortsAnswerAtTheLoopback(t *testing.T) {
 
 func TestADataPathThatIsStuckTurnsTrafficAway(t *testing.T) {
 	w := newWorld(t, 200*time.Millisecond)
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30081, "10.244.1.2")) })
 	w.expect(addr4+":30081", "/", `200 weight "1"`)
 	w.kernel.fail(errors.New("injected fault"))
-	w.update(func(e *model.Edit) { e.SetService(balanced("web", 30081, "10.244.1.2", "10.244.1.3")) })
+	w.update(func(e *model.Editor) { e.SetService(balanced("web", 30081, "10.244.1.2", "10.244.1.3")) })
 	w.becomes(addr4+":10256", "/livez", 503)
 	w.expect(addr4+":30081", "/", `503 weight "1"`) // the state that was last programmed
 	w.kernel.fail(nil)
@@ -359,7 +359,7 @@ func TestHealthChecksAreAnsweredWhereNodePortsAre(t *testing.T) {
 	w := newWorld(t, 0)
 	node := &model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr(addr4), netip.MustParseAddr(addr6)},
 		NodePorts: []netip.Prefix{netip.MustParsePrefix("172.30.0.0/16"), netip.MustParsePrefix("fd01::/16")}}
-	w.update(func(e *model.Edit) {
+	w.update(func(e *model.Editor) {
 		e.SetNode(node)
 		e.SetService(balanced("web", 30081, "10.244.1.2"))
 	})
@@ -371,9 +371,9 @@ func TestHealthChecksAreAnsweredWhereNodePortsAre(t *testing.T) {
 }
 
 func TestAnotherProxyKeepsThePortsOfServices(t *testing.T) {
-	w := &world{t: t, node: netnstest.Namespace(t, "node")}
-	s := server.New(server.Config{Netns: w.node, Progress: new(apply.Progress), NoServices: true})
-	next := model.Empty().With(func(e *model.Edit) {
+	w := &world{t: t, node: netnstest.NewNamespace(t, "node")}
+	s := server.New(server.Config{Netns: w.node, Progress: new(apply.Progress), SkipServicePorts: true})
+	next := model.EmptySnapshot().Edit(func(e *model.Editor) {
 		e.SetNode(&model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.2")}})
 		e.SetService(balanced("web", 30081, "10.244.1.2"))
 	})

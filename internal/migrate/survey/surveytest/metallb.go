@@ -1,7 +1,8 @@
 package surveytest
 
-// MetalLB is an installation in native mode with one router, and a Service with an address. Tests replace parts of it.
-const MetalLB = `
+// MetalLBManifests is an installation in native mode with one router, and a Service with an address. Tests replace
+// parts of it.
+const MetalLBManifests = `
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -59,8 +60,9 @@ ports: [{name: "", port: 80, protocol: TCP}]
 endpoints: [{addresses: [10.244.0.5], nodeName: n1}]
 `
 
-// FRRK8s is the DaemonSet that holds the sessions in the mode frr-k8s, with the configuration that a speaker gives it.
-const FRRK8s = `
+// FRRK8sManifests is the DaemonSet that holds the sessions in the mode frr-k8s, with the configuration that a speaker
+// gives it.
+const FRRK8sManifests = `
 ---
 apiVersion: apps/v1
 kind: DaemonSet

@@ -17,8 +17,8 @@ import (
 	"minato/internal/migrate/survey"
 )
 
-// Fake returns an API with the objects of Kubernetes' own kinds, and one with the others.
-func Fake(t testing.TB, manifests string) (*fake.Clientset, *dynamicfake.FakeDynamicClient) {
+// NewFakeClients returns an API with the objects of Kubernetes' own kinds, and one with the others.
+func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfake.FakeDynamicClient) {
 	t.Helper()
 	var own, custom []runtime.Object
 	for documents := yaml.NewYAMLToJSONDecoder(strings.NewReader(manifests)); ; {

@@ -1,8 +1,8 @@
 package surveytest
 
-// TakeOver has an installation of ingress-nginx with a port of tcp-services, and minato's pods for its class. Tests
-// replace parts of the text.
-const TakeOver = `
+// TakeOverManifests has an installation of ingress-nginx with a port of tcp-services, and minato's pods for its class.
+// Tests replace parts of the text.
+const TakeOverManifests = `
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: edge}}
 ---

@@ -21,8 +21,8 @@ import (
 
 // Document is one YAML document or JSON value of a file.
 type Document struct {
-	// Searched says that it was found in a folder, so it need not be a manifest.
-	Searched bool
+	// Discovered says that it was found in a folder, so it need not be a manifest.
+	Discovered bool
 	// Chart is nil unless minato has had Helm render the document.
 	Chart *Chart
 
@@ -34,25 +34,25 @@ type Document struct {
 	source    string // from Helm's comment "# Source:"
 
 	value   []byte
-	head    *Head
-	problem *Problem
+	head    *Header
+	problem *Diagnostic
 	tree    *yamlnode.Node              // parsed for the first position
 	locate  func(field string) Position // nil unless it is rendered
 }
 
 // Chart says how a document has come out of Helm.
 type Chart struct {
-	Downloaded bool   // the user cannot change its template
-	Lacks      string // a sentence about the values that Helm did not get; empty if it got all
+	Downloaded        bool   // the user cannot change its template
+	MissingValuesNote string // a sentence about the values that Helm did not get; empty if it got all
 }
 
-// Unrendered is the reason of a Problem in a template.
-const Unrendered = "this is a template, not a manifest; render it first, as in " +
+// ReasonUnrendered is the reason of a Problem in a template.
+const ReasonUnrendered = "this is a template, not a manifest; render it first, as in " +
 	"`helm template CHART | minato explain --all -f -`"
 
-// Rendered returns a document that a run of a tool has made from one of a file. locate finds the places that its fields
-// come from.
-func Rendered(value []byte, file, run string, locate func(field string) Position) *Document {
+// NewRendered returns a document that a run of a tool has made from one of a file. locate finds the places that its
+// fields come from.
+func NewRendered(value []byte, file, run string, locate func(field string) Position) *Document {
 	return &Document{value: value, file: file, run: run, locate: locate}
 }
 
@@ -62,22 +62,22 @@ func (d *Document) Origin() (file, run string) { return d.file, d.run }
 // Template returns the file of a chart that Helm has rendered the document from, or "".
 func (d *Document) Template() string { return d.source }
 
-// With returns a document with the same positions and another content.
-func (d *Document) With(value []byte) *Document {
-	changed := Rendered(value, d.file, d.run, d.Locate)
-	changed.Searched, changed.Chart, changed.namespace = d.Searched, d.Chart, d.namespace
+// WithContent returns a document with the same positions and another content.
+func (d *Document) WithContent(value []byte) *Document {
+	changed := NewRendered(value, d.file, d.run, d.Locate)
+	changed.Discovered, changed.Chart, changed.namespace = d.Discovered, d.Chart, d.namespace
 	return changed
 }
 
-// In returns the document with a namespace for the objects that name none.
-func (d *Document) In(namespace string) *Document {
+// WithNamespace returns the document with a namespace for the objects that name none.
+func (d *Document) WithNamespace(namespace string) *Document {
 	placed := *d
 	placed.namespace = namespace
 	return &placed
 }
 
 // Namespace returns the namespace of the document's object, or "".
-func (d *Document) Namespace() string { return cmp.Or(d.Head().Metadata.Namespace, d.namespace) }
+func (d *Document) Namespace() string { return cmp.Or(d.Header().Metadata.Namespace, d.namespace) }
 
 // Mentions reports whether a word is in the document. It parses nothing.
 func (d *Document) Mentions(word string) bool {
@@ -88,28 +88,28 @@ func (d *Document) Mentions(word string) bool {
 }
 
 // JSON returns the content. It is "null" for a document of a folder that is neither YAML nor meant as a manifest.
-func (d *Document) JSON() ([]byte, *Problem) {
+func (d *Document) JSON() ([]byte, *Diagnostic) {
 	if d.value == nil && d.problem == nil {
 		switch value, line, err := d.toJSON(); {
 		case err == nil:
 			d.value = value
-		case d.Searched && !typeField.Match(d.text): // such as JSON with comments
+		case d.Discovered && !typeField.Match(d.text): // such as JSON with comments
 			d.value = []byte("null")
 		default:
-			d.problem = &Problem{At: d.position(line), Reason: err.Error(), Warning: err == errUnrendered && d.Searched}
+			d.problem = &Diagnostic{At: d.position(line), Reason: err.Error(), Warning: err == errUnrendered && d.Discovered}
 		}
 	}
 	return d.value, d.problem
 }
 
-// Lenient decodes the parts of a JSON value that fit the type.
-func Lenient[T any](raw []byte) (value T) {
+// DecodeLenient decodes the parts of a JSON value that fit the type.
+func DecodeLenient[T any](raw []byte) (value T) {
 	_ = strictjson.UnmarshalCaseSensitivePreserveInts(raw, &value)
 	return value
 }
 
-// Head identifies the object of a document.
-type Head struct {
+// Header identifies the object of a document.
+type Header struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Metadata   struct {
@@ -120,11 +120,11 @@ type Head struct {
 	} `json:"metadata"`
 }
 
-// Head is zero for a document that cannot be read.
-func (d *Document) Head() Head {
+// Header is zero for a document that cannot be read.
+func (d *Document) Header() Header {
 	if d.head == nil {
 		value, _ := d.JSON()
-		d.head = new(Lenient[Head](value))
+		d.head = new(DecodeLenient[Header](value))
 	}
 	return *d.head
 }
@@ -132,10 +132,10 @@ func (d *Document) Head() Head {
 // IsObject reports whether the document is meant as a Kubernetes object, even if it cannot be read.
 func (d *Document) IsObject() bool {
 	_, problem := d.JSON()
-	return problem != nil || d.Head().APIVersion != "" && d.Head().Kind != ""
+	return problem != nil || d.Header().APIVersion != "" && d.Header().Kind != ""
 }
 
-var errUnrendered = errors.New(Unrendered)
+var errUnrendered = errors.New(ReasonUnrendered)
 
 var (
 	helmSource = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)

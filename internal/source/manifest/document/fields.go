@@ -8,19 +8,19 @@ import (
 	"strings"
 )
 
-// At returns the value of a field such as "spec.ports[1].port"; nil if there is none.
-func (d *Document) At(field string) []byte {
+// Field returns the value of a field such as "spec.ports[1].port"; nil if there is none.
+func (d *Document) Field(field string) []byte {
 	value, _ := d.JSON()
-	path := strings.FieldsFunc(Dotted(field), func(c rune) bool { return c == '.' })
+	path := strings.FieldsFunc(DottedPath(field), func(c rune) bool { return c == '.' })
 	for at := 0; at < len(path); at++ {
 		key := path[at]
 		if i, err := strconv.Atoi(key); err == nil && i >= 0 {
-			if items := Lenient[[]json.RawMessage](value); i < len(items) {
+			if items := DecodeLenient[[]json.RawMessage](value); i < len(items) {
 				value = items[i]
 				continue
 			}
 		}
-		fields := Lenient[map[string]json.RawMessage](value)
+		fields := DecodeLenient[map[string]json.RawMessage](value)
 		for fields[key] == nil && at+1 < len(path) { // the key of a label may have dots
 			at++
 			key += "." + path[at]
@@ -30,22 +30,22 @@ func (d *Document) At(field string) []byte {
 	return value
 }
 
-// Leaves calls visit for each string and number in a JSON value, with its path.
-func Leaves(value []byte, path string, visit func(path, text string)) {
+// WalkLeaves calls visit for each string and number in a JSON value, with its path.
+func WalkLeaves(value []byte, path string, visit func(path, text string)) {
 	const deepest = 32 // each level parses all that is below it
 	switch {
 	case len(value) == 0 || strings.Count(path, ".") > deepest:
 	case value[0] == '{':
-		all := Lenient[map[string]json.RawMessage](value)
+		all := DecodeLenient[map[string]json.RawMessage](value)
 		for _, key := range slices.Sorted(maps.Keys(all)) {
-			Leaves(all[key], path+"."+key, visit)
+			WalkLeaves(all[key], path+"."+key, visit)
 		}
 	case value[0] == '[':
-		for i, item := range Lenient[[]json.RawMessage](value) {
-			Leaves(item, path+"."+strconv.Itoa(i), visit)
+		for i, item := range DecodeLenient[[]json.RawMessage](value) {
+			WalkLeaves(item, path+"."+strconv.Itoa(i), visit)
 		}
 	case value[0] == '"':
-		visit(path, Lenient[string](value))
+		visit(path, DecodeLenient[string](value))
 	case value[0] >= '0' && value[0] <= '9':
 		visit(path, string(value))
 	}

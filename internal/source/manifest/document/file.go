@@ -57,8 +57,8 @@ func IsFile(path string) bool {
 	return err == nil && stat.Mode().IsRegular()
 }
 
-// IsFolder reports whether a path leads to a folder.
-func IsFolder(path string) bool {
+// IsDir reports whether a path leads to a folder.
+func IsDir(path string) bool {
 	stat, err := os.Stat(path)
 	return err == nil && stat.IsDir()
 }

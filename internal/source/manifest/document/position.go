@@ -30,8 +30,8 @@ func (p Position) String() string {
 	return at
 }
 
-// Problem is a fault of a file, or a part of it that was left out.
-type Problem struct {
+// Diagnostic is a fault of a file, or a part of it that was left out.
+type Diagnostic struct {
 	At     Position
 	Reason string
 	// Warning says that the files may be right all the same.
@@ -42,11 +42,11 @@ type Problem struct {
 	Harmless bool
 }
 
-// Doubt returns a Problem with a Code.
-func (d *Document) Doubt(code model.Code, field, reason string) Problem {
-	return Problem{At: d.Locate(field), Reason: reason, Warning: true, Code: code,
-		Object: model.ObjectRef{Kind: d.Head().Kind,
-			ObjectName: model.ObjectName{Namespace: d.Namespace(), Name: d.Head().Metadata.Name}}}
+// NewWarning returns a Problem with a Code.
+func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic {
+	return Diagnostic{At: d.Locate(field), Reason: reason, Warning: true, Code: code,
+		Object: model.ObjectRef{Kind: d.Header().Kind,
+			ObjectName: model.ObjectName{Namespace: d.Namespace(), Name: d.Header().Metadata.Name}}}
 }
 
 // position returns a line of the document as a line of its file.
@@ -54,8 +54,8 @@ func (d *Document) position(line int) Position {
 	return Position{File: d.file, Line: d.first + line - 1, Template: d.source, Text: d.textOf(line)}
 }
 
-// Search returns the first line that has all words.
-func (d *Document) Search(words ...string) (Position, bool) {
+// FindLine returns the first line that has all words.
+func (d *Document) FindLine(words ...string) (Position, bool) {
 	number := 0
 lines:
 	for line := range bytes.Lines(d.text) {
@@ -87,7 +87,7 @@ func (d *Document) Locate(field string) Position {
 	}
 	node := d.tree.Content[0]
 	line := node.Line
-	for field = Dotted(field); field != ""; {
+	for field = DottedPath(field); field != ""; {
 		name, value := child(node, field)
 		if value == nil {
 			break
@@ -97,8 +97,8 @@ func (d *Document) Locate(field string) Position {
 	return d.position(line)
 }
 
-// Dotted writes a field such as "ports[1].name" as "ports.1.name".
-func Dotted(field string) string {
+// DottedPath writes a field such as "ports[1].name" as "ports.1.name".
+func DottedPath(field string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(field, "[", "."), "]", "")
 }
 

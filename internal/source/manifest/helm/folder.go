@@ -14,8 +14,8 @@ import (
 
 // Chart is a folder, or a version of a chart in a repository.
 type Chart struct {
-	Folder string `json:"-"` // absolute
-	Top    string `json:"-"` // its links and dependencies must stay below this folder
+	Dir     string `json:"-"` // absolute
+	RootDir string `json:"-"` // its links and dependencies must stay below this folder
 
 	Repository string `json:"repository"` // an URL of HTTP, or oci://
 	Name       string `json:"name"`       // empty if it is the end of an oci:// Repository
@@ -23,11 +23,11 @@ type Chart struct {
 	PlainHTTP  bool   `json:"-"`          // for oci://
 }
 
-// File is the file that makes a folder a chart.
-const File = "Chart.yaml"
+// ChartFile is the file that makes a folder a chart.
+const ChartFile = "Chart.yaml"
 
 // IsChart reports whether a folder is a chart.
-func IsChart(folder string) bool { return document.IsFile(filepath.Join(folder, File)) }
+func IsChart(folder string) bool { return document.IsFile(filepath.Join(folder, ChartFile)) }
 
 // Metadata has the fields of a Chart.yaml, and those of a Chart.lock.
 type Metadata struct {
@@ -40,7 +40,7 @@ func metadataIn(folder, name string) Metadata {
 	text, _ := document.ReadFile(name, filepath.Join(folder, name)) // Helm reports the faults of these files
 	for _, d := range document.Split(name, text) {
 		if value, _ := d.JSON(); string(value) != "null" {
-			return document.Lenient[Metadata](value)
+			return document.DecodeLenient[Metadata](value)
 		}
 	}
 	return Metadata{}
@@ -48,10 +48,10 @@ func metadataIn(folder, name string) Metadata {
 
 // stage returns the path of a chart for Helm. A folder is copied to another one, with the dependencies that it lacks.
 func (s *store) stage(c Chart, to string) (string, error) {
-	if c.Folder == "" {
+	if c.Dir == "" {
 		return s.archive(c)
 	}
-	return to, (&copier{store: s, top: c.Top}).chart(c.Folder, to)
+	return to, (&copier{store: s, top: c.RootDir}).chart(c.Dir, to)
 }
 
 // copier follows the links that stay in the repository. Helm would follow all.
@@ -65,7 +65,7 @@ func (c *copier) chart(from, to string) error {
 	if err := c.copy(from, to); err != nil {
 		return err
 	}
-	wanted := slices.Concat(metadataIn(to, File).Dependencies, metadataIn(to, "requirements.yaml").Dependencies)
+	wanted := slices.Concat(metadataIn(to, ChartFile).Dependencies, metadataIn(to, "requirements.yaml").Dependencies)
 	locked, done := metadataIn(to, "Chart.lock").Dependencies, map[Chart]bool{}
 	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such folder
 	for i, d := range wanted {
@@ -107,13 +107,13 @@ func (c *copier) copy(from, to string) error {
 	switch c.bytes += perEntry; {
 	case c.bytes > maxBytes:
 		return errTooLarge
-	case c.top == "" || !document.Readable(c.top, from):
+	case c.top == "" || !document.IsSafeToRead(c.top, from):
 		return fmt.Errorf("%s is missing, or leads out of the repository", filepath.Base(from))
 	case hidden(filepath.Dir(from), from) && !IsChart(from): // some keep their charts in .helm
 		return fmt.Errorf("%s leads to a hidden file", filepath.Base(from))
 	case document.IsFile(from):
 		return c.file(from, to)
-	case !document.IsFolder(from):
+	case !document.IsDir(from):
 		return fmt.Errorf("%s is neither a file nor a folder, or its links run in a circle", filepath.Base(from))
 	}
 	entries, err := os.ReadDir(from)

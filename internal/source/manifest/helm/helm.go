@@ -54,9 +54,9 @@ type Renderer struct {
 	rendered    atomic.Int64 // bytes
 }
 
-// New finds Helm. Charts see kubeVersion, unless their release has its own. They may be downloaded from hosts; see
-// AnyHost. progress gets a line for each download.
-func New(ctx context.Context, kubeVersion string, hosts []string, progress io.Writer) (*Renderer, error) {
+// NewRenderer finds Helm. Charts see kubeVersion, unless their release has its own. They may be downloaded from hosts;
+// see AnyHost. progress gets a line for each download.
+func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progress io.Writer) (*Renderer, error) {
 	program, err := exec.LookPath("helm")
 	if err != nil {
 		return nil, fmt.Errorf("--helm needs Helm 3.16 or later: %w", err)

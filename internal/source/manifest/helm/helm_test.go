@@ -26,33 +26,33 @@ func write(t *testing.T, file, text string) {
 
 // render returns the objects and the problems of a chart with one template.
 func render(t *testing.T, template string, change func(*Renderer, *Release)) (out string) {
-	r, err := New(t.Context(), "1.30.0", nil, io.Discard)
+	r, err := NewRenderer(t.Context(), "1.30.0", nil, io.Discard)
 	if err != nil {
 		return err.Error()
 	}
 	top, _ := filepath.EvalSymlinks(t.TempDir())
 	write(t, top+"/c/Chart.yaml", "{apiVersion: v2, name: c, version: 1.0.0}")
 	write(t, top+"/c/templates/t.yaml", "apiVersion: v1\nkind: ConfigMap\ndata:\n  a: "+template)
-	rel := Release{Name: "r", Namespace: "n", Chart: Chart{Folder: top + "/c", Top: top}, Written: document.Split("f",
+	rel := Release{Name: "r", Namespace: "n", Chart: Chart{Dir: top + "/c", RootDir: top}, Source: document.Split("f",
 		[]byte("{}"))[0]}
 	if change != nil {
 		change(r, &rel)
 	}
 	result := r.Start(rel)()
 	for _, d := range result.Documents {
-		out += string(d.At("data.a"))
+		out += string(d.Field("data.a"))
 	}
 	return fmt.Sprint(out, result.Problems)
 }
 
 func TestAChartIsUntrusted(t *testing.T) {
 	const forever = "{{ range until 99999 }}{{ range until 99999 }}{{ end }}{{ end }}"
-	t.Setenv("PATH", need.Env(t, "MINATO_HELM", "test-helm"))
+	t.Setenv("PATH", need.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	outside := filepath.Join(t.TempDir(), "outside")
 	write(t, outside+"/Chart.yaml", "{apiVersion: v2, name: canary, version: 1.0.0}")
 	link := func(to string) func(*Renderer, *Release) {
 		return func(_ *Renderer, rel *Release) {
-			if err := os.Symlink(to, rel.Chart.Folder+"/link"); err != nil {
+			if err := os.Symlink(to, rel.Chart.Dir+"/link"); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -66,19 +66,19 @@ func TestAChartIsUntrusted(t *testing.T) {
 		"a link inside":  {read, link("Chart.yaml"), "name: c,"},
 		"a link outside": {read, link(outside + "/Chart.yaml"), "leads out of the repository"},
 		"a link to a hidden file": {read, func(r *Renderer, rel *Release) {
-			write(t, rel.Chart.Top+"/.env", "canary")
+			write(t, rel.Chart.RootDir+"/.env", "canary")
 			link("../.env")(r, rel)
 		}, "leads to a hidden file"},
 		"hidden values": {"x{{ .Values.a }}", func(_ *Renderer, rel *Release) {
-			write(t, rel.Chart.Top+"/.own/v", "a: canary")
-			rel.AddFile(rel.Chart.Top, rel.Chart.Top+"/.own/v", "v")
+			write(t, rel.Chart.RootDir+"/.own/v", "a: canary")
+			rel.AddValuesFile(rel.Chart.RootDir, rel.Chart.RootDir+"/.own/v", "v")
 		}, `"x"`},
 		"a flag in an error": {"{{ fail .Values.a }}",
-			func(_ *Renderer, rel *Release) { rel.AddText("v", []byte("a: --password=hunter2")) }, ": ***"},
+			func(_ *Renderer, rel *Release) { rel.AddValuesText("v", []byte("a: --password=hunter2")) }, ": ***"},
 		"a circle": {read, link("."), "not rendered"},
 		"a dependency outside": {"a", func(_ *Renderer, rel *Release) {
-			path, _ := filepath.Rel(rel.Chart.Folder, outside)
-			write(t, rel.Chart.Folder+"/requirements.yaml", "dependencies: [{name: d, repository: 'file://"+path+"'}]")
+			path, _ := filepath.Rel(rel.Chart.Dir, outside)
+			write(t, rel.Chart.Dir+"/requirements.yaml", "dependencies: [{name: d, repository: 'file://"+path+"'}]")
 		}, "leads out of the repository"},
 		"a name like a flag": {"a", func(_ *Renderer, rel *Release) { rel.Name = "--version" }, "invalid release name"},
 		"a value like a flag": {"{{ .Values.a | quote }}",
@@ -88,9 +88,9 @@ func TestAChartIsUntrusted(t *testing.T) {
 		"memory": {`{{ $a := repeat 1500000000 "a" }}` + forever, nil, map[bool]string{true: "MiB of memory",
 			false: "longer than"}[runtime.GOOS == "linux"]},
 		"a key in an error": {"{{ fail (toYaml .Values) }}",
-			func(_ *Renderer, rel *Release) { rel.AddText("v", []byte(`key: "first\nsecond"`)) }, "*** ***"},
+			func(_ *Renderer, rel *Release) { rel.AddValuesText("v", []byte(`key: "first\nsecond"`)) }, "*** ***"},
 		"a password in an error": {"{{ fail (b64enc .Values.db.password) }}",
-			func(_ *Renderer, rel *Release) { rel.AddText("v", []byte("db: {password: hunter2}")) }, ": ***"},
+			func(_ *Renderer, rel *Release) { rel.AddValuesText("v", []byte("db: {password: hunter2}")) }, ": ***"},
 	} {
 		if got := render(t, c.template, c.change); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)

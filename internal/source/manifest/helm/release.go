@@ -18,47 +18,47 @@ import (
 // Release is a chart with its values.
 type Release struct {
 	Title           string             // for messages, such as "HelmRelease shop/web"
-	Written         *document.Document // that asks for the release
-	Field           string             // of Written
+	Source          *document.Document // that asks for the release
+	SourceField     string             // of Written
 	Name, Namespace string
 	Chart           Chart
 	Values          []Values  // a later one overrides an earlier one
 	Settings        []Setting // override the Values
 	KubeVersion     string
 	APIVersions     []string
-	// Unread names the sources of values that are not known, such as Secrets.
-	Unread []string
-	// Guessed says that nothing deploys the chart with these values, so it may well demand others.
-	Guessed bool
+	// UnreadValues names the sources of values that are not known, such as Secrets.
+	UnreadValues []string
+	// ValuesGuessed says that nothing deploys the chart with these values, so it may well demand others.
+	ValuesGuessed bool
 	// Err says why the release cannot be rendered.
 	Err error
 
-	folderName string   // of Chart.Folder, for the user
+	folderName string   // of Chart.Dir, for the user
 	defaults   []Values // of that folder; Helm reads them itself
 }
 
-// InFolder sets a chart of the repository. name returns a path as the user knows it.
-func (rel *Release) InFolder(top, folder string, name func(string) string) {
-	own := Release{Chart: Chart{Folder: folder, Top: top}}
+// SetChartDir sets a chart of the repository. name returns a path as the user knows it.
+func (rel *Release) SetChartDir(top, folder string, name func(string) string) {
+	own := Release{Chart: Chart{Dir: folder, RootDir: top}}
 	values := filepath.Join(folder, "values.yaml")
-	own.AddFile(top, values, name(values))
+	own.AddValuesFile(top, values, name(values))
 	rel.Chart, rel.folderName, rel.defaults = own.Chart, name(folder), own.Values
 }
 
-// Refuse records a mistake with which the release cannot be deployed.
-func (rel *Release) Refuse(format string, v ...any) { rel.Err = refusal(fmt.Sprintf(format, v...)) }
+// Failf records a mistake with which the release cannot be deployed.
+func (rel *Release) Failf(format string, v ...any) { rel.Err = refusal(fmt.Sprintf(format, v...)) }
 
-// Lack records a file of values that is out of reach.
-func (rel *Release) Lack(file string) {
+// AddMissingValuesFile records a file of values that is out of reach.
+func (rel *Release) AddMissingValuesFile(file string) {
 	file, _, _ = strings.Cut(redact.URL(file), "?")
-	rel.Unread = append(rel.Unread, path.Base(file))
+	rel.UnreadValues = append(rel.UnreadValues, path.Base(file))
 }
 
 // Setting is one value, as for Helm's --set.
 type Setting struct {
-	Name   string `json:"name"`
-	Value  string `json:"value"`
-	String bool   `json:"forceString"`
+	Name        string `json:"name"`
+	Value       string `json:"value"`
+	ForceString bool   `json:"forceString"`
 }
 
 var plainComma = regexp.MustCompile(`\\?,`)
@@ -67,13 +67,13 @@ func (s Setting) flag() string {
 	if !strings.HasPrefix(s.Value, "{") || !strings.HasSuffix(s.Value, "}") { // that is a list
 		s.Value = plainComma.ReplaceAllString(s.Value, `\,`)
 	}
-	return map[bool]string{false: "--set=", true: "--set-string="}[s.String] + s.Name + "=" + s.Value
+	return map[bool]string{false: "--set=", true: "--set-string="}[s.ForceString] + s.Name + "=" + s.Value
 }
 
 // Result is a Release after Helm.
 type Result struct {
 	Documents []*document.Document
-	Problems  []document.Problem
+	Problems  []document.Diagnostic
 	Complete  bool // the real release has no other objects
 }
 
@@ -84,10 +84,10 @@ const definition = "\nkind: CustomResourceDefinition\n"
 // concurrent use. r may be nil.
 func (r *Renderer) Start(rel Release) (wait func() Result) {
 	if r == nil {
-		return func() Result { return Result{Problems: []document.Problem{rel.Unrendered()}} }
+		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedProblem()}} }
 	}
 	values := merge(rel.Values)
-	rel.Unread = append(rel.Unread, rel.unknownPorts(values)...)
+	rel.UnreadValues = append(rel.UnreadValues, rel.unknownPorts(values)...)
 	var rendered []*document.Document
 	done := make(chan error, 1)
 	go func() {
@@ -100,7 +100,7 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 			text, err = nil, fmt.Errorf("all charts together are larger than %d MiB", maxRendered>>20)
 		}
 		for _, d := range document.Split("", text) {
-			if !d.Mentions(definition) && d.IsObject() && lasts(d.Head()) {
+			if !d.Mentions(definition) && d.IsObject() && lasts(d.Header()) {
 				rendered = append(rendered, d)
 			}
 		}
@@ -108,34 +108,36 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 	}()
 	return func() Result {
 		if err := <-done; err != nil {
-			return Result{Problems: []document.Problem{rel.failure(err)}}
+			return Result{Problems: []document.Diagnostic{rel.failure(err)}}
 		}
 		return rel.result(rendered)
 	}
 }
 
 // lasts is false for the objects that exist only during a test, an installation or a removal.
-func lasts(h document.Head) bool {
+func lasts(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
 	return hook == "" || h.Kind != "Job" && h.Kind != "Pod" && strings.Contains(hook, "-install") &&
 		!strings.Contains(h.Metadata.Annotations["helm.sh/hook-delete-policy"], "hook-succeeded")
 }
 
-// Unrendered is the Problem of a release without a Renderer.
-func (rel Release) Unrendered() document.Problem { return rel.failure(errors.New("--helm renders it")) }
+// UnrenderedProblem is the Problem of a release without a Renderer.
+func (rel Release) UnrenderedProblem() document.Diagnostic {
+	return rel.failure(errors.New("--helm renders it"))
+}
 
-func (rel Release) problem(text string) document.Problem {
-	return document.Problem{At: rel.Written.Locate(rel.Field), Warning: true, Reason: rel.Title + ": " + text}
+func (rel Release) problem(text string) document.Diagnostic {
+	return document.Diagnostic{At: rel.Source.Locate(rel.SourceField), Warning: true, Reason: rel.Title + ": " + text}
 }
 
 func (rel Release) result(rendered []*document.Document) Result {
-	result := Result{Complete: len(rel.Unread) == 0}
+	result := Result{Complete: len(rel.UnreadValues) == 0}
 	lacks := ""
 	if !result.Complete {
-		p := rel.problem("rendered without the values of " + strings.Join(rel.Unread, ", "))
+		p := rel.problem("rendered without the values of " + strings.Join(rel.UnreadValues, ", "))
 		result.Problems, lacks = append(result.Problems, p), p.Reason
 	}
-	file, run := rel.Written.Origin()
+	file, run := rel.Source.Origin()
 	for _, d := range rendered {
 		value, problem := d.JSON()
 		if problem != nil { // its reason may quote a value
@@ -144,16 +146,16 @@ func (rel Release) result(rendered []*document.Document) Result {
 			continue
 		}
 		template, own := rel.template(d)
-		placed := document.Rendered(value, file, run, func(field string) document.Position {
+		placed := document.NewRendered(value, file, run, func(field string) document.Position {
 			at := locate(slices.Concat(rel.defaults, rel.Values), d, field)
-			if at.File == "" && own && filepath.Base(file) == File { // there is no release to point to
+			if at.File == "" && own && filepath.Base(file) == ChartFile { // there is no release to point to
 				return document.Position{File: template}
 			}
-			at = cmp.Or(at, rel.Written.Locate(rel.Field))
+			at = cmp.Or(at, rel.Source.Locate(rel.SourceField))
 			at.Template, at.Text = template, ""
 			return at
 		})
-		placed.Searched, placed.Chart = true, &document.Chart{Downloaded: !own, Lacks: lacks}
+		placed.Discovered, placed.Chart = true, &document.Chart{Downloaded: !own, MissingValuesNote: lacks}
 		result.Documents = append(result.Documents, placed)
 	}
 	return result
@@ -162,23 +164,23 @@ func (rel Release) result(rendered []*document.Document) Result {
 // template returns the file that a document comes from, and whether that is in the chart's folder.
 func (rel Release) template(d *document.Document) (name string, own bool) {
 	_, below, _ := strings.Cut(d.Template(), "/") // after the name of the chart
-	if rel.Chart.Folder != "" && filepath.IsLocal(below) && document.IsFile(filepath.Join(rel.Chart.Folder, below)) {
+	if rel.Chart.Dir != "" && filepath.IsLocal(below) && document.IsFile(filepath.Join(rel.Chart.Dir, below)) {
 		return filepath.Join(rel.folderName, below), true
 	}
 	return d.Template(), false
 }
 
 // failure is one line. It is a doubt if the chart refuses values that are all known.
-func (rel Release) failure(err error) document.Problem {
+func (rel Release) failure(err error) document.Diagnostic {
 	text := []rune(strings.Join(strings.Fields(redact.Text(rel.hideValues(err.Error()))), " "))
 	if len(text) > 300 { // the cause follows the calls of the templates
 		text = []rune(fmt.Sprintf("%s … %s", string(text[:80]), string(text[len(text)-220:])))
 	}
 	p := rel.problem("its chart was not rendered: " + string(text))
 	_, refused := errors.AsType[refusal](err)
-	if refused && (!rel.Guessed || strings.HasPrefix(err.Error(), "parse error")) && len(rel.Unread) == 0 &&
+	if refused && (!rel.ValuesGuessed || strings.HasPrefix(err.Error(), "parse error")) && len(rel.UnreadValues) == 0 &&
 		!strings.Contains(err.Error(), "${") && !strings.Contains(err.Error(), "kubeVersion") {
-		p = rel.Written.Doubt(model.ChartFails, rel.Field, "its chart cannot be rendered: "+string(text))
+		p = rel.Source.NewWarning(model.ChartFails, rel.SourceField, "its chart cannot be rendered: "+string(text))
 	}
 	return p
 }

@@ -21,13 +21,13 @@ type Values struct {
 	Locate func(field string) document.Position
 }
 
-// AddField adds the values in a field of a document: a map, or a text with YAML.
-func (rel *Release) AddField(d *document.Document, field string) {
-	value := d.At(field)
+// AddValuesField adds the values in a field of a document: a map, or a text with YAML.
+func (rel *Release) AddValuesField(d *document.Document, field string) {
+	value := d.Field(field)
 	if bytes.Contains(value, []byte("ENC[AES")) {
-		rel.Unread = append(rel.Unread, "the encrypted parts of "+field)
+		rel.UnreadValues = append(rel.UnreadValues, "the encrypted parts of "+field)
 	}
-	if text := document.Lenient[string](value); text != "" {
+	if text := document.DecodeLenient[string](value); text != "" {
 		start := d.Locate(field)
 		rel.add(document.Split(start.File, []byte(text)), func(at document.Position) document.Position {
 			if !strings.Contains(start.Text, ": |") {
@@ -41,24 +41,25 @@ func (rel *Release) AddField(d *document.Document, field string) {
 	}
 }
 
-// AddFile adds the values in a file below top. name is that for the user. It reports whether the file could be read.
-func (rel *Release) AddFile(top, path, name string) bool {
-	if !document.Readable(top, path) || !document.IsFile(path) {
+// AddValuesFile adds the values in a file below top. name is that for the user. It reports whether the file could be
+// read.
+func (rel *Release) AddValuesFile(top, path, name string) bool {
+	if !document.IsSafeToRead(top, path) || !document.IsFile(path) {
 		return false
 	}
-	if top != "" && hidden(top, path) && hidden(rel.Chart.Folder, path) {
-		rel.Unread = append(rel.Unread, "the hidden "+name)
+	if top != "" && hidden(top, path) && hidden(rel.Chart.Dir, path) {
+		rel.UnreadValues = append(rel.UnreadValues, "the hidden "+name)
 		return true
 	}
 	text, err := document.ReadFile(name, path)
 	if err == nil {
-		rel.AddText(name, text)
+		rel.AddValuesText(name, text)
 	}
 	return err == nil
 }
 
-// AddText adds the values in the content of a file.
-func (rel *Release) AddText(name string, text []byte) {
+// AddValuesText adds the values in the content of a file.
+func (rel *Release) AddValuesText(name string, text []byte) {
 	rel.add(document.Split(name, text), func(at document.Position) document.Position { return at })
 }
 
@@ -66,12 +67,12 @@ func (rel *Release) add(documents []*document.Document, move func(document.Posit
 	for _, d := range documents {
 		switch value, problem := d.JSON(); {
 		case problem != nil || !json.Valid(value): // its reason may quote a value
-			rel.Refuse("the values at %s are not valid YAML", move(cmp.Or(problem, &document.Problem{At: d.Locate("")}).At))
+			rel.Failf("the values at %s are not valid YAML", move(cmp.Or(problem, &document.Diagnostic{At: d.Locate("")}).At))
 		case string(value) == "null":
 		case value[0] != '{':
-			rel.Refuse("the values at %s are no map", move(d.Locate("")))
-		case d.At("sops.mac") != nil:
-			rel.Unread = append(rel.Unread, "the encrypted "+d.Locate("").File)
+			rel.Failf("the values at %s are no map", move(d.Locate("")))
+		case d.Field("sops.mac") != nil:
+			rel.UnreadValues = append(rel.UnreadValues, "the encrypted "+d.Locate("").File)
 		default:
 			rel.Values = append(rel.Values, Values{value, func(f string) document.Position { return move(d.Locate(f)) }})
 		}
@@ -93,8 +94,8 @@ func overlay(below, above []byte) []byte {
 	if len(below) <= len("{}") || below[0] != '{' || above[0] != '{' {
 		return above
 	}
-	sum := document.Lenient[fields](below)
-	for key, value := range document.Lenient[fields](above) {
+	sum := document.DecodeLenient[fields](below)
+	for key, value := range document.DecodeLenient[fields](above) {
 		sum[key] = overlay(sum[key], value)
 	}
 	text, _ := json.Marshal(sum) // it came from JSON
@@ -123,10 +124,10 @@ func locate(all []Values, rendered *document.Document, field string) (at documen
 		return at
 	}
 	most := 1
-	document.Leaves(rendered.At(field), field, func(field, wanted string) {
-		words := word.FindAllString(rendered.Head().Kind+" "+strings.TrimPrefix(field, "spec."), -1)
+	document.WalkLeaves(rendered.Field(field), field, func(field, wanted string) {
+		words := word.FindAllString(rendered.Header().Kind+" "+strings.TrimPrefix(field, "spec."), -1)
 		for _, v := range slices.Backward(all) {
-			document.Leaves(v.JSON, "", func(path, text string) {
+			document.WalkLeaves(v.JSON, "", func(path, text string) {
 				if text != wanted {
 					return
 				}
@@ -165,7 +166,7 @@ func (rel Release) hideValues(message string) string {
 		}
 	}
 	for _, v := range slices.Concat(rel.defaults, rel.Values) {
-		document.Leaves(v.JSON, "", note)
+		document.WalkLeaves(v.JSON, "", note)
 	}
 	for _, s := range rel.Settings {
 		note(s.Name, s.Value)

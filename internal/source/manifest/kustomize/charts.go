@@ -25,7 +25,7 @@ func (c *cleaner) charts(k *Kustomization) (entries []string) {
 		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.objects(result.Documents)...)
 		if c.partial = true; !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
 			entries = append(entries,
-				c.gap(Gap{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
+				c.gap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
 		}
 	}
 	return entries
@@ -33,38 +33,43 @@ func (c *cleaner) charts(k *Kustomization) (entries []string) {
 
 func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	chart := k.HelmCharts[index]
-	rel := helm.Release{Title: "the release of " + chart.Name, Written: c.file,
-		Field: fmt.Sprintf("helmCharts[%d]", index), Name: cmp.Or(chart.ReleaseName, chart.NameTemplate, "release-name"),
+	rel := helm.Release{
+		Title:       "the release of " + chart.Name,
+		Source:      c.file,
+		SourceField: fmt.Sprintf("helmCharts[%d]", index),
+		Name:        cmp.Or(chart.ReleaseName, chart.NameTemplate, "release-name"),
 		Namespace:   cmp.Or(chart.Namespace, k.Namespace, c.outerNamespace, "default"),
-		KubeVersion: chart.KubeVersion, APIVersions: chart.ApiVersions,
-		Chart: helm.Chart{Repository: chart.Repo, Name: chart.Name, Version: chart.Version}}
+		KubeVersion: chart.KubeVersion,
+		APIVersions: chart.ApiVersions,
+		Chart:       helm.Chart{Repository: chart.Repo, Name: chart.Name, Version: chart.Version},
+	}
 	if c.Helm == nil {
 		return rel
 	}
-	rel.Guessed = strings.Contains(rel.Name, "{{")
+	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
 	home := resolve(c.folder, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
 		home = filepath.Join(home, chart.Name+"-"+chart.Version)
 	}
 	if folder := filepath.Join(home, chart.Name); helm.IsChart(folder) || chart.Repo == "" {
-		rel.InFolder(c.Bound, folder, c.Name)
-		c.Files = append(c.Files, filepath.Join(folder, helm.File))
+		rel.SetChartDir(c.RootDir, folder, c.DisplayName)
+		c.Files = append(c.Files, filepath.Join(folder, helm.ChartFile))
 	}
 	addFile := func(entry string) {
-		if path := resolve(c.folder, entry); rel.AddFile(c.Bound, path, c.Name(path)) {
+		if path := resolve(c.folder, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
 			c.Files = append(c.Files, path)
 		} else if remote.MatchString(entry) || document.IsFile(path) {
-			rel.Lack(entry)
+			rel.AddMissingValuesFile(entry)
 		} else {
-			rel.Refuse("there is no file %s", entry)
+			rel.Failf("there is no file %s", entry)
 		}
 	}
 	if chart.ValuesFile != "" && (chart.ValuesMerge != "replace" || len(chart.ValuesInline) == 0) {
 		addFile(chart.ValuesFile)
 	}
-	if rel.AddField(c.file, rel.Field+".valuesInline"); chart.ValuesMerge == "merge" {
+	if rel.AddValuesField(c.file, rel.SourceField+".valuesInline"); chart.ValuesMerge == "merge" {
 		if slices.Reverse(rel.Values); chart.ValuesFile == "" {
-			rel.Unread = append(rel.Unread, "the defaults that valuesMerge prefers")
+			rel.UnreadValues = append(rel.UnreadValues, "the defaults that valuesMerge prefers")
 		}
 	}
 	for _, entry := range chart.AdditionalValuesFiles {

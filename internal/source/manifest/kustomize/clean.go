@@ -38,7 +38,7 @@ func (c *cleaner) clean(k *Kustomization) {
 	k.FixKustomization()
 	k.Resources = c.sources("resources", k.Resources, k)
 	k.Components = c.sources("components", k.Components, k)
-	if c.folder == c.Folder {
+	if c.folder == c.Dir {
 		c.outerNamespace, k.Resources = k.Namespace, append(k.Resources, c.objects(c.Objects)...)
 	}
 	k.Resources = append(k.Resources, c.charts(k)...)
@@ -84,11 +84,11 @@ func (c *cleaner) local(entry string) (string, bool) {
 }
 
 func (c *cleaner) report(field, entry, reason string, warning bool) {
-	at, found := c.file.Search(entry)
+	at, found := c.file.FindLine(entry)
 	if entry == "" || !found {
 		at = c.file.Locate(field)
 	}
-	c.Problems = append(c.Problems, document.Problem{At: at, Reason: reason, Warning: warning})
+	c.Problems = append(c.Problems, document.Diagnostic{At: at, Reason: reason, Warning: warning})
 	c.partial = true
 }
 
@@ -147,7 +147,7 @@ func (c *cleaner) sources(field string, entries []string, k *Kustomization) (kep
 			kept = append(kept, entry)
 			continue
 		}
-		if gap := c.gap(Gap{Source: "the base " + entryName(entry)}); field == "resources" {
+		if gap := c.gap(UnrenderedSource{Source: "the base " + entryName(entry)}); field == "resources" {
 			kept = append(kept, gap)
 		} else {
 			k.Resources = append(k.Resources, gap)
@@ -157,7 +157,7 @@ func (c *cleaner) sources(field string, entries []string, k *Kustomization) (kep
 }
 
 func isEmptyFolder(path string) bool {
-	if !document.IsFolder(path) {
+	if !document.IsDir(path) {
 		return false
 	}
 	entries, err := os.ReadDir(path)
@@ -165,7 +165,7 @@ func isEmptyFolder(path string) bool {
 }
 
 // gap returns the entry of the object that stands for a Gap.
-func (c *cleaner) gap(g Gap) string {
+func (c *cleaner) gap(g UnrenderedSource) string {
 	name := fmt.Sprint("gap-", len(c.gaps))
 	namespace, _ := json.Marshal(g.Namespace) // a string has no error
 	c.gaps[name] = g
@@ -188,7 +188,7 @@ func (c *cleaner) plugins(field string, entries []string, k *Kustomization) (kep
 	for _, entry := range entries {
 		for _, d := range c.configurations(entry) {
 			value, _ := d.JSON()
-			switch h := d.Head(); {
+			switch h := d.Header(); {
 			case string(value) == "null":
 			case h.APIVersion == "builtin" && !strings.HasPrefix(h.Kind, "Helm") &&
 				(readsNothing.MatchString(h.Kind) || !hasURL.Match(canonical(value))):
@@ -196,7 +196,7 @@ func (c *cleaner) plugins(field string, entries []string, k *Kustomization) (kep
 			default:
 				c.report(field, strings.TrimSpace(entry), noPlugins, true)
 				if field == "generators" && !makesSecrets.MatchString(h.Kind) {
-					k.Resources = append(k.Resources, c.gap(Gap{Source: strings.TrimSpace("the generator " + h.Kind)}))
+					k.Resources = append(k.Resources, c.gap(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)}))
 				}
 			}
 		}
@@ -207,8 +207,8 @@ func (c *cleaner) plugins(field string, entries []string, k *Kustomization) (kep
 // configurations returns the documents of an entry for plugins. One that is out of reach stands for itself.
 func (c *cleaner) configurations(entry string) (all []*document.Document) {
 	files := []string{resolve(c.folder, entry)}
-	if file := FileIn(files[0]); file != "" && c.inside(file) { // a folder that only lists configurations is common
-		files, c.Files = OutlineOf(file).Uses, append(c.Files, file)
+	if file := FindFile(files[0]); file != "" && c.inside(file) { // a folder that only lists configurations is common
+		files, c.Files = ReadOutline(file).Dependencies, append(c.Files, file)
 	}
 	for _, file := range files {
 		if document.IsFile(file) && c.inside(file) {
@@ -229,7 +229,7 @@ var (
 
 // canonical writes JSON without needless escapes and double keys, which could hide a URL.
 func canonical(value []byte) []byte {
-	text, _ := json.Marshal(document.Lenient[map[string]any](value)) // it came from JSON
+	text, _ := json.Marshal(document.DecodeLenient[map[string]any](value)) // it came from JSON
 	return text
 }
 

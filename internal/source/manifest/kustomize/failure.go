@@ -105,7 +105,7 @@ var (
 
 // failure describes an error of kustomize, which names no lines. A fault in the syntax of a file has one, and so has an
 // inline patch.
-func (b *build) failure(err error) document.Problem {
+func (b *build) failure(err error) document.Diagnostic {
 	if b.fault != nil {
 		return *b.fault
 	}
@@ -120,10 +120,10 @@ func (b *build) failure(err error) document.Problem {
 	message := unescape(err.Error())
 	at, reason := b.locateFailure(message), b.causesIn(message)
 	if b.partial && !certain.MatchString(reason) {
-		return document.Problem{At: at, Warning: true,
+		return document.Diagnostic{At: at, Warning: true,
 			Reason: "kustomize cannot render it without the parts that minato leaves out: " + reason}
 	}
-	return document.Problem{At: at, Reason: "kustomize cannot render it: " + reason}
+	return document.Diagnostic{At: at, Reason: "kustomize cannot render it: " + reason}
 }
 
 // unescape returns a message in one line and without backslashes, because each level of components quotes it again.
@@ -141,7 +141,7 @@ func (b *build) locateFailure(message string) document.Position {
 	if p := b.failedJSONPatch(message); p != nil && p.inline != nil {
 		return p.inline.Locate(p.field)
 	}
-	return document.Position{File: b.Name(cmp.Or(FileIn(b.Folder), b.Folder))}
+	return document.Position{File: b.DisplayName(cmp.Or(FindFile(b.Dir), b.Dir))}
 }
 
 // jsonPatchFailure matches the errors of applying a JSON patch. They name at most the operation and its path.
@@ -165,7 +165,7 @@ func (b *build) failedJSONPatch(message string) *patch {
 	var failed *patch
 	for i, p := range b.patches {
 		value, _ := p.JSON() // an invalid patch has no operations
-		fits := slices.ContainsFunc(document.Lenient[[]operation](value), func(o operation) bool {
+		fits := slices.ContainsFunc(document.DecodeLenient[[]operation](value), func(o operation) bool {
 			return o.Op == failedOp && (!namesPath || strings.Contains(message, o.Path))
 		})
 		if !fits {
@@ -201,8 +201,8 @@ func (b *build) causesIn(message string) string {
 
 // shortenPath takes a word in single quotes. If that is an absolute path, it returns the path as the user knows it.
 func (b *build) shortenPath(quoted string) string {
-	if path := strings.Trim(quoted, "'"); filepath.IsAbs(path) && document.IsFolder(filepath.Dir(path)) {
-		return "'" + b.Name(path) + "'"
+	if path := strings.Trim(quoted, "'"); filepath.IsAbs(path) && document.IsDir(filepath.Dir(path)) {
+		return "'" + b.DisplayName(path) + "'"
 	}
 	return quoted
 }

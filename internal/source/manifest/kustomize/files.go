@@ -23,16 +23,16 @@ type build struct {
 	Target
 	Result
 
-	top            string            // of the git repository
-	outerNamespace string            // of the Target, for the charts of its bases
-	forgiving      bool              // a patch need not find its object
-	partial        bool              // something was taken out
-	ownSchema      bool              // a kustomization has replaced the schemas
-	fault          *document.Problem // of a kustomization that cannot be read
-	served         map[string][]byte // by path: cleaned kustomizations, and virtual files
-	gaps           map[string]Gap    // by the name of such an object
-	patches        []patch           // those of overlays before those of their bases
-	opaque         map[string]bool   // the files of generators, which need not be YAML
+	top            string                      // of the git repository
+	outerNamespace string                      // of the Target, for the charts of its bases
+	forgiving      bool                        // a patch need not find its object
+	partial        bool                        // something was taken out
+	ownSchema      bool                        // a kustomization has replaced the schemas
+	fault          *document.Diagnostic        // of a kustomization that cannot be read
+	served         map[string][]byte           // by path: cleaned kustomizations, and virtual files
+	gaps           map[string]UnrenderedSource // by the name of such an object
+	patches        []patch                     // those of overlays before those of their bases
+	opaque         map[string]bool             // the files of generators, which need not be YAML
 	written        map[string][]*document.Document
 }
 
@@ -41,12 +41,12 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if text, ok := b.served[path]; ok {
 		return text, nil
 	}
-	own := filepath.Dir(path) == b.Folder
+	own := filepath.Dir(path) == b.Dir
 	generated := own && b.Resources != nil
 	if generated && filepath.Base(path) == konfig.DefaultKustomizationFileName() {
 		return b.serve(path, nil, &Kustomization{Resources: b.Resources}, own)
 	}
-	if generated && IsFile(path) || !document.IsFile(path) {
+	if generated && IsKustomizationFile(path) || !document.IsFile(path) {
 		return nil, fs.ErrNotExist
 	}
 	text, err := b.read(path)
@@ -58,7 +58,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		b.fault = fault
 		return nil, errors.New(fault.Reason)
 	}
-	if !IsFile(path) {
+	if !IsKustomizationFile(path) {
 		return text, nil
 	}
 	written := b.firstOf(path)
@@ -69,7 +69,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 			return list, nil
 		}
 		if _, b.fault = written.JSON(); b.fault == nil {
-			b.fault = &document.Problem{At: written.Locate(""), Reason: "kustomize cannot read it: " + err.Error()}
+			b.fault = &document.Diagnostic{At: written.Locate(""), Reason: "kustomize cannot read it: " + err.Error()}
 		}
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func foreignObjects(documents []*document.Document) []byte {
 	var items [][]byte
 	for _, d := range documents {
 		switch value, _ := d.JSON(); {
-		case isForeign(d.Head().APIVersion):
+		case isForeign(d.Header().APIVersion):
 			items = append(items, canonical(value))
 		case string(value) != "null":
 			return nil
@@ -106,7 +106,7 @@ func hasAlias(text []byte) bool {
 }
 
 // expansionFault finds aliases that contain themselves or multiply, on which kustomize would use up all memory.
-func (b *build) expansionFault(path string, text []byte) *document.Problem {
+func (b *build) expansionFault(path string, text []byte) *document.Diagnostic {
 	if hasAlias(text) {
 		for _, d := range b.documentsOf(path) {
 			if _, problem := d.JSON(); problem != nil && (!b.opaque[path] || d.Mentions("apiVersion")) {
@@ -119,22 +119,22 @@ func (b *build) expansionFault(path string, text []byte) *document.Problem {
 
 func (b *build) read(path string) ([]byte, error) {
 	if !b.inside(path) {
-		return nil, fmt.Errorf("%s is outside the repository", b.Name(path))
+		return nil, fmt.Errorf("%s is outside the repository", b.DisplayName(path))
 	}
-	text, err := document.ReadFile(b.Name(path), path)
+	text, err := document.ReadFile(b.DisplayName(path), path)
 	if errors.Is(err, document.ErrNotText) && !isYAML(path) { // such as an image for a ConfigMap
 		return text, nil
 	}
 	return text, err
 }
 
-func (b *build) inside(path string) bool { return document.Readable(b.top, path) }
+func (b *build) inside(path string) bool { return document.IsSafeToRead(b.top, path) }
 
 // serve returns the cleaned copy of a kustomization. written is nil if the file does not exist.
 func (b *build) serve(path string, written *document.Document, k *Kustomization, own bool) ([]byte, error) {
 	if written == nil {
-		written = document.Rendered([]byte("{}"), path, b.Folder, func(string) document.Position {
-			return cmp.Or(b.At, document.Position{File: b.Name(b.Folder)})
+		written = document.NewRendered([]byte("{}"), path, b.Dir, func(string) document.Position {
+			return cmp.Or(b.EditPosition, document.Position{File: b.DisplayName(b.Dir)})
 		})
 	}
 	if own && b.Edit != nil {
@@ -152,7 +152,7 @@ func (b *build) documentsOf(file string) []*document.Document {
 	all, known := b.written[file]
 	if !known && document.IsFile(file) {
 		text, _ := b.read(file) // kustomize has reported the error
-		all = document.Split(b.Name(file), text)
+		all = document.Split(b.DisplayName(file), text)
 		b.written[file] = all
 	}
 	return all
@@ -165,5 +165,5 @@ func (b *build) firstOf(file string) *document.Document {
 			return d
 		}
 	}
-	return document.Split(b.Name(file), []byte("{}"))[0]
+	return document.Split(b.DisplayName(file), []byte("{}"))[0]
 }

@@ -34,23 +34,23 @@ type Label = types.Label
 
 // Target is something to render. All paths of this package are absolute.
 type Target struct {
-	Folder string
+	Dir string
 	// Resources are the files and folders to render if Folder has no kustomization.
 	Resources []string
 	// Objects are rendered with the Resources, and At is the place of the Edit for them. Both may be empty.
-	Objects []*document.Document
-	At      document.Position
+	Objects      []*document.Document
+	EditPosition document.Position
 	// Helm renders helmCharts. It may be nil. With it, all files must be below the folder Bound, even without git.
-	Helm  *helm.Renderer
-	Bound string
+	Helm    *helm.Renderer
+	RootDir string
 	// Edit changes the kustomization first, as Flux and Argo CD do. It may be nil.
 	Edit func(*Kustomization)
-	// Name returns the name under which the user knows a file.
-	Name func(path string) string
+	// DisplayName returns the name under which the user knows a file.
+	DisplayName func(path string) string
 }
 
-// Gap stands for objects that were not rendered.
-type Gap struct {
+// UnrenderedSource stands for objects that were not rendered.
+type UnrenderedSource struct {
 	Source    string // such as "the remote base URL"
 	Namespace string // empty if the objects may be in any namespace
 	Release   string // the name of a chart's release
@@ -58,15 +58,15 @@ type Gap struct {
 
 // Result is a rendered Target. If kustomize fails, it has no Documents, and the last of the Problems says why.
 type Result struct {
-	Documents []*document.Document
-	Gaps      []Gap
-	Problems  []document.Problem
-	Files     []string // that it consists of
-	Failed    bool
+	Documents  []*document.Document
+	Unrendered []UnrenderedSource
+	Problems   []document.Diagnostic
+	Files      []string // that it consists of
+	Failed     bool
 }
 
-// FileIn returns the kustomization of a folder, or "".
-func FileIn(folder string) string {
+// FindFile returns the kustomization of a folder, or "".
+func FindFile(folder string) string {
 	for _, name := range konfig.RecognizedKustomizationFileNames() {
 		if file := filepath.Join(folder, name); document.IsFile(file) {
 			return file
@@ -75,37 +75,37 @@ func FileIn(folder string) string {
 	return ""
 }
 
-// IsFile reports whether a file has the name of a kustomization.
-func IsFile(path string) bool {
+// IsKustomizationFile reports whether a file has the name of a kustomization.
+func IsKustomizationFile(path string) bool {
 	return slices.Contains(konfig.RecognizedKustomizationFileNames(), filepath.Base(path))
 }
 
 // Outline is what a kustomization tells without being rendered.
 type Outline struct {
-	// Foreign says that the file is another object with that file name, such as a Kustomization of Flux.
-	Foreign bool
-	// Component says that it only changes the kustomizations that name it.
-	Component bool
-	// Uses has the files and folders with its objects, components and plugins.
-	Uses []string
+	// IsOtherKind says that the file is another object with that file name, such as a Kustomization of Flux.
+	IsOtherKind bool
+	// IsComponent says that it only changes the kustomizations that name it.
+	IsComponent bool
+	// Dependencies has the files and folders with its objects, components and plugins.
+	Dependencies []string
 	// Patches has the files with its patches.
 	Patches []string
 }
 
-// OutlineOf reads a kustomization as far as it can.
-func OutlineOf(file string) (o Outline) {
-	if !document.Readable(document.Top(file), file) {
+// ReadOutline reads a kustomization as far as it can.
+func ReadOutline(file string) (o Outline) {
+	if !document.IsSafeToRead(document.GitRoot(file), file) {
 		return o
 	}
 	text, _ := document.ReadFile(file, file) // Render reports the error
 	for _, d := range document.Split(file, text) {
 		value, _ := d.JSON()
-		k := document.Lenient[Kustomization](value)
-		o.Foreign = o.Foreign || isForeign(k.APIVersion)
-		o.Component = o.Component || k.Kind == types.ComponentKind
+		k := document.DecodeLenient[Kustomization](value)
+		o.IsOtherKind = o.IsOtherKind || isForeign(k.APIVersion)
+		o.IsComponent = o.IsComponent || k.Kind == types.ComponentKind
 		k.FixKustomization()
 		for _, entry := range slices.Concat(k.Resources, k.Components, k.Transformers, k.Generators) {
-			o.Uses = append(o.Uses, resolve(filepath.Dir(file), entry))
+			o.Dependencies = append(o.Dependencies, resolve(filepath.Dir(file), entry))
 		}
 		o.Patches = append(o.Patches, patchFiles(filepath.Dir(file), k)...)
 	}
@@ -134,16 +134,16 @@ func Render(t Target) Result {
 	}
 	if err != nil {
 		problem := b.failure(err)
-		problem.Warning = problem.Warning || problem.Reason == document.Unrendered
+		problem.Warning = problem.Warning || problem.Reason == document.ReasonUnrendered
 		b.Documents, b.Failed, b.Problems = nil, true, append(b.Problems, problem)
 	}
 	return b.Result
 }
 
 func newBuild(t Target, forgiving bool) *build {
-	return &build{FileSystem: filesys.MakeFsOnDisk(), Target: t, top: cmp.Or(document.Top(t.Folder), t.Bound),
+	return &build{FileSystem: filesys.MakeFsOnDisk(), Target: t, top: cmp.Or(document.GitRoot(t.Dir), t.RootDir),
 		forgiving: forgiving, served: map[string][]byte{}, opaque: map[string]bool{},
-		written: map[string][]*document.Document{}, gaps: map[string]Gap{}}
+		written: map[string][]*document.Document{}, gaps: map[string]UnrenderedSource{}}
 }
 
 func (b *build) run() (objects resmap.ResMap, err error) {
@@ -157,7 +157,7 @@ func (b *build) run() (objects resmap.ResMap, err error) {
 	}()
 	options := krusty.MakeDefaultOptions() // these allow no plugins and no Helm
 	options.LoadRestrictions = types.LoadRestrictionsNone
-	return krusty.MakeKustomizer(options).Run(b, b.Folder)
+	return krusty.MakeKustomizer(options).Run(b, b.Dir)
 }
 
 func (b *build) collect(objects resmap.ResMap) error {
@@ -168,7 +168,7 @@ func (b *build) collect(objects resmap.ResMap) error {
 		if o.GetApiVersion() == gapVersion {
 			gap := b.gaps[o.GetAnnotations()[gapAnnotation]]
 			gap.Namespace = o.GetNamespace()
-			b.Gaps = append(b.Gaps, gap)
+			b.Unrendered = append(b.Unrendered, gap)
 			continue
 		}
 		origin, _ := o.GetOrigin() // a patch may have replaced the annotation
@@ -181,14 +181,14 @@ func (b *build) collect(objects resmap.ResMap) error {
 		}
 		file := ""
 		if origin != nil {
-			file = resolve(b.Folder, cmp.Or(origin.Path, origin.ConfiguredIn))
+			file = resolve(b.Dir, cmp.Or(origin.Path, origin.ConfiguredIn))
 		}
 		places := &rendered{b, file, value}
-		d := document.Rendered(value, cmp.Or(file, b.Folder), b.Folder, places.locate)
+		d := document.NewRendered(value, cmp.Or(file, b.Dir), b.Dir, places.locate)
 		if written := b.written[file]; len(written) > 0 {
 			d.Chart = written[0].Chart
 		}
-		d.Searched, b.Documents = true, append(b.Documents, d)
+		d.Discovered, b.Documents = true, append(b.Documents, d)
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func folderWith(t *testing.T, files map[string]string) string {
 }
 
 func render(folder string) (objects []string, r kustomize.Result) {
-	r = kustomize.Render(kustomize.Target{Folder: folder, Name: filepath.Base})
+	r = kustomize.Render(kustomize.Target{Dir: folder, DisplayName: filepath.Base})
 	for _, d := range r.Documents {
 		value, _ := d.JSON()
 		objects = append(objects, string(value))
@@ -158,17 +158,19 @@ func TestAPatchForARemoteBaseKeepsTheRestRendered(t *testing.T) {
 		"p.yaml": strings.Replace(service, "web", "remote", 1) + "\n---\n" +
 			strings.Replace(service, "a: b", "a: c", 1),
 	}))
-	if want := []kustomize.Gap{{Source: "the base https://git.invalid/base", Namespace: "a"}}; len(objects) != 1 ||
-		!strings.Contains(objects[0], `{"a":"c"}`) || !slices.Equal(r.Gaps, want) {
-		t.Errorf("got %s, %+v and %+v", objects, r.Gaps, r.Problems)
+	if want := []kustomize.UnrenderedSource{{Source: "the base https://git.invalid/base",
+		Namespace: "a"}}; len(objects) != 1 ||
+		!strings.Contains(objects[0], `{"a":"c"}`) || !slices.Equal(r.Unrendered, want) {
+		t.Errorf("got %s, %+v and %+v", objects, r.Unrendered, r.Problems)
 	}
 }
 
 func TestARemoteComponentLeavesAGap(t *testing.T) {
 	_, r := render(folderWith(t, map[string]string{"web.yaml": service,
 		"kustomization.yaml": "resources: [web.yaml]\ncomponents: ['https://git.invalid/part']"}))
-	if want := []kustomize.Gap{{Source: "the base https://git.invalid/part"}}; !slices.Equal(r.Gaps, want) {
-		t.Errorf("got %+v and %+v", r.Gaps, r.Problems)
+	if want := []kustomize.UnrenderedSource{{Source: "the base https://git.invalid/part"}}; !slices.Equal(r.Unrendered,
+		want) {
+		t.Errorf("got %+v and %+v", r.Unrendered, r.Problems)
 	}
 }
 

@@ -24,9 +24,9 @@ type patch struct {
 }
 
 // mayChange reports whether the patch may be for an object. Prefixes and suffixes may have changed its name since.
-func (p patch) mayChange(o document.Head) bool {
+func (p patch) mayChange(o document.Header) bool {
 	if p.target == nil {
-		return p.Head().Kind == o.Kind && strings.Contains(o.Metadata.Name, p.Head().Metadata.Name)
+		return p.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, p.Header().Metadata.Name)
 	}
 	kind, _ := regexp.MatchString("^(?:"+cmp.Or(p.target.Kind, ".*")+")$", o.Kind) // kustomize has checked both
 	name, _ := regexp.MatchString(p.target.Name, o.Metadata.Name)
@@ -42,14 +42,14 @@ type rendered struct {
 
 // locate returns the place of a field in the object's own file, unless a patch has changed the field.
 func (r *rendered) locate(field string) document.Position {
-	head := document.Lenient[document.Head](r.value)
+	head := document.DecodeLenient[document.Header](r.value)
 	own := r.original(head)
-	if key, ok := strings.CutPrefix(field, "data["); ok && own.Head().Kind != head.Kind {
+	if key, ok := strings.CutPrefix(field, "data["); ok && own.Header().Kind != head.Kind {
 		return cmp.Or(r.generated(head.Metadata.Name, strings.TrimSuffix(key, "]"),
-			document.Lenient[string](own.With(r.value).At(field))), own.Locate(field))
+			document.DecodeLenient[string](own.WithContent(r.value).Field(field))), own.Locate(field))
 	}
-	path := strings.FieldsFunc(document.Dotted(field), func(c rune) bool { return c == '.' })
-	now := valueAt(own.With(r.value), field)
+	path := strings.FieldsFunc(document.DottedPath(field), func(c rune) bool { return c == '.' })
+	now := valueAt(own.WithContent(r.value), field)
 	if len(path) == 0 || bytes.Equal(now, valueAt(own, field)) {
 		return own.Locate(field)
 	}
@@ -59,7 +59,7 @@ func (r *rendered) locate(field string) document.Position {
 	if at, found := r.inPatch(head, parent, key, value); found {
 		return at
 	}
-	if at, found := own.Search(key, value); found && key == "value" { // a patch has moved the variable in its list
+	if at, found := own.FindLine(key, value); found && key == "value" { // a patch has moved the variable in its list
 		return at
 	}
 	if at, found := r.inPatch(head, parent, key); found {
@@ -71,10 +71,10 @@ func (r *rendered) locate(field string) document.Position {
 // generated returns the source of a key of a generated ConfigMap: the line that assigns the value, or a whole file.
 func (r *rendered) generated(name, key, value string) document.Position {
 	for _, kustomization := range slices.DeleteFunc(append([]string{r.file}, r.Files...),
-		func(file string) bool { return !IsFile(file) }) {
-		for _, g := range document.Lenient[Kustomization](r.firstOf(kustomization).At("")).ConfigMapGenerator {
+		func(file string) bool { return !IsKustomizationFile(file) }) {
+		for _, g := range document.DecodeLenient[Kustomization](r.firstOf(kustomization).Field("")).ConfigMapGenerator {
 			for _, file := range append(g.EnvSources, filepath.Base(kustomization)) {
-				at, found := r.firstOf(resolve(filepath.Dir(kustomization), file)).Search(key+"=", value)
+				at, found := r.firstOf(resolve(filepath.Dir(kustomization), file)).FindLine(key+"=", value)
 				if found && strings.Contains(name, g.Name) {
 					return at
 				}
@@ -82,16 +82,16 @@ func (r *rendered) generated(name, key, value string) document.Position {
 		}
 	}
 	if file := GeneratorFile(r.file, name, key); file != "" {
-		return document.Position{File: r.Name(file)}
+		return document.Position{File: r.DisplayName(file)}
 	}
 	return document.Position{}
 }
 
 // inPatch returns the first line with some words in the patches of an object. Nearly every patch has a name, so the
 // key of the parent must be there too.
-func (r *rendered) inPatch(o document.Head, parent string, words ...string) (document.Position, bool) {
+func (r *rendered) inPatch(o document.Header, parent string, words ...string) (document.Position, bool) {
 	for _, p := range r.patches {
-		switch at, found := p.Search(words...); {
+		switch at, found := p.FindLine(words...); {
 		case !found || !p.mayChange(o) || !p.Mentions(parent):
 		case p.inline != nil:
 			return p.inline.Locate(p.field), true
@@ -103,25 +103,25 @@ func (r *rendered) inPatch(o document.Head, parent string, words ...string) (doc
 }
 
 // original returns the document that an object was rendered from, or else the start of its file.
-func (r *rendered) original(o document.Head) *document.Document {
+func (r *rendered) original(o document.Header) *document.Document {
 	best := r.closest(o, r.file)
 	if best == nil { // a patch may have replaced the annotation with the origin
 		best = r.closest(o, r.Files...)
 	}
 	if best == nil {
-		return r.firstOf(cmp.Or(r.file, FileIn(r.Folder), r.Folder))
+		return r.firstOf(cmp.Or(r.file, FindFile(r.Dir), r.Dir))
 	}
 	return best
 }
 
 // closest returns the document of some files whose name is the longest part of an object's name, or nil.
-func (r *rendered) closest(o document.Head, files ...string) (best *document.Document) {
+func (r *rendered) closest(o document.Header, files ...string) (best *document.Document) {
 	for _, file := range files {
 		for _, d := range r.documentsOf(file) {
-			name := d.Head().Metadata.Name
-			if d.Head().Kind == o.Kind && strings.Contains(o.Metadata.Name, name) &&
-				(best == nil || len(name) > len(best.Head().Metadata.Name) ||
-					name == best.Head().Metadata.Name && d.Head().Metadata.Namespace == o.Metadata.Namespace) {
+			name := d.Header().Metadata.Name
+			if d.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, name) &&
+				(best == nil || len(name) > len(best.Header().Metadata.Name) ||
+					name == best.Header().Metadata.Name && d.Header().Metadata.Namespace == o.Metadata.Namespace) {
 				best = d
 			}
 		}
@@ -131,7 +131,7 @@ func (r *rendered) closest(o document.Head, files ...string) (best *document.Doc
 
 // valueAt returns a field with sorted keys; nil if there is none.
 func valueAt(d *document.Document, field string) []byte {
-	value := d.At(field)
+	value := d.Field(field)
 	if bytes.HasPrefix(value, []byte("{")) {
 		return canonical(value)
 	}
@@ -140,12 +140,12 @@ func valueAt(d *document.Document, field string) []byte {
 
 // GeneratorFile returns the file that a kustomization puts at a key of a ConfigMap, or "". name may have a suffix.
 func GeneratorFile(kustomization, name, key string) string {
-	if !IsFile(kustomization) || !document.IsFile(kustomization) {
+	if !IsKustomizationFile(kustomization) || !document.IsFile(kustomization) {
 		return ""
 	}
 	text, _ := document.ReadFile(kustomization, kustomization) // Render has read it before
 	for _, d := range document.Split(kustomization, text) {
-		for _, g := range document.Lenient[Kustomization](d.At("")).ConfigMapGenerator {
+		for _, g := range document.DecodeLenient[Kustomization](d.Field("")).ConfigMapGenerator {
 			for _, entry := range g.FileSources {
 				if own, path := keyAndPath(entry); own == key && strings.Contains(name, g.Name) {
 					return resolve(filepath.Dir(kustomization), path)

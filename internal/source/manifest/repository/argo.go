@@ -60,7 +60,7 @@ type argoSource struct {
 
 // application returns a deployer for each source of an Application.
 func application(value []byte, at *place) (all []deployer) {
-	a := document.Lenient[argoApplication](value)
+	a := document.DecodeLenient[argoApplication](value)
 	to := a.Spec.Destination
 	to.Namespace = placeholder.ReplaceAllLiteralString(to.Namespace, "${namespace}") // its ApplicationSet left it open
 	cluster := cmp.Or(to.Name, strings.TrimSuffix(to.Server, "/"))
@@ -72,12 +72,21 @@ func application(value []byte, at *place) (all []deployer) {
 		a.Spec.Sources = []json.RawMessage{a.Spec.Source}
 	}
 	for i, written := range a.Spec.Sources {
-		s := document.Lenient[argoSource](written)
+		s := document.DecodeLenient[argoSource](written)
 		if s.Ref != "" && s.Path+s.Chart == "" { // it only has the values of a chart
 			continue
 		}
-		d := deployer{cluster: cluster, namespace: to.Namespace, plain: s.chooser(), edit: s.edit,
-			Maker: Maker{Namespace: to.Namespace, Release: cmp.Or(s.Helm.ReleaseName, a.Metadata.Name), Values: written}}
+		d := deployer{
+			cluster:   cluster,
+			namespace: to.Namespace,
+			plain:     s.chooser(),
+			edit:      s.edit,
+			UnrenderedSource: UnrenderedSource{
+				Namespace: to.Namespace,
+				Release:   cmp.Or(s.Helm.ReleaseName, a.Metadata.Name),
+				Values:    written,
+			},
+		}
 		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
 		switch folder := at.find(s.Path, s.isAt); {
 		case s.Chart != "" || strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == ".":
@@ -138,7 +147,7 @@ const skipMark = "+argocd:skip-file-rendering"
 // argoExcludes reports whether Argo CD leaves an object out. Since version 3, its default settings exclude endpoints.
 // Without a setting in the files, these defaults count.
 func (s *survey) argoExcludes(d *document.Document) bool {
-	kind := d.Head().Kind
+	kind := d.Header().Kind
 	if kind != "EndpointSlice" && kind != "Endpoints" {
 		return false
 	}
@@ -163,7 +172,7 @@ func (s *survey) readArgoExclusions() (all []string) {
 		for _, d := range documents {
 			if d.Mentions("resource.exclusions") {
 				all = append(all, "")
-				document.Leaves(d.At(""), "", func(path, text string) {
+				document.WalkLeaves(d.Field(""), "", func(path, text string) {
 					if strings.HasSuffix(path, ".resource.exclusions") {
 						all[len(all)-1] += text
 					}

@@ -26,7 +26,7 @@ type argoHelm struct {
 func (s argoSource) release(application []byte, field, folder string, at *place) *release {
 	return &release{at: at, folder: folder, complete: func(rel *helm.Release, all *deployment) {
 		h := s.Helm
-		rel.Chart = helm.Chart{Folder: folder, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
+		rel.Chart = helm.Chart{Dir: folder, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
 		if !strings.Contains(s.RepoURL, "://") {
 			rel.Chart.Repository = "oci://" + s.RepoURL
 		} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
@@ -38,26 +38,26 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 			switch file := valuesFile(entry, folder, at); {
 			case file != "" && all.addValues(rel, at.bound(), file), entry == "values.yaml": // the chart's own
 			case file == "" || document.IsFile(file) || entry[0] == '$' && !isOwnSource(application, entry, at):
-				rel.Lack(entry)
+				rel.AddMissingValuesFile(entry)
 			case !h.IgnoreMissingValueFiles:
-				rel.Refuse("there is no file %s", all.name(file))
+				rel.Failf("there is no file %s", all.name(file))
 			}
 		}
 		for _, p := range h.FileParameters {
-			rel.Unread = append(rel.Unread, "the file for "+p.Name)
+			rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
 		}
 		// An ApplicationSet has the Application as its template.
-		written, prefix := rel.Written, map[bool]string{true: "spec.template."}[rel.Written.Head().Kind != "Application"]
-		filled := document.Rendered(application, "", "", func(f string) document.Position {
+		written, prefix := rel.Source, map[bool]string{true: "spec.template."}[rel.Source.Header().Kind != "Application"]
+		filled := document.NewRendered(application, "", "", func(f string) document.Position {
 			return written.Locate(prefix + f)
 		})
-		if field := field + ".helm.values"; filled.At(field+"Object") != nil {
-			rel.AddField(filled, field+"Object")
+		if field := field + ".helm.values"; filled.Field(field+"Object") != nil {
+			rel.AddValuesField(filled, field+"Object")
 		} else {
-			rel.AddField(filled, field)
+			rel.AddValuesField(filled, field)
 		}
-		if prefix != "" && placeholder.Match(filled.At(field)) {
-			rel.Unread = append(rel.Unread, "some parameters of its generator")
+		if prefix != "" && placeholder.Match(filled.Field(field)) {
+			rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
 		}
 	}}
 }
@@ -80,8 +80,8 @@ func valuesFile(entry, chart string, at *place) string {
 
 // isOwnSource reports whether the source that an entry of valueFiles begins with is this repository.
 func isOwnSource(application []byte, entry string, at *place) bool {
-	for _, written := range document.Lenient[argoApplication](application).Spec.Sources {
-		if s := document.Lenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {
+	for _, written := range document.DecodeLenient[argoApplication](application).Spec.Sources {
+		if s := document.DecodeLenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {
 			return s.isAt(at.bound())
 		}
 	}

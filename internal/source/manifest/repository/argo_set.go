@@ -63,7 +63,7 @@ var placing = regexp.MustCompile(`\b(sources?|destination)"?:`)
 // applicationSet returns the deployers of the Applications that the files determine, and one without a folder for each
 // generator that depends on something else.
 func applicationSet(value []byte, at *place) (all []deployer) {
-	s := document.Lenient[withSpec[argoSet]](value).Spec
+	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
 	for _, generator := range s.Generators {
 		generated := s.generate(generator, at)
 		if placing.MatchString(s.TemplatePatch) || bytes.Contains(generator, []byte(`"template":`)) &&
@@ -74,18 +74,18 @@ func applicationSet(value []byte, at *place) (all []deployer) {
 			all = append(all, application(s.fill(s.Template, p), at)...)
 		}
 		if len(generated) == 0 {
-			namespace := document.Lenient[argoApplication](s.Template).Spec.Destination.Namespace
+			namespace := document.DecodeLenient[argoApplication](s.Template).Spec.Destination.Namespace
 			if strings.Contains(namespace, "{{") {
 				namespace = ""
 			}
-			all = append(all, deployer{Maker: Maker{Namespace: namespace, Values: value}})
+			all = append(all, deployer{UnrenderedSource: UnrenderedSource{Namespace: namespace, Values: value}})
 		}
 	}
 	return all
 }
 
 func (s argoSet) generate(written []byte, at *place) (all []parameters) {
-	switch g := document.Lenient[argoGenerator](written); {
+	switch g := document.DecodeLenient[argoGenerator](written); {
 	case g.List != nil:
 		return g.List.Elements
 	case g.Clusters != nil: // one stands for all with these labels
@@ -110,7 +110,7 @@ func (s argoSet) generate(written []byte, at *place) (all []parameters) {
 		}
 		for _, p := range all {
 			values, _ := json.Marshal(g.Git.Values) // they came from JSON
-			p["values"] = merged(document.Lenient[parameters](s.fill(values, p)), asParameters(p["values"]))
+			p["values"] = merged(document.DecodeLenient[parameters](s.fill(values, p)), asParameters(p["values"]))
 		}
 	}
 	return all
@@ -118,7 +118,7 @@ func (s argoSet) generate(written []byte, at *place) (all []parameters) {
 
 // selected returns the elements that the selector of their generator keeps. Its values need not be valid as labels.
 func selected(all []parameters, generator []byte) []parameters {
-	written := document.Lenient[struct {
+	written := document.DecodeLenient[struct {
 		Selector metav1.LabelSelector `json:"selector"`
 	}](generator).Selector
 	var selector model.Selector
@@ -181,8 +181,8 @@ func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []par
 	for _, include := range patterns {
 		fixed, _, _ := strings.Cut(include.Path, "*")
 		start, pattern := filepath.Join(top, path.Dir(fixed+"x")), glob(path.Clean(include.Path))
-		if include.Exclude || start != realPath(start) || !document.Readable(top, start) ||
-			start == top && top != document.Top(at.file) {
+		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) ||
+			start == top && top != document.GitRoot(at.file) {
 			continue
 		}
 		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the walk returns no error
@@ -193,8 +193,8 @@ func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []par
 			}
 			for _, d := range at.documents(file) {
 				value, _ := d.JSON()
-				elements := document.Lenient[[]parameters](value)
-				if one := document.Lenient[parameters](value); one != nil {
+				elements := document.DecodeLenient[[]parameters](value)
+				if one := document.DecodeLenient[parameters](value); one != nil {
 					elements = []parameters{one}
 				}
 				for _, e := range elements {
@@ -242,7 +242,7 @@ var (
 // fill replaces the parameters in the strings of a JSON value. A string that it cannot fill stays as it is.
 func (s argoSet) fill(value []byte, p parameters) []byte {
 	return jsonString.ReplaceAllFunc(value, func(written []byte) []byte {
-		text := document.Lenient[string](written)
+		text := document.DecodeLenient[string](written)
 		if !strings.Contains(text, "{{") {
 			return written
 		}

@@ -18,7 +18,7 @@ type offer struct {
 // terms returns the fields that decide whether a reference to the object works.
 func (o offer) terms() []byte {
 	value, _ := o.JSON()
-	spec := document.Lenient[withSpec[map[string]json.RawMessage]](value).Spec
+	spec := document.DecodeLenient[withSpec[map[string]json.RawMessage]](value).Spec
 	return slices.Concat([]byte("spec"), spec["ports"], spec["externalName"], spec["listeners"], spec["from"], spec["to"])
 }
 
@@ -27,7 +27,7 @@ func (r *Repository) lend(clusters []*Root) {
 	offers := map[string][]offer{} // Services by their namespace, the others under ""
 	for _, root := range r.roots {
 		for _, d := range root.Documents {
-			switch h := d.Head(); {
+			switch h := d.Header(); {
 			case d.Namespace() == "" || d.Namespace() == "default": // unrelated examples meet there
 			case h.Kind == "Service" && h.APIVersion == "v1":
 				offers[d.Namespace()] = append(offers[d.Namespace()], offer{d, root})
@@ -39,7 +39,7 @@ func (r *Repository) lend(clusters []*Root) {
 	for _, c := range clusters {
 		var wanted []string
 		for _, d := range c.Documents {
-			if kind := d.Head().Kind; strings.HasSuffix(kind, "Route") {
+			if kind := d.Header().Kind; strings.HasSuffix(kind, "Route") {
 				wanted = append(wanted, "", d.Namespace())
 			} else if kind == "Ingress" && d.Namespace() != "" {
 				wanted = append(wanted, d.Namespace())
@@ -57,7 +57,7 @@ func (r *Repository) lend(clusters []*Root) {
 func (r *Root) borrow(offers []offer) {
 	own := r.members[0]
 	offers = slices.DeleteFunc(slices.Clone(offers), func(o offer) bool {
-		return o.root == own || o.root.cluster != own.cluster || own.Excludes(o.root)
+		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
 	})
 	contents, disputed := map[string][]byte{}, map[string]bool{}
 	for _, o := range offers {
@@ -68,11 +68,11 @@ func (r *Root) borrow(offers []offer) {
 	}
 	for _, o := range offers {
 		if name := nameOf(o.Document); !disputed[name] && r.allClaims()[name] == nil {
-			r.Borrowed, disputed[name] = append(r.Borrowed, o.Document), true
+			r.SharedDocuments, disputed[name] = append(r.SharedDocuments, o.Document), true
 		}
 	}
 }
 
 func nameOf(d *document.Document) string {
-	return d.Head().Kind + "/" + d.Namespace() + "/" + d.Head().Metadata.Name
+	return d.Header().Kind + "/" + d.Namespace() + "/" + d.Header().Metadata.Name
 }

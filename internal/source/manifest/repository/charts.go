@@ -28,11 +28,11 @@ func (d *deployment) renderCharts(depth int) {
 	d.releases = nil
 	var waits []func() helm.Result
 	for _, by := range waiting {
-		rel := helm.Release{Title: by.Name, Written: by.written, Name: by.Release,
+		rel := helm.Release{Title: by.Name, Source: by.written, Name: by.Release,
 			Namespace: cmp.Or(by.Namespace, d.namespace)}
-		if by.chart.complete(&rel, d); rel.Chart.Folder != "" {
-			rel.InFolder(by.chart.at.bound(), rel.Chart.Folder, d.name)
-			if file := filepath.Join(rel.Chart.Folder, helm.File); file != d.entry.files[0] {
+		if by.chart.complete(&rel, d); rel.Chart.Dir != "" {
+			rel.SetChartDir(by.chart.at.bound(), rel.Chart.Dir, d.name)
+			if file := filepath.Join(rel.Chart.Dir, helm.ChartFile); file != d.entry.files[0] {
 				d.take(file, by)
 			}
 		}
@@ -47,10 +47,10 @@ func (d *deployment) renderCharts(depth int) {
 			d.postRender(&result, by, patches)
 		}
 		if root.Problems = append(root.Problems, result.Problems...); !result.Complete {
-			root.Makers = append(root.Makers, by.Maker)
+			root.Unrendered = append(root.Unrendered, by.UnrenderedSource)
 		}
 		for i, one := range result.Documents {
-			result.Documents[i] = one.In(by.Namespace)
+			result.Documents[i] = one.WithNamespace(by.Namespace)
 		}
 		d.add(result.Documents, by.chart.at.file, by)
 	}
@@ -61,17 +61,23 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 		return
 	}
 	at := by.written.Locate("spec.postRenderers")
-	patched := kustomize.Render(kustomize.Target{Folder: d.cwd, Resources: []string{}, Objects: result.Documents, At: at,
-		Name: d.name, Edit: func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) }})
+	patched := kustomize.Render(kustomize.Target{
+		Dir:          d.cwd,
+		Resources:    []string{},
+		Objects:      result.Documents,
+		EditPosition: at,
+		DisplayName:  d.name,
+		Edit:         func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) },
+	})
 	if result.Documents = patched.Documents; patched.Failed { // kustomize's message may quote a Secret
-		result.Complete, result.Problems = false, append(result.Problems, document.Problem{At: at, Warning: true,
+		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{At: at, Warning: true,
 			Reason: by.Name + ": its postRenderers do not apply to the output of its chart"})
 	}
 }
 
 // addValues reports whether it could read a file of values.
 func (d *deployment) addValues(rel *helm.Release, top, file string) bool {
-	found := rel.AddFile(top, file, d.name(file))
+	found := rel.AddValuesFile(top, file, d.name(file))
 	d.deployed[file] = d.deployed[file] || found && !slices.ContainsFunc(d.read[file], (*document.Document).IsObject)
 	return found
 }
@@ -80,17 +86,17 @@ func (d *deployment) addValues(rel *helm.Release, top, file string) bool {
 func (d *deployment) addChart(file string) {
 	for _, written := range d.documents(file) {
 		value, problem := written.JSON()
-		meta, folder := document.Lenient[helm.Metadata](value), filepath.Dir(file)
+		meta, folder := document.DecodeLenient[helm.Metadata](value), filepath.Dir(file)
 		if problem == nil && (meta.Name == "" || meta.Type == "library") {
 			continue
 		}
-		d.follow(deployer{written: written, Maker: Maker{Name: "the folder " + d.name(folder),
+		d.follow(deployer{written: written, UnrenderedSource: UnrenderedSource{Name: "the folder " + d.name(folder),
 			Release: normalize(cmp.Or(meta.Name, "chart"))},
 			chart: &release{at: &place{d.survey, file}, complete: func(rel *helm.Release, _ *deployment) {
 				for _, values := range d.namedValues() {
 					d.addValues(rel, "", values)
 				}
-				rel.Chart.Folder, rel.Guessed = folder, len(rel.Values) == 0
+				rel.Chart.Dir, rel.ValuesGuessed = folder, len(rel.Values) == 0
 			}}})
 	}
 }
@@ -112,7 +118,7 @@ func (s *survey) namedValues() (all []string) {
 // bound returns the folder that a chart's links and values must not leave.
 func (p *place) bound() string {
 	tops := append([]string{filepath.Dir(p.file)}, p.tops()...)
-	return cmp.Or(document.Top(p.file), tops[len(tops)-1])
+	return cmp.Or(document.GitRoot(p.file), tops[len(tops)-1])
 }
 
 // renderCharts adds the output of the releases among plain manifests. It returns the roots of other clusters.

@@ -20,7 +20,7 @@ const maxDeployers = 10_000
 
 // deployer is an object that makes a controller deploy further objects.
 type deployer struct {
-	Maker
+	UnrenderedSource
 	written *document.Document
 	folder  string // empty if it does not deploy a folder of this repository
 	cluster string // empty for the one that it is in
@@ -40,7 +40,7 @@ func deployersOf(d *document.Document, at *place) (all []deployer, is bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
 	}
-	h := d.Head()
+	h := d.Header()
 	value, _ := d.JSON()
 	switch group, _, _ := strings.Cut(h.APIVersion, "/"); h.Kind + "." + group {
 	case "Kustomization.kustomize.toolkit.fluxcd.io":
@@ -73,14 +73,14 @@ func (p *place) tops() (all []string) {
 	if p == nil {
 		return nil
 	}
-	top := document.Top(p.file)
+	top := document.GitRoot(p.file)
 	if top != "" {
 		all = append(all, top)
 	}
 	// Without git, the folders that the user works in or has named are the limit.
 	known := func(folder string) bool {
-		return document.Within(p.cwd, folder) ||
-			slices.ContainsFunc(p.paths, func(a argument) bool { return a.real != "" && document.Within(a.real, folder) })
+		return document.IsWithin(p.cwd, folder) ||
+			slices.ContainsFunc(p.paths, func(a argument) bool { return a.real != "" && document.IsWithin(a.real, folder) })
 	}
 	for folder := filepath.Dir(p.file); folder != top && folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
 		if top != "" || known(folder) {
@@ -96,7 +96,7 @@ func (p *place) find(path string, ownSource func(top string) bool) string {
 	path = filepath.Clean("./" + path)
 	for _, top := range p.tops() {
 		folder := realPath(filepath.Join(top, path))
-		if document.Readable(cmp.Or(document.Top(p.file), top), folder) && document.IsFolder(folder) &&
+		if document.IsSafeToRead(cmp.Or(document.GitRoot(p.file), top), folder) && document.IsDir(folder) &&
 			(path != "." || ownSource(top)) {
 			return folder
 		}
@@ -126,7 +126,7 @@ func deploy(s *survey, e entry) []*Root {
 	d := newDeployment(s, e)
 	files := slices.Clone(e.files)
 	deploysItself := func(file string) bool {
-		return slices.ContainsFunc(s.sourcesIn(file), func(o source) bool { return document.Within(o.folder, file) })
+		return slices.ContainsFunc(s.sourcesIn(file), func(o source) bool { return document.IsWithin(o.folder, file) })
 	}
 	if i := slices.IndexFunc(files, deploysItself); i > 0 { // it may deploy the others, with changes
 		files[0], files[i] = files[i], files[0]
@@ -194,7 +194,7 @@ func (d *deployment) add(documents []*document.Document, file string, by deploye
 		return is
 	}
 	for _, one := range documents {
-		if _, is := deployersOf(one, nil); is && !strings.HasPrefix(one.Head().Kind, "Helm") {
+		if _, is := deployersOf(one, nil); is && !strings.HasPrefix(one.Header().Kind, "Helm") {
 			one, _ = by.variables.apply(one, d.settings)
 			follow(one)
 			continue
@@ -218,7 +218,7 @@ func (d *deployment) add(documents []*document.Document, file string, by deploye
 }
 
 func (d *deployment) follow(next deployer) {
-	key := strings.Join([]string{next.written.Head().Metadata.Name, next.Release, next.Namespace, next.cluster,
+	key := strings.Join([]string{next.written.Header().Metadata.Name, next.Release, next.Namespace, next.cluster,
 		next.folder, next.part}, "\x00")
 	if d.seen[key] || len(d.seen) > maxDeployers {
 		return
@@ -226,7 +226,7 @@ func (d *deployment) follow(next deployer) {
 	switch d.seen[key] = true; {
 	case len(d.seen) > maxDeployers:
 		root := d.root("")
-		root.Problems = append(root.Problems, document.Problem{At: next.written.Locate(""),
+		root.Problems = append(root.Problems, document.Diagnostic{At: next.written.Locate(""),
 			Reason: fmt.Sprintf("its root has more than the limit of %d Kustomizations and Applications", maxDeployers)})
 	case next.chart != nil && d.helm != nil:
 		d.releases = append(d.releases, next)
@@ -243,21 +243,21 @@ func (d *deployment) follow(next deployer) {
 // render returns the objects of a deployer's folder.
 func (d *deployment) render(by deployer) (all []*document.Document) {
 	root := d.root(by.cluster)
-	target := kustomize.Target{Folder: by.folder, Edit: by.edit, Name: d.name, Helm: d.helm}
+	target := kustomize.Target{Dir: by.folder, Edit: by.edit, DisplayName: d.name, Helm: d.helm}
 	if d.helm != nil {
-		target.Bound = (&place{d.survey, filepath.Join(by.folder, helm.File)}).bound()
+		target.RootDir = (&place{d.survey, filepath.Join(by.folder, helm.ChartFile)}).bound()
 	}
 	if !hasKustomization(by.folder) {
 		if target.Resources = d.manifestsIn(by); by.plain != nil {
 			for _, file := range target.Resources {
 				if d.take(file, by); slices.ContainsFunc(d.documents(file),
 					func(one *document.Document) bool { return one.Mentions(skipMark) }) {
-					root.Problems = append(root.Problems, document.Problem{At: document.Position{File: d.name(file)}, Warning: true,
+					root.Problems = append(root.Problems, document.Diagnostic{At: document.Position{File: d.name(file)}, Warning: true,
 						Reason: "Argo CD skips it, because it contains " + skipMark})
 					continue
 				}
 				for _, one := range d.documents(file) {
-					all = append(all, one.In(by.namespace))
+					all = append(all, one.WithNamespace(by.namespace))
 				}
 			}
 			return all
@@ -269,17 +269,24 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 	}
 	if result.Failed {
 		d.takeAll(by.folder, by)
-		result.Gaps = []kustomize.Gap{{Source: "the kustomization " + d.name(by.folder), Namespace: by.Namespace}}
+		result.Unrendered = []kustomize.UnrenderedSource{{
+			Source:    "the kustomization " + d.name(by.folder),
+			Namespace: by.Namespace,
+		}}
 	}
 	root.Problems = append(root.Problems, result.Problems...)
-	for _, gap := range result.Gaps {
+	for _, gap := range result.Unrendered {
 		if gap.Release != "" {
 			gap.Namespace = cmp.Or(gap.Namespace, by.namespace)
 		}
-		root.Makers = append(root.Makers, Maker{Name: gap.Source, Namespace: gap.Namespace, Release: gap.Release})
+		root.Unrendered = append(root.Unrendered, UnrenderedSource{
+			Name:      gap.Source,
+			Namespace: gap.Namespace,
+			Release:   gap.Release,
+		})
 	}
 	for _, one := range result.Documents {
-		all = append(all, one.In(by.namespace))
+		all = append(all, one.WithNamespace(by.namespace))
 	}
 	return all
 }
@@ -290,8 +297,8 @@ func hasJsonnet(folder string) bool {
 }
 
 func hasKustomization(folder string) bool {
-	file := kustomize.FileIn(folder)
-	return file != "" && !kustomize.OutlineOf(file).Foreign
+	file := kustomize.FindFile(folder)
+	return file != "" && !kustomize.ReadOutline(file).IsOtherKind
 }
 
 // take records that a file is part of a root.
@@ -304,12 +311,12 @@ func (d *deployment) take(file string, by deployer) {
 
 // takeAll is take for what a kustomization lists, which kustomize may not have got to.
 func (d *deployment) takeAll(folder string, by deployer) {
-	file := kustomize.FileIn(folder)
+	file := kustomize.FindFile(folder)
 	if d.take(cmp.Or(file, folder), by); file == "" || d.seen[file] {
 		return
 	}
 	d.seen[file] = true
-	for _, used := range d.outlines[file].Uses {
+	for _, used := range d.outlines[file].Dependencies {
 		d.takeAll(used, by)
 	}
 }
@@ -325,12 +332,12 @@ func (d *deployment) manifestsIn(by deployer) []string {
 		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || by.plain != nil && !by.plain(below, true)):
 			return fs.SkipDir
 		case entry.IsDir() && by.plain == nil && hasKustomization(file):
-			if !kustomize.OutlineOf(kustomize.FileIn(file)).Component {
+			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
 				all = append(all, file)
 			}
 			return fs.SkipDir
 		case !HasManifestName(file) || !document.IsFile(file):
-		case kustomize.IsFile(file) && hasKustomization(filepath.Dir(file)):
+		case kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)):
 		case by.plain != nil && !by.plain(below, false) || by.plain == nil && strings.HasSuffix(file, ".json"):
 		case slices.ContainsFunc(d.documents(file), (*document.Document).IsObject):
 			all = append(all, file)

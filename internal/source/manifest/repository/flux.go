@@ -70,12 +70,12 @@ func fluxKustomization(d *document.Document, at *place) deployer {
 		spec.PostBuild.namespace = d.Namespace()
 	}
 	return deployer{folder: folder, cluster: spec.cluster(), variables: spec.PostBuild,
-		Maker: Maker{Namespace: spec.TargetNamespace, Release: d.Head().Metadata.Name},
+		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
 		edit: func(k *kustomize.Kustomization) {
 			k.Namespace, k.NamePrefix = cmp.Or(spec.TargetNamespace, k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix)
 			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.patches()...)
 			for _, component := range spec.Components {
-				if !spec.IgnoreMissingComponents || document.IsFolder(filepath.Join(folder, component)) {
+				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(folder, component)) {
 					k.Components = append(k.Components, component)
 				}
 			}
@@ -109,7 +109,7 @@ func (p *place) beforeArtifact(artifact, inside string) string {
 		}
 		for _, d := range p.documents(file) {
 			value, _ := d.JSON()
-			for _, a := range document.Lenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
+			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
 				for _, c := range a.Copy {
 					_, from, _ := strings.Cut(c.From, "/") // after the alias of the source
 					from, whole := strings.CutSuffix(from, "/**")

@@ -46,7 +46,7 @@ type fluxSource struct {
 }
 
 func specOf[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d *document.Document) T {
-	return document.Lenient[T](d.At("spec"))
+	return document.DecodeLenient[T](d.Field("spec"))
 }
 
 // helmRelease also reads the HelmChart of k3s.
@@ -54,7 +54,7 @@ func helmRelease(d *document.Document, at *place) deployer {
 	value, _ := d.JSON()
 	common, spec := specOf[fluxSpec](d), specOf[fluxRelease](d)
 	chart := &release{at: at, complete: func(rel *helm.Release, all *deployment) {
-		if d.Head().Kind == "HelmChart" {
+		if d.Header().Kind == "HelmChart" {
 			specOf[k3sChart](d).complete(rel)
 			return
 		}
@@ -67,8 +67,12 @@ func helmRelease(d *document.Document, at *place) deployer {
 	for _, p := range spec.PostRenderers {
 		chart.patches = append(chart.patches, p.Kustomize.patches())
 	}
-	return deployer{cluster: common.cluster(), chart: chart, Maker: Maker{Namespace: cmp.Or(common.TargetNamespace,
-		d.Namespace()), Release: cmp.Or(common.ReleaseName, d.Head().Metadata.Name), Values: value}}
+	return deployer{
+		cluster: common.cluster(),
+		chart:   chart,
+		UnrenderedSource: UnrenderedSource{Namespace: cmp.Or(common.TargetNamespace,
+			d.Namespace()), Release: cmp.Or(common.ReleaseName, d.Header().Metadata.Name), Values: value},
+	}
 }
 
 // shortened is how Flux fits a name into Helm's limit.
@@ -80,7 +84,7 @@ func shortened(name string) string {
 }
 
 func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) error {
-	chart, ref, namespace := s.Chart.Spec, cmp.Or(s.ChartRef, s.Chart.Spec.SourceRef), rel.Written.Namespace()
+	chart, ref, namespace := s.Chart.Spec, cmp.Or(s.ChartRef, s.Chart.Spec.SourceRef), rel.Source.Namespace()
 	source := all.source(ref, namespace)
 	if source != nil && ref.Kind == "HelmChart" {
 		chart = specOf[fluxChart](source)
@@ -91,16 +95,16 @@ func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) er
 	case ref.Kind == "GitRepository":
 		folder := at.find(chart.Chart, func(string) bool { return ref.Name == "flux-system" })
 		if missing := folder == "" || !helm.IsChart(folder); missing && ref.Name == "flux-system" &&
-			document.Top(at.file) != "" {
-			rel.Refuse("this repository has no chart at %s", chart.Chart)
+			document.GitRoot(at.file) != "" {
+			rel.Failf("this repository has no chart at %s", chart.Chart)
 			return rel.Err
 		} else if missing {
 			return errors.New("it is in another git repository")
 		}
-		rel.Chart.Folder = folder
+		rel.Chart.Dir = folder
 		for _, file := range chart.ValuesFiles {
 			if !all.addValues(rel, at.bound(), filepath.Join(at.find(path.Dir(file), isOwn), path.Base(file))) {
-				rel.Lack(file)
+				rel.AddMissingValuesFile(file)
 			}
 		}
 	case source == nil:
@@ -112,7 +116,7 @@ func (s fluxRelease) findChart(rel *helm.Release, all *deployment, at *place) er
 			rel.Chart.Version = cmp.Or(spec.Ref["digest"], spec.Ref["semver"], spec.Ref["tag"], "latest")
 			rel.Chart.Version = rel.Chart.Version[strings.Index(rel.Chart.Version, "@")+1:] // a tag may pin a digest
 		}
-		rel.Unread = slices.DeleteFunc(chart.ValuesFiles, func(file string) bool { return file == "values.yaml" })
+		rel.UnreadValues = slices.DeleteFunc(chart.ValuesFiles, func(file string) bool { return file == "values.yaml" })
 	}
 	return nil
 }
@@ -137,36 +141,36 @@ func (d *deployment) source(ref named, namespace string) *document.Document {
 // addValues reads no Secret. A single value from one gets a stand-in, so that a chart that demands it can be rendered.
 func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
 	for _, from := range s.ValuesFrom {
-		source, field := all.deployedObjects.find(from.named, rel.Written.Namespace()),
+		source, field := all.deployedObjects.find(from.named, rel.Source.Namespace()),
 			"data."+cmp.Or(from.ValuesKey, "values.yaml")
-		known := from.Kind == "ConfigMap" && source != nil && source.At("sops") == nil && source.At(field) != nil
+		known := from.Kind == "ConfigMap" && source != nil && source.Field("sops") == nil && source.Field(field) != nil
 		switch {
-		case from.Kind == "ConfigMap" && source != nil && source.At("data") != nil && source.At(field) == nil:
-			rel.Refuse("ConfigMap %s has no %s", from.Name, field)
+		case from.Kind == "ConfigMap" && source != nil && source.Field("data") != nil && source.Field(field) == nil:
+			rel.Failf("ConfigMap %s has no %s", from.Name, field)
 		case from.TargetPath != "" && known:
-			value := document.Lenient[string](source.At(field))
+			value := document.DecodeLenient[string](source.Field(field))
 			bare := strings.Trim(value, `"'`)
-			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath, Value: bare, String: bare != value})
+			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath, Value: bare, ForceString: bare != value})
 		case from.TargetPath != "":
 			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath,
 				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalize(from.ValuesKey), "-", "_")) + "}"})
 		case known:
 			all.addConfigMap(rel, source, field)
 		default:
-			rel.Unread = append(rel.Unread, from.Kind+" "+from.Name)
+			rel.UnreadValues = append(rel.UnreadValues, from.Kind+" "+from.Name)
 		}
 	}
-	rel.AddField(rel.Written, "spec.values")
+	rel.AddValuesField(rel.Source, "spec.values")
 }
 
 // addConfigMap takes the positions of a generated ConfigMap from the file that its kustomization names for the key.
 func (d *deployment) addConfigMap(rel *helm.Release, source *document.Document, field string) {
 	origin, _ := source.Origin()
-	if file := kustomize.GeneratorFile(origin, source.Head().Metadata.Name,
+	if file := kustomize.GeneratorFile(origin, source.Header().Metadata.Name,
 		strings.TrimPrefix(field, "data.")); file != "" {
-		rel.AddText(d.name(file), []byte(document.Lenient[string](source.At(field))))
+		rel.AddValuesText(d.name(file), []byte(document.DecodeLenient[string](source.Field(field))))
 	} else {
-		rel.AddField(source, field)
+		rel.AddValuesField(source, field)
 	}
 }
 
@@ -182,20 +186,20 @@ func (s k3sChart) complete(rel *helm.Release) {
 	if rel.Chart = (helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version}); s.Repo == "" {
 		rel.Chart.Repository, rel.Chart.Name = s.Chart, ""
 	}
-	rel.AddField(rel.Written, "spec.valuesContent")
-	rel.AddField(rel.Written, "spec.values")
+	rel.AddValuesField(rel.Source, "spec.valuesContent")
+	rel.AddValuesField(rel.Source, "spec.values")
 	for _, name := range slices.Sorted(maps.Keys(s.Set)) {
 		rel.Settings = append(rel.Settings, helm.Setting{Name: name, Value: textOf(s.Set[name])})
 	}
 	for _, secret := range s.ValuesSecrets {
-		rel.Unread = append(rel.Unread, "Secret "+secret.Name)
+		rel.UnreadValues = append(rel.UnreadValues, "Secret "+secret.Name)
 	}
 }
 
 // textOf returns a string without its quotes, and any other value as it is written.
 func textOf(value json.RawMessage) string {
 	if value[0] == '"' {
-		return document.Lenient[string](value)
+		return document.DecodeLenient[string](value)
 	}
 	return string(value)
 }

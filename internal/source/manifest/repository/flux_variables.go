@@ -21,7 +21,7 @@ const sourceGroup = "source.toolkit.fluxcd.io/"
 type settings map[named][]*document.Document
 
 func (s settings) note(d *document.Document) {
-	h := d.Head()
+	h := d.Header()
 	if h.APIVersion == "v1" && (h.Kind == "ConfigMap" || h.Kind == "Secret") ||
 		strings.HasPrefix(h.APIVersion, sourceGroup) {
 		name := named{Kind: h.Kind, Name: h.Metadata.Name}
@@ -58,9 +58,9 @@ func (v *variables) values(s settings) (all map[string]*string, complete bool) {
 			complete = false
 			continue
 		}
-		data := merged(document.Lenient[map[string]string](d.At("data")),
-			document.Lenient[map[string]string](d.At("stringData")))
-		plain := from.Kind == "ConfigMap" && d.At("sops") == nil
+		data := merged(document.DecodeLenient[map[string]string](d.Field("data")),
+			document.DecodeLenient[map[string]string](d.Field("stringData")))
+		plain := from.Kind == "ConfigMap" && d.Field("sops") == nil
 		complete = complete && len(data) > 0 // something else may fill an empty one
 		for name, value := range data {
 			if all[name] = nil; plain {
@@ -79,10 +79,10 @@ var reference = regexp.MustCompile(`\$\$|\$\{(\w+)(:?[-=]([^{}]*))?\}`)
 
 // apply replaces the variables whose values the files have. The others stay. It reports those that no source defines.
 // v may be nil.
-func (v *variables) apply(d *document.Document, s settings) (*document.Document, []document.Problem) {
+func (v *variables) apply(d *document.Document, s settings) (*document.Document, []document.Diagnostic) {
 	const optOut = "kustomize.toolkit.fluxcd.io/substitute"
-	if v == nil || !d.Mentions("${") || d.Head().Metadata.Annotations[optOut] == "disabled" ||
-		d.Head().Metadata.Labels[optOut] == "disabled" {
+	if v == nil || !d.Mentions("${") || d.Header().Metadata.Annotations[optOut] == "disabled" ||
+		d.Header().Metadata.Labels[optOut] == "disabled" {
 		return d, nil
 	}
 	values, complete := v.values(s)
@@ -113,13 +113,13 @@ func (v *variables) apply(d *document.Document, s settings) (*document.Document,
 	if err != nil {
 		return d, nil
 	}
-	var problems []document.Problem
+	var problems []document.Diagnostic
 	for _, written := range slices.Sorted(maps.Keys(undefined)) {
-		if d.Head().Kind != "Secret" {
+		if d.Header().Kind != "Secret" {
 			problems = append(problems, undefinedIn(d, written, undefined[written]))
 		}
 	}
-	return d.With(value), problems
+	return d.WithContent(value), problems
 }
 
 // misspelt returns the variable that has the letters of a name, but two of them swapped, or "". A default or an unknown
@@ -136,17 +136,18 @@ func misspelt(name string, values map[string]*string) string {
 
 // connecting matches the kinds and the fields on which connections depend. Scripts and dashboards often have variables
 // of their own.
-var connecting = regexp.MustCompile(`(?i)^(Service|Ingress|\w*Route\w*|Gateway|NetworkPolicy|Endpoint\w+|IPAddressPool) |` +
-	`\.(ingress|route|httproute|service|hosts?|hostnames?|ports?|labels|selector)\b`)
+var connecting = regexp.MustCompile(
+	`(?i)^(Service|Ingress|\w*Route\w*|Gateway|NetworkPolicy|Endpoint\w+|IPAddressPool) |` +
+		`\.(ingress|route|httproute|service|hosts?|hostnames?|ports?|labels|selector)\b`)
 
-func undefinedIn(d *document.Document, variable, reason string) document.Problem {
+func undefinedIn(d *document.Document, variable, reason string) document.Diagnostic {
 	field := ""
-	document.Leaves(d.At(""), "", func(path, text string) {
+	document.WalkLeaves(d.Field(""), "", func(path, text string) {
 		if strings.Contains(text, variable) && (field == "" || !connecting.MatchString(field)) {
 			field = path
 		}
 	})
-	p := d.Doubt(model.VariableUndefined, strings.TrimPrefix(field, "."), reason)
-	p.Harmless = !connecting.MatchString(d.Head().Kind + " " + field)
+	p := d.NewWarning(model.VariableUndefined, strings.TrimPrefix(field, "."), reason)
+	p.Harmless = !connecting.MatchString(d.Header().Kind + " " + field)
 	return p
 }

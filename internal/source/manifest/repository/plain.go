@@ -27,10 +27,10 @@ func (r *Repository) addPlain(s *survey, index int) {
 				one.add(at, r.unused(s, file))
 			}
 		}
-		if len(one.Documents)+len(one.Makers)+len(one.releases) == 0 {
+		if len(one.Documents)+len(one.Unrendered)+len(one.releases) == 0 {
 			continue
 		}
-		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.Excludes(one) })
+		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(one) })
 		if i >= 0 {
 			groups[i].include(one)
 			groups[i].Name = strings.TrimSuffix(groups[i].Name, andOthers) + andOthers
@@ -52,7 +52,7 @@ func (r *Repository) addPlain(s *survey, index int) {
 func (r *Repository) unused(s *survey, file string) []*document.Document {
 	documents := s.documents(file)
 	remark := func(reason string) {
-		r.Problems = append(r.Problems, document.Problem{At: document.Position{File: s.name(file)}, Warning: true,
+		r.Problems = append(r.Problems, document.Diagnostic{At: document.Position{File: s.name(file)}, Warning: true,
 			Reason: reason})
 	}
 	switch _, isKustomization := s.outlines[file]; {
@@ -61,7 +61,7 @@ func (r *Repository) unused(s *survey, file string) []*document.Document {
 	case s.named[file]:
 		return documents
 	case !slices.ContainsFunc(documents, isMeantAsObject):
-		r.Skipped = append(r.Skipped, s.name(file))
+		r.SkippedFiles = append(r.SkippedFiles, s.name(file))
 	case s.isFixture(file):
 		remark("it looks like the input of a test; name its folder to check it")
 	case s.listed[file]:
@@ -101,8 +101,8 @@ func isMeantAsObject(d *document.Document) bool { return d.IsObject() || d.Menti
 // belongsToKustomization reports whether a file is likely to be a patch or a resource that is turned off.
 func (s *survey) belongsToKustomization(file string) bool {
 	for folder := filepath.Dir(file); folder != filepath.Dir(folder); folder = filepath.Dir(folder) {
-		if outline, found := s.outlines[kustomize.FileIn(folder)]; found {
-			return folder == filepath.Dir(file) || s.deployed[filepath.Dir(file)] || outline.Component
+		if outline, found := s.outlines[kustomize.FindFile(folder)]; found {
+			return folder == filepath.Dir(file) || s.deployed[filepath.Dir(file)] || outline.IsComponent
 		}
 	}
 	return false

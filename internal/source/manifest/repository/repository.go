@@ -23,8 +23,8 @@ type Input struct {
 	Paths          []string // files, folders, and "-" for Stdin
 	Kustomizations []string // folders
 	Stdin          io.Reader
-	// Flat leaves out the folders below those of Paths, except for those that a root uses.
-	Flat bool
+	// NonRecursive leaves out the folders below those of Paths, except for those that a root uses.
+	NonRecursive bool
 	// Namespace is that of the objects that get none in any other way. The default is "default".
 	Namespace string
 	// Helm renders charts. If it is nil, they are left out.
@@ -43,9 +43,9 @@ func (in Input) Name() string {
 // Repository is the content of an Input.
 type Repository struct {
 	// Problems are those that belong to no root.
-	Problems []document.Problem
-	// Skipped are the files in folders that contain no manifest.
-	Skipped []string
+	Problems []document.Diagnostic
+	// SkippedFiles are the files in folders that contain no manifest.
+	SkippedFiles []string
 
 	roots []*Root
 	plain *Root // the paths without any other root; they go with each of the roots
@@ -81,16 +81,17 @@ func Read(in Input) (*Repository, error) {
 		for _, chart := range s.charts {
 			folders = append(folders, s.name(filepath.Dir(chart.files[0])))
 		}
-		r.Problems = append(r.Problems, document.Problem{At: document.Position{File: plural.List(folders, 3)},
+		r.Problems = append(r.Problems, document.Diagnostic{At: document.Position{File: plural.List(folders, 3)},
 			Warning: true, Reason: "charts are rendered only with --helm"})
 	}
 	return r, nil
 }
 
-// Apart returns the clusters to check one by one. Two roots are in one cluster only if the user has named both.
-func (r *Repository) Apart() (clusters []*Root) {
+// SeparateClusters returns the clusters to check one by one. Two roots are in one cluster only if the user has named
+// both.
+func (r *Repository) SeparateClusters() (clusters []*Root) {
 	for i, root := range r.roots {
-		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.path == root.path || o.Excludes(root) }) {
+		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.path == root.path || o.ConflictsWith(root) }) {
 			for _, root := range r.roots {
 				clusters = append(clusters, r.cluster(root))
 			}
@@ -101,14 +102,14 @@ func (r *Repository) Apart() (clusters []*Root) {
 	return []*Root{r.cluster(r.roots...)}
 }
 
-// Together returns clusters with as many roots as fit into each, so that each root is in one of them.
-func (r *Repository) Together() (clusters []*Root) {
+// MergedClusters returns clusters with as many roots as fit into each, so that each root is in one of them.
+func (r *Repository) MergedClusters() (clusters []*Root) {
 	var placed []*Root
 	for left := r.roots; len(left) > 0 || clusters == nil; {
 		var members, others []*Root
 		all := &Root{}
 		for i, root := range slices.Concat(left, placed) {
-			if !all.Excludes(root) {
+			if !all.ConflictsWith(root) {
 				all.include(root)
 				members = append(members, root)
 			} else if i < len(left) {
@@ -129,6 +130,6 @@ func (r *Repository) cluster(roots ...*Root) *Root {
 		names = append(names, root.Name)
 	}
 	all.include(r.plain)
-	all.Name = strings.Join(plural.Few(names, 3), " + ")
+	all.Name = strings.Join(plural.Truncate(names, 3), " + ")
 	return all
 }

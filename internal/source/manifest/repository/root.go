@@ -14,12 +14,12 @@ import (
 type Root struct {
 	Name      string // empty if there are only plain manifests
 	Documents []*document.Document
-	// Borrowed are objects of other roots that the Documents may refer to. Their own roots check them.
-	Borrowed []*document.Document
-	// Withheld are the endpoints that Argo CD does not deploy.
-	Withheld []*document.Document
-	Makers   []Maker
-	Problems []document.Problem
+	// SharedDocuments are objects of other roots that the Documents may refer to. Their own roots check them.
+	SharedDocuments []*document.Document
+	// ExcludedEndpoints are the endpoints that Argo CD does not deploy.
+	ExcludedEndpoints []*document.Document
+	Unrendered        []UnrenderedSource
+	Problems          []document.Diagnostic
 
 	entry    string     // the file that it starts at
 	path     int        // the index of the path that it was found in
@@ -32,13 +32,13 @@ type Root struct {
 	claimed int // the number of Documents that claims has
 }
 
-// Maker is something that deploys objects which are not in the files, such as a HelmRelease.
-type Maker struct {
-	Name      string // such as "HelmRelease shop/db"
-	Namespace string // of its objects; empty if they may be in any namespace
-	Release   string // the word that their names are likely to have; may be empty
-	Values    []byte // its settings
-	Chart     bool   // Helm could render it, and was not asked to
+// UnrenderedSource is something that deploys objects which are not in the files, such as a HelmRelease.
+type UnrenderedSource struct {
+	Name              string // such as "HelmRelease shop/db"
+	Namespace         string // of its objects; empty if they may be in any namespace
+	Release           string // the word that their names are likely to have; may be empty
+	Values            []byte // its settings
+	IsRenderableChart bool   // Helm could render it, and was not asked to
 }
 
 // add adds documents of whose deployers only the charts can be followed. at is nil without Helm.
@@ -52,7 +52,7 @@ func (r *Root) add(at *place, documents []*document.Document) {
 			if one.chart != nil && at != nil {
 				r.releases = append(r.releases, one)
 			} else {
-				one.Chart = one.chart != nil
+				one.IsRenderableChart = one.chart != nil
 				r.leaveOut(one)
 			}
 		}
@@ -60,31 +60,33 @@ func (r *Root) add(at *place, documents []*document.Document) {
 }
 
 func (r *Root) withhold(d *document.Document) {
-	r.Withheld, r.Problems = append(r.Withheld, d), append(r.Problems, d.Doubt(model.NotDeployed, "kind",
-		"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
+	r.ExcludedEndpoints, r.Problems = append(r.ExcludedEndpoints, d), append(r.Problems,
+		d.NewWarning(model.NotDeployed, "kind",
+			"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
 }
 
 func (r *Root) leaveOut(d deployer) {
-	r.Makers = append(r.Makers, d.Maker)
+	r.Unrendered = append(r.Unrendered, d.UnrenderedSource)
 	if d.chart != nil {
-		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Written: d.written}.Unrendered())
+		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.written}.UnrenderedProblem())
 		return
 	}
-	r.Problems = append(r.Problems, document.Problem{At: d.written.Locate(""), Warning: true,
+	r.Problems = append(r.Problems, document.Diagnostic{At: d.written.Locate(""), Warning: true,
 		Reason: d.Name + ": it deploys something that is not in the files, or that minato cannot render"})
 }
 
 func (r *Root) include(other *Root) {
-	r.Documents, r.Makers = append(r.Documents, other.Documents...), append(r.Makers, other.Makers...)
-	r.Problems, r.Withheld = append(r.Problems, other.Problems...), append(r.Withheld, other.Withheld...)
+	r.Documents, r.Unrendered = append(r.Documents, other.Documents...), append(r.Unrendered, other.Unrendered...)
+	r.Problems, r.ExcludedEndpoints = append(r.Problems, other.Problems...), append(r.ExcludedEndpoints,
+		other.ExcludedEndpoints...)
 	r.releases = append(r.releases, other.releases...)
 }
 
-// Excludes reports whether two roots are alternatives, such as the overlays of one base.
-func (r *Root) Excludes(other *Root) bool {
+// ConflictsWith reports whether two roots are alternatives, such as the overlays of one base.
+func (r *Root) ConflictsWith(other *Root) bool {
 	if r.members != nil && other.members != nil { // the plain manifests of clusters are the same
 		return slices.ContainsFunc(r.members, func(own *Root) bool {
-			return slices.ContainsFunc(other.members, own.Excludes)
+			return slices.ContainsFunc(other.members, own.ConflictsWith)
 		})
 	}
 	for _, a := range other.releases {
@@ -109,7 +111,7 @@ func (r *Root) allClaims() map[string][]byte {
 	}
 	for ; r.claimed < len(r.Documents); r.claimed++ {
 		d := r.Documents[r.claimed]
-		h := d.Head()
+		h := d.Header()
 		if strings.HasSuffix(h.Kind, "Route") || slices.Contains([]string{"Service", "Ingress", "Gateway", "Deployment",
 			"StatefulSet", "DaemonSet"}, h.Kind) {
 			value, _ := d.JSON()

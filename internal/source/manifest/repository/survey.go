@@ -27,7 +27,7 @@ type survey struct {
 	outlines map[string]kustomize.Outline // by the file of each kustomization
 	listed   map[string]bool              // what they name
 	charts   []entry
-	problems []document.Problem
+	problems []document.Diagnostic
 
 	helm           *helm.Renderer // may be nil
 	namespace      string         // of a release that has none
@@ -58,10 +58,10 @@ func newSurvey(in Input) (*survey, error) {
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
 	all := slices.Clone(in.Paths)
 	for _, typed := range in.Kustomizations {
-		if kustomize.IsFile(typed) {
+		if kustomize.IsKustomizationFile(typed) {
 			typed = filepath.Dir(typed)
 		}
-		if all = append(all, kustomize.FileIn(typed)); all[len(all)-1] == "" {
+		if all = append(all, kustomize.FindFile(typed)); all[len(all)-1] == "" {
 			return nil, fmt.Errorf("-k needs a folder on this machine with a kustomization.yaml, and %q is none", typed)
 		}
 	}
@@ -83,15 +83,15 @@ func (s *survey) addPath(typed string, in Input) error {
 		return errors.New("the name of a file is empty")
 	case strings.Contains(typed, "://"):
 		return fmt.Errorf("%s is a URL; download it first, or pipe it to -f -", typed)
-	case filepath.Base(typed) == helm.File && in.Helm != nil:
+	case filepath.Base(typed) == helm.ChartFile && in.Helm != nil:
 		return s.addPath(filepath.Dir(typed), in)
 	case strings.HasSuffix(typed, ".tgz"):
 		return fmt.Errorf("%s is an archive; unpack it, and name its folder together with --helm", typed)
-	case document.InGit(realPath(typed)):
+	case document.IsInGitDir(realPath(typed)):
 		return fmt.Errorf("%s leads into .git, which has no manifests", typed)
-	case document.IsFolder(typed):
+	case document.IsDir(typed):
 		s.paths = append(s.paths, argument{typed: filepath.Clean(typed), real: realPath(typed)})
-		return s.walk(&s.paths[len(s.paths)-1], in.Flat)
+		return s.walk(&s.paths[len(s.paths)-1], in.NonRecursive)
 	case !document.IsFile(typed): // such as the pipe of a shell's <(command)
 		f, err := os.Open(typed)
 		if err != nil {
@@ -118,11 +118,11 @@ func (s *survey) addStream(name string, r io.Reader) error {
 
 func (s *survey) keep(file, name string, text []byte, err error) error {
 	if s.read[file] = nil; bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
-		s.problems = append(s.problems, document.Problem{At: document.Position{File: name}, Warning: !s.named[file],
+		s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Warning: !s.named[file],
 			Reason: "git-crypt has encrypted it"})
 		return nil
 	} else if errors.Is(err, document.ErrNotText) {
-		s.problems = append(s.problems, document.Problem{At: document.Position{File: name, Line: 1}, Reason: err.Error()})
+		s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name, Line: 1}, Reason: err.Error()})
 		return nil
 	}
 	s.read[file] = document.Split(name, text)
@@ -149,9 +149,9 @@ func (s *survey) walk(p *argument, flat bool) error {
 		case e.IsDir() && file != p.real && (flat || name[0] == '.' || name == "node_modules" ||
 			slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent)):
 			return fs.SkipDir
-		case name == helm.File:
+		case name == helm.ChartFile:
 			s.charts = append(s.charts, entry{files: []string{file}, chart: true, path: len(s.paths) - 1})
-		case e.IsDir() || name[0] == '.' || !HasManifestName(name) && !kustomize.IsFile(name):
+		case e.IsDir() || name[0] == '.' || !HasManifestName(name) && !kustomize.IsKustomizationFile(name):
 		case strings.HasPrefix(name, "values") && helm.IsChart(parent) || !document.IsFile(file):
 		default:
 			if _, known := index[parent]; !known {
@@ -170,17 +170,17 @@ func HasManifestName(name string) bool {
 }
 
 func (s *survey) noteKustomization(file string) bool {
-	if !kustomize.IsFile(file) {
+	if !kustomize.IsKustomizationFile(file) {
 		return false
 	}
-	outline := kustomize.OutlineOf(file)
-	if !outline.Foreign {
+	outline := kustomize.ReadOutline(file)
+	if !outline.IsOtherKind {
 		s.outlines[file] = outline
-		for _, part := range slices.Concat(outline.Uses, outline.Patches) {
+		for _, part := range slices.Concat(outline.Dependencies, outline.Patches) {
 			s.listed[part] = true
 		}
 	}
-	return !outline.Foreign
+	return !outline.IsOtherKind
 }
 
 // name returns a file as the user would write it.
@@ -192,7 +192,7 @@ func (s *survey) name(file string) string {
 			nearest, fewest = filepath.Join(p.typed, relative), up
 		}
 	}
-	if strings.HasPrefix(nearest, "..") && document.Within(s.cwd, file) {
+	if strings.HasPrefix(nearest, "..") && document.IsWithin(s.cwd, file) {
 		nearest, _ = filepath.Rel(s.cwd, file) // both are absolute
 	}
 	return nearest
@@ -202,17 +202,17 @@ func (s *survey) name(file string) string {
 func (s *survey) documents(file string) []*document.Document {
 	if _, known := s.read[file]; !known {
 		name := s.name(file)
-		if s.read[file] = nil; !document.Readable(document.Top(file), file) {
-			s.problems = append(s.problems, document.Problem{At: document.Position{File: name}, Warning: true,
+		if s.read[file] = nil; !document.IsSafeToRead(document.GitRoot(file), file) {
+			s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Warning: true,
 				Reason: "it leads out of the repository, so it is left out"})
 			return nil
 		}
 		text, err := document.ReadFile(name, file)
 		if err := s.keep(file, name, text, err); err != nil {
-			s.problems = append(s.problems, document.Problem{At: document.Position{File: name}, Reason: err.Error()})
+			s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Reason: err.Error()})
 		}
 		for _, d := range s.read[file] {
-			d.Searched = true
+			d.Discovered = true
 		}
 	}
 	return s.read[file]
@@ -232,7 +232,7 @@ type entry struct {
 func (s *survey) entries() (all []entry) {
 	included := map[string]bool{}
 	for _, outline := range s.outlines {
-		for _, used := range outline.Uses {
+		for _, used := range outline.Dependencies {
 			included[realPath(used)] = true
 		}
 	}
@@ -241,7 +241,7 @@ func (s *survey) entries() (all []entry) {
 		for _, f := range p.folders {
 			plain := entry{path: i}
 			for _, file := range f.files {
-				if outline, is := s.outlines[file]; is && (p.only || !outline.Component) {
+				if outline, is := s.outlines[file]; is && (p.only || !outline.IsComponent) {
 					all = append(all, entry{files: []string{file}, kustomization: true, path: i,
 						included: !p.only && included[f.path]})
 				} else if own := s.sourcesIn(file); len(own) > 0 {
@@ -257,7 +257,7 @@ func (s *survey) entries() (all []entry) {
 	}
 	deploying, deployed := map[string]bool{}, map[string]bool{}
 	for _, one := range sources {
-		if document.Within(one.folder, one.file) { // as the Kustomization of `flux bootstrap` does
+		if document.IsWithin(one.folder, one.file) { // as the Kustomization of `flux bootstrap` does
 			deploying[filepath.Dir(one.file)] = true
 		} else {
 			deployed[one.folder] = true

@@ -17,21 +17,21 @@ import (
 )
 
 const (
-	// Wait limits how long anything may take that must happen. It only ends what would never end, because a busy machine
-	// may stand still for seconds.
-	Wait = time.Minute
-	// Brief is how long a test waits for what must not happen.
-	Brief = 2 * time.Second
+	// LongTimeout limits how long anything may take that must happen. It only ends what would never end, because a busy
+	// machine may stand still for seconds.
+	LongTimeout = time.Minute
+	// ShortTimeout is how long a test waits for what must not happen.
+	ShortTimeout = 2 * time.Second
 )
 
-// Server answers every connection or datagram with its name and the peer's address, as in "name 10.0.0.1:4711".
-type Server struct {
+// EchoServer answers every connection or datagram with its name and the peer's address, as in "name 10.0.0.1:4711".
+type EchoServer struct {
 	Name string
 	Addr netip.AddrPort
 }
 
 // ServeTCP starts a TCP server in a namespace. It stops when the test ends. Port 0 chooses a free port.
-func ServeTCP(t testing.TB, ns netns.NS, name, address string) Server {
+func ServeTCP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 	t.Helper()
 	l, err := ns.Listen(context.Background(), "tcp", address)
 	if err != nil {
@@ -51,11 +51,11 @@ func ServeTCP(t testing.TB, ns netns.NS, name, address string) Server {
 		}
 	})
 	t.Cleanup(func() { l.Close(); conns.Wait() })
-	return Server{name, netip.MustParseAddrPort(l.Addr().String())}
+	return EchoServer{name, netip.MustParseAddrPort(l.Addr().String())}
 }
 
 // ServeUDP is like ServeTCP, but for UDP.
-func ServeUDP(t testing.TB, ns netns.NS, name, address string) Server {
+func ServeUDP(t testing.TB, ns netns.NS, name, address string) EchoServer {
 	t.Helper()
 	c, err := ns.ListenPacket(context.Background(), "udp", address)
 	if err != nil {
@@ -73,27 +73,27 @@ func ServeUDP(t testing.TB, ns netns.NS, name, address string) Server {
 		}
 	})
 	t.Cleanup(func() { c.Close(); reader.Wait() })
-	return Server{name, netip.MustParseAddrPort(c.LocalAddr().String())}
+	return EchoServer{name, netip.MustParseAddrPort(c.LocalAddr().String())}
 }
 
-// Answer is the answer of a Server.
-type Answer struct {
+// EchoReply is the answer of a Server.
+type EchoReply struct {
 	Name string     // of the server that answered
 	Peer netip.Addr // of the client, as the server saw it
 }
 
-// Ask connects from a namespace to a server at address and returns its answer. network is "tcp" or "udp". If the
+// Echo connects from a namespace to a server at address and returns its answer. network is "tcp" or "udp". If the
 // connection is refused, or if no answer comes within Wait, it returns the error of the connection.
-func Ask(ns netns.NS, network, address string) (Answer, error) {
-	return ask(ns, network, address, Wait)
+func Echo(ns netns.NS, network, address string) (EchoReply, error) {
+	return ask(ns, network, address, LongTimeout)
 }
 
-// AskBriefly is like Ask, but waits only for Brief. It is for tests that expect silence, or that ask again.
-func AskBriefly(ns netns.NS, network, address string) (Answer, error) {
-	return ask(ns, network, address, Brief)
+// EchoWithShortTimeout is like Ask, but waits only for Brief. It is for tests that expect silence, or that ask again.
+func EchoWithShortTimeout(ns netns.NS, network, address string) (EchoReply, error) {
+	return ask(ns, network, address, ShortTimeout)
 }
 
-func ask(ns netns.NS, network, address string, within time.Duration) (Answer, error) {
+func ask(ns netns.NS, network, address string, within time.Duration) (EchoReply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	var dialer net.Dialer
@@ -102,13 +102,13 @@ func ask(ns netns.NS, network, address string, within time.Duration) (Answer, er
 	}
 	var c net.Conn
 	if err := ns.Do(func() (err error) { c, err = dialer.DialContext(ctx, network, address); return err }); err != nil {
-		return Answer{}, err
+		return EchoReply{}, err
 	}
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(within))
 	if network == "udp" {
 		if _, err := c.Write([]byte("who?")); err != nil {
-			return Answer{}, err
+			return EchoReply{}, err
 		}
 	}
 	return read(c)
@@ -123,26 +123,26 @@ func nextPort() int {
 	return first + int(datagrams.Add(1)%(1<<16-first))
 }
 
-func read(c net.Conn) (Answer, error) {
+func read(c net.Conn) (EchoReply, error) {
 	buf := make([]byte, 2048)
 	n, err := c.Read(buf)
 	if err != nil && (err != io.EOF || n == 0) {
-		return Answer{}, err
+		return EchoReply{}, err
 	}
-	var a Answer
+	var a EchoReply
 	var peer string
 	if _, err := fmt.Sscan(string(buf[:n]), &a.Name, &peer); err != nil {
-		return Answer{}, fmt.Errorf("answer %q: %w", buf[:n], err)
+		return EchoReply{}, fmt.Errorf("answer %q: %w", buf[:n], err)
 	}
 	at, err := netip.ParseAddrPort(peer)
 	a.Peer = at.Addr()
 	return a, err
 }
 
-// MustAsk is like Ask, but ends the test if there is no answer.
-func MustAsk(t testing.TB, ns netns.NS, network, address string) Answer {
+// MustEcho is like Ask, but ends the test if there is no answer.
+func MustEcho(t testing.TB, ns netns.NS, network, address string) EchoReply {
 	t.Helper()
-	a, err := Ask(ns, network, address)
+	a, err := Echo(ns, network, address)
 	if err != nil {
 		t.Fatalf("from %s: no answer of %s %s: %v", ns, network, address, err)
 	}

@@ -32,7 +32,7 @@ import (
 const (
 	HostAddr     = "198.51.100.1" // of the host's link to the internet
 	InternetAddr = "198.51.100.2" // the other end of that link: the host's default gateway
-	FarAddr      = "203.0.113.10" // an address in the internet, behind the gateway
+	RemoteAddr   = "203.0.113.10" // an address in the internet, behind the gateway
 )
 
 // HostUplink is the host's end of the link to the internet, and InternetLink is the other end.
@@ -41,8 +41,8 @@ const (
 	InternetLink = "lan0"
 )
 
-// World is a host that is linked to an internet. The internet has no routes to anything behind the host.
-type World struct {
+// Topology is a host that is linked to an internet. The internet has no routes to anything behind the host.
+type Topology struct {
 	Host, Internet netns.NS
 }
 
@@ -52,28 +52,28 @@ const prefix = "minato-test-"
 var serial atomic.Uint32
 
 // New makes a World. It is removed when the test ends.
-func New(t testing.TB) *World {
+func New(t testing.TB) *Topology {
 	t.Helper()
-	w := &World{Host: Namespace(t, "host"), Internet: Namespace(t, "internet")}
-	Link(t, w.Host, HostUplink, HostAddr+"/24", w.Internet, InternetLink, InternetAddr+"/24")
-	Run(t, w.Internet, "ip", "address", "add", FarAddr+"/32", "dev", "lo")
+	w := &Topology{Host: NewNamespace(t, "host"), Internet: NewNamespace(t, "internet")}
+	AddVethPair(t, w.Host, HostUplink, HostAddr+"/24", w.Internet, InternetLink, InternetAddr+"/24")
+	Run(t, w.Internet, "ip", "address", "add", RemoteAddr+"/32", "dev", "lo")
 	Run(t, w.Host, "ip", "route", "add", "default", "via", InternetAddr)
 	return w
 }
 
-// Name returns a name for an instance or a namespace that is unique on this machine. If the test process is killed, a
-// later test removes its namespaces by their names.
-func Name(role string) string {
+// UniqueName returns a name for an instance or a namespace that is unique on this machine. If the test process is
+// killed, a later test removes its namespaces by their names.
+func UniqueName(role string) string {
 	return fmt.Sprintf("%s%d-%d-%s", prefix, os.Getpid(), serial.Add(1), role)
 }
 
-// Namespace makes a namespace whose interface lo is up. The namespace is deleted when the test ends, but continues to
-// exist while a process or a socket uses it.
-func Namespace(t testing.TB, role string) netns.NS {
+// NewNamespace makes a namespace whose interface lo is up. The namespace is deleted when the test ends, but continues
+// to exist while a process or a socket uses it.
+func NewNamespace(t testing.TB, role string) netns.NS {
 	t.Helper()
-	need.Privileges(t)
+	need.RequirePrivileges(t)
 	sweep()
-	path := filepath.Join(netns.Dir, Name(role))
+	path := filepath.Join(netns.Dir, UniqueName(role))
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)
 	}
@@ -82,14 +82,14 @@ func Namespace(t testing.TB, role string) netns.NS {
 			t.Error(err)
 		}
 	})
-	ns := netns.At(path)
+	ns := netns.FromPath(path)
 	Run(t, ns, "sysctl", "net.ipv6.conf.default.accept_dad=0") // addresses are usable at once
 	Run(t, ns, "ip", "link", "set", "lo", "up")
 	return ns
 }
 
-// Link connects two namespaces with a veth pair. An address includes its prefix length; empty means none.
-func Link(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bName, bAddr string) {
+// AddVethPair connects two namespaces with a veth pair. An address includes its prefix length; empty means none.
+func AddVethPair(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bName, bAddr string) {
 	t.Helper()
 	// If both ends had the same index, the kernel could activate them up to a second later (net/core/link_watch.c).
 	index := strconv.Itoa(1000 + int(serial.Add(1)))
@@ -104,7 +104,7 @@ func Link(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bName, bAdd
 		}
 		Run(t, end.ns, "ip", "link", "set", end.name, "up")
 	}
-	for deadline := time.Now().Add(Wait); !strings.Contains(Run(t, a, "ip", "link", "show", aName), "state UP"); {
+	for deadline := time.Now().Add(LongTimeout); !strings.Contains(Run(t, a, "ip", "link", "show", aName), "state UP"); {
 		if time.Now().After(deadline) {
 			t.Fatalf("link %s of %s does not come up", aName, a)
 		}
@@ -115,19 +115,19 @@ func Link(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bName, bAdd
 // Run runs a command in a namespace and returns its standard output. If the command fails, the test ends.
 func Run(t testing.TB, ns netns.NS, argv ...string) string {
 	t.Helper()
-	need.Program(t, argv[0])
-	out, err := Try(ns, argv...)
+	need.RequireBinary(t, argv[0])
+	out, err := TryRun(ns, argv...)
 	if err != nil {
 		t.Fatalf("in %s: %s: %v\n%s", ns, strings.Join(argv, " "), err, out)
 	}
 	return out
 }
 
-// Settle waits until all IPv6 addresses of a namespace are usable. Even without duplicate address detection, the kernel
-// adds the routes of an address some time after the address itself.
-func Settle(t testing.TB, ns netns.NS) {
+// WaitForIPv6Addrs waits until all IPv6 addresses of a namespace are usable. Even without duplicate address detection,
+// the kernel adds the routes of an address some time after the address itself.
+func WaitForIPv6Addrs(t testing.TB, ns netns.NS) {
 	t.Helper()
-	for deadline := time.Now().Add(Wait); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(LongTimeout); ; time.Sleep(5 * time.Millisecond) {
 		local := strings.Fields(Run(t, ns, "ip", "-6", "route", "show", "table", "local"))
 		waiting := slices.DeleteFunc(strings.Fields(Run(t, ns, "ip", "-6", "-br", "address", "show", "up")),
 			func(f string) bool {
@@ -143,9 +143,9 @@ func Settle(t testing.TB, ns netns.NS) {
 	}
 }
 
-// Try runs a command in a namespace and returns its standard output. If the command fails, the error contains its
+// TryRun runs a command in a namespace and returns its standard output. If the command fails, the error contains its
 // standard error output and wraps an *exec.ExitError.
-func Try(ns netns.NS, argv ...string) (string, error) {
+func TryRun(ns netns.NS, argv ...string) (string, error) {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	var out, problems strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &problems

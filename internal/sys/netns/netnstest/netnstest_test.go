@@ -12,12 +12,12 @@ import (
 func TestHostReachesTheInternetAndIsSeenWithItsOutsideAddress(t *testing.T) {
 	w := New(t)
 	for _, network := range []string{"tcp", "udp"} {
-		serve := map[string]func() Server{
-			"tcp": func() Server { return ServeTCP(t, w.Internet, "far", FarAddr+":0") },
-			"udp": func() Server { return ServeUDP(t, w.Internet, "far", FarAddr+":0") },
+		serve := map[string]func() EchoServer{
+			"tcp": func() EchoServer { return ServeTCP(t, w.Internet, "far", RemoteAddr+":0") },
+			"udp": func() EchoServer { return ServeUDP(t, w.Internet, "far", RemoteAddr+":0") },
 		}[network]
-		got := MustAsk(t, w.Host, network, serve().Addr.String())
-		if want := (Answer{"far", netip.MustParseAddr(HostAddr)}); got != want {
+		got := MustEcho(t, w.Host, network, serve().Addr.String())
+		if want := (EchoReply{"far", netip.MustParseAddr(HostAddr)}); got != want {
 			t.Errorf("%s: got %v, want %v", network, got, want)
 		}
 	}
@@ -25,13 +25,13 @@ func TestHostReachesTheInternetAndIsSeenWithItsOutsideAddress(t *testing.T) {
 
 func TestAskReportsARefusal(t *testing.T) {
 	w := New(t)
-	if a, err := Ask(w.Host, "tcp", InternetAddr+":9"); err == nil {
+	if a, err := Echo(w.Host, "tcp", InternetAddr+":9"); err == nil {
 		t.Errorf("a port without a server answered %v", a)
 	}
 }
 
 func TestEachQuestionOverUDPIsANewFlow(t *testing.T) {
-	ns := Namespace(t, "x")
+	ns := NewNamespace(t, "x")
 	server, err := ns.ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestEachQuestionOverUDPIsANewFlow(t *testing.T) {
 	}()
 	seen := map[string]bool{}
 	for range 1000 { // the kernel would repeat about 18 ports
-		from := MustAsk(t, ns, "udp", server.LocalAddr().String()).Name
+		from := MustEcho(t, ns, "udp", server.LocalAddr().String()).Name
 		if seen[from] {
 			t.Fatalf("two questions came from %s", from)
 		}
@@ -58,7 +58,7 @@ func TestEachQuestionOverUDPIsANewFlow(t *testing.T) {
 
 func TestNamespacesEndWithTheTest(t *testing.T) {
 	var path string
-	t.Run("inner", func(t *testing.T) { path = Namespace(t, "x").Path() })
+	t.Run("inner", func(t *testing.T) { path = NewNamespace(t, "x").Path() })
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("%s is still there: %v", path, err)
 	}

@@ -25,10 +25,10 @@ import (
 
 // Kernel is the nf_tables ruleset of one namespace. It is safe for concurrent use.
 type Kernel struct {
-	// Faults returns the fault of the next commit; nil: there are none.
-	Faults func() Fault
-	// Committed is called after every applied batch, while the kernel is unlocked.
-	Committed func()
+	// NextFault returns the fault of the next commit; nil: there are none.
+	NextFault func() Fault
+	// OnCommit is called after every applied batch, while the kernel is unlocked.
+	OnCommit func()
 
 	mu      sync.Mutex
 	tables  map[nfnl.Family]map[string]*table
@@ -43,10 +43,10 @@ type Fault int
 
 // The faults.
 const (
-	None    Fault = iota
-	Refused       // not applied, error ENOMEM
-	Lost          // applied, but the response is lost
-	Vanish        // not applied, and the response is lost
+	FaultNone         Fault = iota
+	FaultRefused            // not applied, error ENOMEM
+	FaultResponseLost       // applied, but the response is lost
+	FaultRequestLost        // not applied, and the response is lost
 )
 
 type table struct {
@@ -78,15 +78,15 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 	if b.Err() != nil || b.Len() == 0 {
 		return b.Err()
 	}
-	fault := None
-	if k.Faults != nil {
-		fault = k.Faults()
+	fault := FaultNone
+	if k.NextFault != nil {
+		fault = k.NextFault()
 	}
 	err := k.apply(b, fault)
-	if err == nil && k.Committed != nil {
-		k.Committed()
+	if err == nil && k.OnCommit != nil {
+		k.OnCommit()
 	}
-	if err == nil && fault == Lost {
+	if err == nil && fault == FaultResponseLost {
 		return nfnl.ErrUnknownOutcome
 	}
 	return err
@@ -96,13 +96,13 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch fault {
-	case Refused:
+	case FaultRefused:
 		return &nfnl.Error{Errno: unix.ENOMEM, Index: -1, Message: "fault on purpose"}
-	case Vanish:
+	case FaultRequestLost:
 		return nfnl.ErrUnknownOutcome
 	}
-	if e := b.Expected(); e != 0 && e != k.gen {
-		return &nfnl.Error{Errno: nfnl.ErrOtherGeneration, Index: -1, Message: "commit"}
+	if e := b.ExpectedGeneration(); e != 0 && e != k.gen {
+		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, Index: -1, Message: "commit"}
 	}
 	before := k.copyTables()
 	k.changed, k.flushed = false, map[*set]bool{}

@@ -18,24 +18,24 @@ type Packet struct {
 	Src, Dst netip.AddrPort
 	Protocol uint8
 	ICMPType uint8 // first byte of the ICMP or ICMPv6 header
-	// Original is the destination before translation, and marks the connection as translated. It is for postrouting.
-	Original netip.AddrPort
-	In, Out  string // names of the links; In is eth0 by default for prerouting
-	Mark     uint32
-	Local    bool // Dst is an address of the node
+	// OriginalDst is the destination before translation, and marks the connection as translated. It is for postrouting.
+	OriginalDst netip.AddrPort
+	In, Out     string // names of the links; In is eth0 by default for prerouting
+	Mark        uint32
+	DstIsLocal  bool // Dst is an address of the node
 	// Random returns the rules' random numbers, which must be below n; nil: always 0.
 	Random func(n uint32) uint32
-	// Learn lets rules change sets, as in the real kernel.
-	Learn bool
+	// UpdateSets lets rules change sets, as in the real kernel.
+	UpdateSets bool
 }
 
 // Result is the effect of the rules on a packet.
 type Result struct {
-	Action   string         // "accept", "drop", "reset", "unreachable", "dnat", "snat"
-	Mark     uint32         // of the packet afterwards
-	To       netip.AddrPort // translated destination of dnat, or source address of snat; none for masquerade
-	Chain    string         // the chain in which the evaluation ended
-	LookedUp int            // number of lookups
+	Action  string         // "accept", "drop", "reset", "unreachable", "dnat", "snat"
+	Mark    uint32         // of the packet afterwards
+	To      netip.AddrPort // translated destination of dnat, or source address of snat; none for masquerade
+	Chain   string         // the chain in which the evaluation ended
+	Lookups int            // number of lookups
 }
 
 // machine evaluates rules as nf_tables does: with registers, and with rules that end at the first step that does not
@@ -94,7 +94,7 @@ func (m *machine) chain(c *chain) (next string) {
 
 // load writes a register. The rest of its last word becomes zero, as in the real kernel.
 func (m *machine) load(reg []byte, v []byte) {
-	i := int(nfnl.U32(reg)) - unix.NFT_REG32_00
+	i := int(nfnl.DecodeU32(reg)) - unix.NFT_REG32_00
 	padded := append(bytes.Clone(v), make([]byte, -len(v)&3)...)
 	if i < 0 || 4*i+len(padded) > len(m.reg) {
 		panic(fmt.Sprintf("nfnltest: %d bytes do not fit from register %d on", len(v), i))
@@ -107,7 +107,7 @@ func (m *machine) load(reg []byte, v []byte) {
 
 // value reads n bytes from a register. The current rule must have loaded it.
 func (m *machine) value(reg []byte, n int) []byte {
-	i := int(nfnl.U32(reg)) - unix.NFT_REG32_00
+	i := int(nfnl.DecodeU32(reg)) - unix.NFT_REG32_00
 	for w := i; w < i+(n+3)/4; w++ {
 		if w < 0 || w >= len(m.set) || !m.set[w] {
 			panic(fmt.Sprintf("nfnltest: register %d is read before it is loaded", w))
@@ -120,20 +120,20 @@ func (m *machine) step(e nfnl.Expr) bool {
 	a := func(typ uint16) []byte { return nfnl.Attr(e.Data, typ) }
 	switch e.Name {
 	case "payload":
-		m.load(a(unix.NFTA_PAYLOAD_DREG), m.payload(nfnl.U32(a(2)), nfnl.U32(a(3)), nfnl.U32(a(4))))
+		m.load(a(unix.NFTA_PAYLOAD_DREG), m.payload(nfnl.DecodeU32(a(2)), nfnl.DecodeU32(a(3)), nfnl.DecodeU32(a(4))))
 	case "meta":
 		m.meta(a)
 	case "fib":
 		m.load(a(unix.NFTA_FIB_DREG),
-			nfnl.Number(map[bool]uint32{true: unix.RTN_LOCAL, false: unix.RTN_UNICAST}[m.p.Local]))
+			nfnl.NativeU32(map[bool]uint32{true: unix.RTN_LOCAL, false: unix.RTN_UNICAST}[m.p.DstIsLocal]))
 	case "masq":
 		m.out.Action = "snat"
 	case "ct":
-		m.load(a(unix.NFTA_CT_DREG), m.ct(nfnl.CtKey(nfnl.U32(a(unix.NFTA_CT_KEY)))))
+		m.load(a(unix.NFTA_CT_DREG), m.ct(nfnl.CtKey(nfnl.DecodeU32(a(unix.NFTA_CT_KEY)))))
 	case "cmp":
 		want := nfnl.Attr(a(unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
 		order := bytes.Compare(m.value(a(unix.NFTA_CMP_SREG), len(want)), want)
-		op := nfnl.CmpOp(nfnl.U32(a(unix.NFTA_CMP_OP)))
+		op := nfnl.CmpOp(nfnl.DecodeU32(a(unix.NFTA_CMP_OP)))
 		return op == nfnl.Equal && order == 0 || op == nfnl.NotEqual && order != 0 || op == nfnl.Less && order < 0
 	case "bitwise":
 		m.bitwise(a)
@@ -142,13 +142,13 @@ func (m *machine) step(e nfnl.Expr) bool {
 	case "lookup":
 		return m.lookup(a)
 	case "numgen":
-		m.load(a(unix.NFTA_NG_DREG), nfnl.Number(m.random(nfnl.U32(a(unix.NFTA_NG_MODULUS)))))
+		m.load(a(unix.NFTA_NG_DREG), nfnl.NativeU32(m.random(nfnl.DecodeU32(a(unix.NFTA_NG_MODULUS)))))
 	case "dynset":
 		return m.dynset(a)
 	case "nat":
 		m.nat(a)
 	case "reject":
-		m.out.Action = map[uint32]string{0: "unreachable", 1: "reset"}[nfnl.U32(a(unix.NFTA_REJECT_TYPE))]
+		m.out.Action = map[uint32]string{0: "unreachable", 1: "reset"}[nfnl.DecodeU32(a(unix.NFTA_REJECT_TYPE))]
 	case "counter":
 	default:
 		panic("nfnltest: no such instruction here: " + e.Name)
@@ -157,12 +157,12 @@ func (m *machine) step(e nfnl.Expr) bool {
 }
 
 func (m *machine) meta(a func(uint16) []byte) {
-	key := nfnl.MetaKey(nfnl.U32(a(unix.NFTA_META_KEY)))
+	key := nfnl.MetaKey(nfnl.DecodeU32(a(unix.NFTA_META_KEY)))
 	if src := a(unix.NFTA_META_SREG); src != nil && key == nfnl.MetaMark {
 		m.p.Mark = binary.NativeEndian.Uint32(m.value(src, 4))
 		return
 	}
-	v, ok := map[nfnl.MetaKey][]byte{nfnl.MetaL4Proto: {m.p.Protocol}, nfnl.MetaMark: nfnl.Number(m.p.Mark),
+	v, ok := map[nfnl.MetaKey][]byte{nfnl.MetaL4Proto: {m.p.Protocol}, nfnl.MetaMark: nfnl.NativeU32(m.p.Mark),
 		nfnl.MetaIIFName: nfnl.InterfaceName(m.p.In), nfnl.MetaOIFName: nfnl.InterfaceName(m.p.Out)}[key]
 	if !ok {
 		panic(fmt.Sprintf("nfnltest: meta key %d", key))
@@ -198,12 +198,12 @@ func (m *machine) payload(base, offset, length uint32) []byte {
 func (m *machine) ct(key nfnl.CtKey) []byte {
 	switch key {
 	case nfnl.CtStatus:
-		if m.p.Original.IsValid() {
-			return nfnl.Number(nfnl.CtStatusDNAT)
+		if m.p.OriginalDst.IsValid() {
+			return nfnl.NativeU32(nfnl.CtStatusDNAT)
 		}
-		return nfnl.Number(0)
+		return nfnl.NativeU32(0)
 	case nfnl.CtState:
-		return nfnl.Number(0) // neither invalid, established nor related
+		return nfnl.NativeU32(0) // neither invalid, established nor related
 	}
 	panic(fmt.Sprintf("nfnltest: ct key %d", key))
 }
@@ -242,13 +242,13 @@ func (m *machine) verdict(v nfnl.Verdict) {
 }
 
 func (m *machine) lookup(a func(uint16) []byte) bool {
-	m.out.LookedUp++
-	s := m.t.sets[nfnl.Text(a(unix.NFTA_LOOKUP_SET))]
+	m.out.Lookups++
+	s := m.t.sets[nfnl.DecodeString(a(unix.NFTA_LOOKUP_SET))]
 	e, ok := s.find(m.value(a(unix.NFTA_LOOKUP_SREG), int(s.KeyLen)))
 	if !ok {
 		return false
 	}
-	if e.Counted && m.p.Learn {
+	if e.HasCounter && m.p.UpdateSets {
 		e.Packets++
 		s.elements[elementKey(e)] = e
 	}
@@ -281,11 +281,11 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 		if e.CatchAll || bytes.Compare(e.Key, key) > 0 {
 			continue
 		}
-		if c := bytes.Compare(e.Key, best.Key); !ok || c > 0 || c == 0 && best.End {
+		if c := bytes.Compare(e.Key, best.Key); !ok || c > 0 || c == 0 && best.IntervalEnd {
 			best, ok = e, true
 		}
 	}
-	if ok && !best.End {
+	if ok && !best.IntervalEnd {
 		return best, true
 	}
 	return s.catchAll()
@@ -300,7 +300,7 @@ func (s *set) catchAll() (nfnl.Element, bool) {
 func (s *set) findRanges(key []byte) (nfnl.Element, bool) {
 	for _, e := range s.elements {
 		at, in := uint32(0), true
-		for _, n := range s.Fields {
+		for _, n := range s.FieldLens {
 			f := key[at : at+n]
 			in = in && bytes.Compare(e.Key[at:at+n], f) <= 0 && bytes.Compare(f, e.KeyEnd[at:at+n]) <= 0
 			at += n
@@ -314,7 +314,7 @@ func (s *set) findRanges(key []byte) (nfnl.Element, bool) {
 
 // dynset changes a set. It returns false if the set is full, which ends the rule.
 func (m *machine) dynset(a func(uint16) []byte) bool {
-	s := m.t.sets[nfnl.Text(a(unix.NFTA_DYNSET_SET_NAME))]
+	s := m.t.sets[nfnl.DecodeString(a(unix.NFTA_DYNSET_SET_NAME))]
 	e := clone(nfnl.Element{
 		Key:  m.value(a(unix.NFTA_DYNSET_SREG_KEY), int(s.KeyLen)),
 		Data: m.value(a(unix.NFTA_DYNSET_SREG_DATA), int(s.DataLen)),
@@ -322,8 +322,8 @@ func (m *machine) dynset(a func(uint16) []byte) bool {
 	key := elementKey(e)
 	_, there := s.elements[key]
 	switch {
-	case !m.p.Learn:
-	case nfnl.DynsetOp(nfnl.U32(a(unix.NFTA_DYNSET_OP))) == nfnl.DynsetDelete:
+	case !m.p.UpdateSets:
+	case nfnl.DynsetOp(nfnl.DecodeU32(a(unix.NFTA_DYNSET_OP))) == nfnl.DynsetDelete:
 		delete(s.elements, key)
 	case there:
 	case s.Size > 0 && len(s.elements) >= int(s.Size):
@@ -341,7 +341,7 @@ func (m *machine) nat(a func(uint16) []byte) {
 	}
 	addr, _ := netip.AddrFromSlice(m.value(a(unix.NFTA_NAT_REG_ADDR_MIN), length))
 	m.out.Action, m.out.To = "snat", netip.AddrPortFrom(addr, 0)
-	if nfnl.U32(a(unix.NFTA_NAT_TYPE)) == unix.NFT_NAT_DNAT {
+	if nfnl.DecodeU32(a(unix.NFTA_NAT_TYPE)) == unix.NFT_NAT_DNAT {
 		m.out.Action = "dnat"
 		port := m.p.Dst.Port()
 		if reg := a(unix.NFTA_NAT_REG_PROTO_MIN); reg != nil {

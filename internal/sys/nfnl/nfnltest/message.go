@@ -14,7 +14,7 @@ import (
 
 // message applies one message. If the current state does not allow it, message returns the kernel's error number.
 func (k *Kernel) message(m nfnl.Message) unix.Errno {
-	name := nfnl.Text(nfnl.Attr(m.Body, 1)) // attribute 1 is the table's name in every kind of message
+	name := nfnl.DecodeString(nfnl.Attr(m.Body, 1)) // attribute 1 is the table's name in every kind of message
 	switch m.Op {
 	case unix.NFT_MSG_NEWTABLE:
 		k.addTable(m, name)
@@ -31,7 +31,7 @@ func (k *Kernel) message(m nfnl.Message) unix.Errno {
 		k.addChain(t, nfnl.DecodeChain(m.Family, m.Body))
 		return 0
 	case unix.NFT_MSG_DELCHAIN:
-		return k.deleteChain(t, nfnl.Text(nfnl.Attr(m.Body, unix.NFTA_CHAIN_NAME)))
+		return k.deleteChain(t, nfnl.DecodeString(nfnl.Attr(m.Body, unix.NFTA_CHAIN_NAME)))
 	case unix.NFT_MSG_NEWRULE:
 		return k.addRule(t, nfnl.DecodeRule(m.Family, m.Body), m.Flags&unix.NLM_F_APPEND != 0)
 	case unix.NFT_MSG_DELRULE:
@@ -39,7 +39,7 @@ func (k *Kernel) message(m nfnl.Message) unix.Errno {
 	case unix.NFT_MSG_NEWSET:
 		return k.addSet(t, nfnl.DecodeSet(m.Family, m.Body))
 	case unix.NFT_MSG_NEWSETELEM, unix.NFT_MSG_DELSETELEM:
-		s := t.sets[nfnl.Text(nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_SET))]
+		s := t.sets[nfnl.DecodeString(nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_SET))]
 		if s == nil {
 			return unix.ENOENT
 		}
@@ -134,7 +134,7 @@ func (t *table) checkRule(r nfnl.Rule) unix.Errno {
 		if e.Name != "lookup" && e.Name != "dynset" {
 			continue
 		}
-		s := t.sets[nfnl.Text(nfnl.Attr(e.Data, 1))]
+		s := t.sets[nfnl.DecodeString(nfnl.Attr(e.Data, 1))]
 		if s == nil {
 			return unix.ENOENT
 		}
@@ -215,7 +215,7 @@ func (s *set) overlaps(e nfnl.Element) bool {
 	}
 	for _, other := range s.elements {
 		at, common := uint32(0), true
-		for _, n := range s.Fields {
+		for _, n := range s.FieldLens {
 			common = common && bytes.Compare(other.Key[at:at+n], e.KeyEnd[at:at+n]) <= 0 &&
 				bytes.Compare(e.Key[at:at+n], other.KeyEnd[at:at+n]) <= 0
 			at += n
@@ -240,16 +240,16 @@ func (s *set) apart(added map[string]bool) bool {
 		}
 	}
 	slices.SortFunc(bounds, func(a, b nfnl.Element) int {
-		if c := bytes.Compare(a.Key, b.Key); c != 0 || a.End == b.End {
+		if c := bytes.Compare(a.Key, b.Key); c != 0 || a.IntervalEnd == b.IntervalEnd {
 			return c
 		}
-		if a.End {
+		if a.IntervalEnd {
 			return -1 // an interval may begin where another one ends
 		}
 		return 1
 	})
 	for i, b := range bounds {
-		if b.End != (i%2 == 1) || b.End && added[elementKey(b)] && !added[elementKey(bounds[i-1])] {
+		if b.IntervalEnd != (i%2 == 1) || b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])] {
 			return false
 		}
 	}
@@ -257,7 +257,7 @@ func (s *set) apart(added map[string]bool) bool {
 }
 
 func elementKey(e nfnl.Element) string {
-	return fmt.Sprintf("%x %x %t %t", e.Key, e.KeyEnd, e.CatchAll, e.End)
+	return fmt.Sprintf("%x %x %t %t", e.Key, e.KeyEnd, e.CatchAll, e.IntervalEnd)
 }
 
 func sameData(a, b nfnl.Element) bool {
@@ -276,10 +276,10 @@ func (s *set) check(e nfnl.Element, add bool) {
 	if s.Flags&nfnl.Concatenated != 0 && len(e.KeyEnd) != int(s.KeyLen) {
 		bad("no ends of its ranges")
 	}
-	if e.End && s.Flags&nfnl.Interval == 0 {
+	if e.IntervalEnd && s.Flags&nfnl.Interval == 0 {
 		bad("interval in a set without the flag")
 	}
-	if !add || e.End {
+	if !add || e.IntervalEnd {
 		return
 	}
 	switch {

@@ -19,7 +19,7 @@ func main() {
 }
 
 func pack(file string) error {
-	dir, err := bundle.Dir("experimental")
+	dir, err := bundle.ChannelDir("experimental")
 	if err != nil {
 		return err
 	}
