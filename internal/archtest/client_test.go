@@ -64,7 +64,7 @@ func TestTheClientHasEachAPIGroupThatItUses(t *testing.T) {
 		}
 		for _, m := range accessor.FindAllStringSubmatch(string(text), -1) {
 			used[m[1]] = file
-			offered[m[1]] = offered[m[1]] || strings.HasSuffix(file, "/kube/groups.go")
+			offered[m[1]] = offered[m[1]] || strings.HasSuffix(file, "/kube/apigroups.go")
 		}
 	}
 	for group, file := range used {

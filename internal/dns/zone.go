@@ -19,7 +19,7 @@
 //	domains.go  answers in further domains, from the records of the cluster domain
 //	resolve.go  answers questions of this process
 //	text.go     prints all records
-//	saved.go    encodes a table and its changes for the disk
+//	state.go    encodes a table and its changes for the disk
 //	restore.go  reads them again
 //	explain.go  says why a name has no address
 //	similar.go  finds names that may be typing errors for one another

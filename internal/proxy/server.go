@@ -10,12 +10,12 @@
 //	server.go         listens while there are Ingresses; apply.go takes over the plans of package route
 //	gateway.go        listens at each target port of a Gateway, or of a class with its own address (class.go)
 //	listen.go         opens the ports
-//	accept.go         gives each connection to an engine (engines.go), if the source ranges admit it (ranges.go)
+//	accept.go         gives each connection to an engine (engines.go), if the source ranges admit it (sourceranges.go)
 //	proxyprotocol.go  reads who the client of a load balancer is
 //	tls.go            terminates TLS, or leaves that to a backend; certificate.go makes the default certificate
 //	gatewaytls.go     decides the same by the listeners of a Gateway
 //	http3.go          serves HTTP/3 beside the ports for TLS
-//	staple.go         keeps the answers of OCSP responders for handshakes
+//	ocsp.go         keeps the answers of OCSP responders for handshakes
 //	classmetrics.go   has the metrics with the names of ingress-nginx
 package proxy
 

@@ -12,7 +12,7 @@
 //	lookup.go    the look-ups for a request and for a connection
 //	pool.go      the endpoints behind a port of a Service
 //	canary.go    the requests that canaries get, given their endpoints
-//	external.go  where names lead, and where they must not (inner.go)
+//	external.go  where names lead, and where they must not (internalports.go)
 //	phase.go     the plans between two snapshots
 //	problem.go   what is wrong with an Ingress
 //	explain.go   explains where a request goes

@@ -5,11 +5,11 @@
 //	network.go   the nodes' network, with DNS on each node
 //	api.go       the Kubernetes API
 //	runtime.go   containerd, with images and pod attachment
-//	service.go   prepares for a lack of memory, a logout and a shutdown
+//	daemon.go   prepares for a lack of memory, a logout and a shutdown
 //	logs.go      rotates the logs
 //	policies.go  enforces NetworkPolicies
 //	cluster.go   everything that watches the API: controllers, and the Service layer and kubelet of each node
-//	former.go    clears what removed nodes have left
+//	removed_nodes.go    clears what removed nodes have left
 //
 // It has no rules of its own. Each component is described in its own package.
 package run

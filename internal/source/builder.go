@@ -17,25 +17,25 @@
 //	inputs.go        the table of all that is read, with input.go (its columns) and kind.go
 //	load.go          reads the table once, from a Reader (reader.go)
 //	objects.go       the objects of each kind, and which of them have changed
-//	world.go         joins Services and EndpointSlices, and writes the changes into a snapshot
-//	reading.go       sets aside objects whose conversion panics; isolate.go those whose plans panic
+//	join.go         joins Services and EndpointSlices, and writes the changes into a snapshot
+//	conversion.go       sets aside objects whose conversion panics; isolate.go those whose plans panic
 //	fallback.go      what is in force while an object is set aside
-//	rejoin.go        the guards of the joins
-//	bounds.go        the limits for the size of an object
+//	joinrecovery.go        the guards of the joins
+//	limits.go        the limits for the size of an object
 //	claims.go        settles which Service gets an address
-//	system.go        keeps Services from the addresses of the cluster itself
+//	systemports.go        keeps Services from the addresses of the cluster itself
 //	ingresses.go     joins Ingresses with their classes and certificates
 //	                 and with the ConfigMap of a controller that was taken over (ingress_controller.go)
 //	referrers.go     finds the Ingresses that refer to a changed object
 //	gateways.go      joins the objects of the Gateway API, with package source/gateway
-//	balancing.go     joins what the allocation of load balancer addresses depends on, with package source/metallb
+//	loadbalancing.go     joins what the allocation of load balancer addresses depends on, with package source/metallb
 //	agents.go        finds the nodes that have a live agent
-//	policy.go        the rules of the nodes' administrator
+//	restrictions.go        the rules of the nodes' administrator
 //	subscribers.go   notifies readers of new snapshots
-//	view.go          the snapshots that the agent of one node may know
-//	service.go       converts Services, with frontend.go (addresses) and request.go (the requested address)
-//	author.go        finds out which program has written the load balancer status of a Service
-//	slice.go         converts EndpointSlices, with intern.go (shared strings)
+//	nodeview.go          the snapshots that the agent of one node may know
+//	service.go       converts Services, with frontend.go (addresses) and addressrequest.go (the requested address)
+//	statusowner.go        finds out which program has written the load balancer status of a Service
+//	endpointslice.go         converts EndpointSlices, with intern.go (shared strings)
 //	node.go          converts Nodes
 //	certificate.go   converts Secrets and IngressClasses; package source/ingress converts Ingresses
 //	passwords.go     reads the Secrets with the users of Ingresses; headers.go reads the ConfigMaps with their headers

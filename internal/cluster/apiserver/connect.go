@@ -2,45 +2,89 @@ package apiserver
 
 import (
 	"context"
-	"path"
-	"time"
+	"errors"
+	"net/http"
+	"strings"
 
-	etcdkubernetes "go.etcd.io/etcd/client/v3/kubernetes"
-	coordinationv1 "k8s.io/api/coordination/v1"
-	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apiserver/pkg/endpoints/request"
-	"k8s.io/apiserver/pkg/storage/etcd3"
-	"k8s.io/apiserver/pkg/storage/storagebackend"
-	"k8s.io/klog/v2"
+	"k8s.io/apiserver/pkg/registry/rest"
+	"k8s.io/apiserver/pkg/server/filters"
+	api "k8s.io/kubernetes/pkg/apis/core"
+
+	"minato/internal/sys/controlsocket"
+	"minato/internal/sys/tunnel"
 )
 
-// saveTimeout limits how long a stopping API waits to save the last heartbeats.
-const saveTimeout = 2 * time.Second
+// connectREST is the subresource services/connect. As a rest.Connecter, it passes admission like pods/exec.
+type connectREST struct {
+	running context.Context // ends with the API, which does not track upgraded connections
+	server  *tunnel.Server
+}
 
-// connect returns the client of the store for one resource. Leases are served from a mirror in memory, because the
-// heartbeats of nodes would wear out a memory card.
-func (b backend) connect(cfg *storagebackend.ConfigForResource, prefix string) (_ *etcdkubernetes.Client,
-	_ etcd3.Compactor, disconnect func(), _ error) {
-	if cfg.GroupResource != coordinationv1.Resource("leases") {
-		kube := &etcdkubernetes.Client{Client: b.store.NewClient()}
-		kube.Kubernetes = kube
-		return kube, b.store, func() { kube.Close() }, nil
-	}
-	leases := path.Join(cfg.Prefix, prefix)
-	isHeartbeat := func(ctx context.Context, key string) bool {
-		folder, node := path.Split(key)
-		user, ok := request.UserFrom(ctx)
-		return ok && user.GetName() == "system:node:"+node && folder == leases+"/"+corev1.NamespaceNodeLease+"/"
-	}
-	mirror, err := b.store.NewMirror(context.Background(), leases+"/", isHeartbeat)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	return mirror.Client(), mirror, func() {
-		ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
-		defer cancel()
-		if err := mirror.Close(ctx); err != nil {
-			klog.ErrorS(err, "saving the Leases of the nodes failed; their kubelets renew them at the next start")
+func (connectREST) New() runtime.Object                               { return &api.Service{} }
+func (connectREST) Destroy()                                          {}
+func (connectREST) NewConnectOptions() (runtime.Object, bool, string) { return nil, false, "" }
+
+// ConnectMethods lacks GET, so that a right to read everything allows no connection.
+func (connectREST) ConnectMethods() []string { return []string{http.MethodPost} }
+
+func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object, to rest.Responder) (http.Handler,
+	error) {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		err := c.server.Serve(c.running, w, r, request.NamespaceValue(ctx), name)
+		status := metav1.Status{Status: metav1.StatusFailure, Code: http.StatusServiceUnavailable}
+		switch {
+		case err == nil:
+			return
+		case errors.Is(err, tunnel.ErrBadRequest):
+			status.Code = http.StatusBadRequest
+		case errors.Is(err, tunnel.ErrNoService):
+			status.Code = http.StatusNotFound
+		case errors.Is(err, tunnel.ErrTooManyConnections):
+			status.Code = http.StatusTooManyRequests
 		}
-	}, nil
+		status.Message = err.Error()
+		to.Error(&apierrors.StatusError{ErrStatus: status})
+	}), nil
+}
+
+// connectRole adds services/connect to the roles edit and admin, which may forward ports of pods already.
+func connectRole() rbacv1.ClusterRole {
+	const to = "rbac.authorization.k8s.io/aggregate-to-"
+	return rbacv1.ClusterRole{
+		ObjectMeta: metav1.ObjectMeta{Name: "minato:connect",
+			Labels: map[string]string{to + "edit": "true", to + "admin": "true"}},
+		Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{tunnel.Subresource},
+			Verbs: []string{"create"}}},
+	}
+}
+
+// longRunning returns the check for requests that have no time limit: upstream's, and those of this file.
+func longRunning() request.LongRunningRequestCheck {
+	upstream := filters.BasicLongRunningRequestCheck(sets.NewString("watch", "proxy"),
+		sets.NewString("attach", "exec", "proxy", "log", "portforward"))
+	return func(r *http.Request, i *request.RequestInfo) bool {
+		return upstream(r, i) || isConnect(i.APIGroup, i.Resource, i.Subresource) ||
+			strings.HasPrefix(i.Path, controlsocket.APIPath+"/")
+	}
+}
+
+func isConnect(group, resource, subresource string) bool {
+	return group == "" && subresource != "" && resource+"/"+subresource == tunnel.Subresource
+}
+
+// instanceHandler serves Config.InstanceHandler. Its requests end with running, or an open dashboard would delay every
+// stop.
+func instanceHandler(running context.Context, h http.Handler) http.Handler {
+	return http.StripPrefix(controlsocket.APIPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		defer context.AfterFunc(running, cancel)()
+		h.ServeHTTP(w, r.WithContext(ctx))
+	}))
 }

@@ -23,7 +23,7 @@
 //	plan.go          plan: the differences between a pod and its containers; execute.go carries them out
 //	start.go         containerStarter, podStarter: pull, create, start; backoff.go delays restarts
 //	pull.go          imagePuller
-//	sandbox.go       podConfigs: the configuration of sandboxes; container.go, security.go and names.go: of containers
+//	sandbox.go       podConfigs: the configuration of sandboxes; container.go, security.go and hostname.go: of containers
 //	sources.go       podSources: Services, ConfigMaps and Secrets for variables and volumes
 //	mount.go         podVolumes: keeps the volumes of a pod up to date; refresh.go notices changes
 //	stop.go          containerStopper: stop gracefully; accept.go waits for connections that are being opened
@@ -34,11 +34,11 @@
 //	statuswriter.go  statusWriter: writes it to the API
 //	runtime.go       nodeRuntime: the runtime as one node sees it; observe.go reads a pod's state
 //	exits.go         runtimeWatcher: finds pods whose containers have changed
-//	static.go        staticPods: pods from files; mirrors.go has their mirror pods
+//	static.go        staticPods: pods from files; mirrorpods.go has their mirror pods
 //	disk.go          podDisk: measures and removes what pods take up
-//	evictor.go       Evictor: ends pods that use too much of the disk; leftover.go is for a stopped node
+//	evictor.go       Evictor: ends pods that use too much of the disk; emptydirusage.go is for a stopped node
 //	stats.go         usageStats: CPU and memory for `kubectl top`
-//	rotate.go        rotates logs
+//	logrotate.go        rotates logs
 //	recorder.go      recorder: Events
 //	tokens.go        tokens: ServiceAccount tokens
 //	certificates.go  certificates: trust bundles, and the keys of pods

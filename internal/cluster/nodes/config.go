@@ -10,26 +10,26 @@
 // The package runs no pods, knows no Kubernetes objects and programs no Services. Its files, in reading order:
 //
 //	config.go                        what the network should be
-//	network.go, look.go              Up, Delete and Look
-//	keep.go, changes.go              reconcile the host while the instance runs
+//	network.go, preflight.go              Up, Delete and Look
+//	reconcile.go, changes.go              reconcile the host while the instance runs
 //	journal.go, namespaces.go        what belongs to the instance, even after a crash
 //	lan.go                           the bridge, and the links of the host and the nodes to it
 //	node.go                          a node: its addresses, routes and source translation
 //	attach.go, addresses.go          the links and addresses of pods
-//	ports.go                         the ports of a node that lead to pods (hostPort)
+//	hostports.go                         the ports of a node that lead to pods (hostPort)
 //	border.go                        which packets pass between the cluster and the rest of the machine
 //	host.go, filter.go, firewall.go  the machine itself: routes, its packet filter, and the firewalls of others
 //	blocking.go, probe.go            find what keeps packets from passing the host
 //	ingress.go, firewalld.go         blocked ports of Ingresses; the commands that open firewalld
 //	mss.go                           TCP segments that fit the uplink
-//	forwarding.go, keepforwarding.go the parameters by which the machine forwards packets
+//	forwarding.go, repairforwarding.go the parameters by which the machine forwards packets
 //	hostnode.go, machine.go          a Host node: the machine itself is the node
 //	ranges.go                        whether the machine uses the addresses for something else
-//	defaults.go, overlaps.go         which routes are default routes, and which networks the ranges hide
-//	claims.go, guard.go              which addresses in the ranges the cluster has, and the rules that guard them
-//	policy.go                        rules that keep the cluster reachable beside the policy rules of a VPN
-//	reach.go                         questions of `minato explain`
-//	space.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace
+//	defaultroutes.go, overlaps.go         which routes are default routes, and which networks the ranges hide
+//	serviceranges.go, rangeguard.go              which addresses in the ranges the cluster has, and the rules that guard them
+//	policyrouting.go                        rules that keep the cluster reachable beside the policy rules of a VPN
+//	query.go                         questions of `minato explain`
+//	netlink.go, veth.go, sysctl.go     links, addresses, routes and kernel parameters of any namespace
 //	tables.go, match.go, names.go    nftables tables, the parts of their rules, and all names
 package nodes
 

@@ -5,7 +5,7 @@
 //
 //	kubeproxy.go  finds and removes the leftovers of all modes
 //	running.go    tells whether kube-proxy still runs
-//	await.go      waits until a new kube-proxy translates connections
+//	wait.go      waits until a new kube-proxy translates connections
 //	chains.go     which chains and rules of iptables are kube-proxy's
 //	nft.go        reads and changes them in iptables-nft; removes the tables of the nftables mode
 //	legacy.go     reads and changes them in iptables-legacy

@@ -3,11 +3,11 @@
 //	forward.go   Forwarder: shares lookups between clients
 //	limits.go    how many queries a Rule and a client may have in progress
 //	rule.go      the settings of a `forward`
-//	caching.go   the settings of a `cache`, and how long they let an answer live
+//	cacheconfig.go   the settings of a `cache`, and how long they let an answer live
 //	cache.go     the cache, with stale answers and early renewal
 //	answer.go    an answer in wire format, ready to be sent many times
 //	lookup.go    asks upstreams that are equals, without waiting long for a slow one
-//	inturn.go    asks upstreams one at a time, by a policy of CoreDNS, and checks their health
+//	policy.go    asks upstreams one at a time, by a policy of CoreDNS, and checks their health
 //	pool.go      the upstreams of a zone, and the order in which they are asked
 //	upstream.go  one upstream, with its usual response time and its failures
 //	exchange.go  sends a question over UDP, TCP or TLS, and reads the answer

@@ -3,7 +3,7 @@
 //	listen.go    opens the sockets, or takes them over from an old process
 //	addr.go      adds the server's addresses to lo
 //	redirect.go  redirects the usual port to another one where another program has it
-//	keep.go      restores the addresses and redirects when another program removes them
+//	reconcile.go      restores the addresses and redirects when another program removes them
 package listen
 
 import (

@@ -6,16 +6,16 @@
 //	tcp.go      serves TCP connections
 //	query.go    reads a question from the network, and begins and completes the reply
 //	respond.go  finds the reply to a question; the way of most questions ends here
-//	outside.go  replies to questions that upstreams answer
+//	upstream.go  replies to questions that upstreams answer
 //	rewrite.go  answers a question in place of the client's, and changes the reply back
-//	alias.go    looks up the target of a CNAME with all directives
+//	cname.go    looks up the target of a CNAME with all directives
 //	shuffle.go  gives the addresses in a reply a random order
 //	ports.go    serves the server blocks on other ports, to which forwards lead
 //	authority.go serves one zone to other machines, and nothing else
 //	errors.go   logs queries without an answer, and those above a limit
 //	metrics.go  counts questions and replies
 //	collect.go  gives the metrics CoreDNS's names
-//	ask.go      is a client, for questions of our own
+//	client.go      is a client, for questions of our own
 //
 // One goroutine per UDP socket reads, answers and writes in batches. For a question about an own zone, the server
 // starts no goroutine and allocates nothing, and questions for upstreams never delay these. Sockets are bound to

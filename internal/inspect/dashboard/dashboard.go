@@ -13,9 +13,9 @@
 //	calls.go      adds those that the settings of workloads name
 //	map.go        chooses the part of the graph that a page gets
 //	pods.go       finds the pods that can be sources
-//	way.go        turns an explanation into the steps that the page draws
+//	path.go        turns an explanation into the steps that the page draws
 //	cluster.go    follows a cluster through its API, with agents.go (minato's pods there)
-//	recent.go     keeps expensive reads rare
+//	throttle.go     keeps expensive reads rare
 package dashboard
 
 import (

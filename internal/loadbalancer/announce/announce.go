@@ -1,7 +1,8 @@
 // Package announce plans which nodes announce each load balancer address, with the reason why every other node does
-// not. reach.go finds the nodes that can serve an address. Each of them advertises it by BGP (routes.go), and one of
-// them is chosen to announce it on the LAN (choice.go). With direct server return, that node spreads the connections
-// over the others (spread.go), and needs no pod itself (edge.go). sharing.go settles Services that share an address.
+// not. eligibility.go finds the nodes that can serve an address. Each of them advertises it by BGP (routes.go), and one
+// of them is chosen to announce it on the LAN (election.go). With direct server return, that node spreads the
+// connections over the others (dsr.go), and needs no pod itself (edge.go). sharing.go settles Services that share an
+// address.
 //
 // On the LAN, an address has one announcer at a time, because all its traffic goes to the node that answers for it.
 // The announcer is chosen by rendezvous hashing. So every node comes to the same result by itself, and when a node

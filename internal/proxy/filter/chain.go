@@ -25,17 +25,17 @@ import (
 // requestFilters run in this order, until one of them has answered. As in nginx, the answers that need no backend come
 // before access control.
 var requestFilters = [...]func(*exchange) (answered bool){
-	identifyClient,  // origin.go
+	identifyClient,  // clientip.go
 	checkSyntax,     // syntax.go
 	stopLoop,        // loop.go
 	findRule,        // rule.go
 	claimRoom,       // budget.go
-	redirectRoot,    // answer.go
+	redirectRoot,    // directresponse.go
 	answerPreflight, // cors.go
-	giveAnswer,      // answer.go
-	redirectToHTTPS, // answer.go
+	giveAnswer,      // directresponse.go
+	redirectToHTTPS, // directresponse.go
 	changeInput,     // snippet.go
-	limitRequests,   // limit.go
+	limitRequests,   // ratelimit.go
 	checkAccess,     // access.go
 	limitBody,       // body.go
 	rewriteTarget,   // rewrite.go
@@ -44,7 +44,7 @@ var requestFilters = [...]func(*exchange) (answered bool){
 	buildHeader,     // forward.go
 	mirror,          // mirror.go
 	applyShare,      // modify.go
-	startTrace,      // report.go
+	startTrace,      // accesslog.go
 	forward,         // forward.go
 }
 
@@ -53,13 +53,13 @@ var responseFilters = [...]func(*exchange){
 	redirectError,   // failure.go
 	replaceError,    // failure.go
 	speakGRPC,       // grpc.go
-	adaptResponse,   // replace.go
+	adaptResponse,   // nginxresponse.go
 	setClassHeaders, // class.go
 	setHeaders,      // header.go
-	keepSession,     // session.go
+	keepSession,     // affinity.go
 	substituteBody,  // substitute.go
 	compressBody,    // compress.go
-	limitSpeed,      // speed.go
+	limitSpeed,      // bandwidth.go
 }
 
 // Config is what a Chain needs.

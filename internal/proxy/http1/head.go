@@ -9,7 +9,7 @@
 //	server.go    the connections of clients, from one request to the next
 //	request.go   reads a request; head.go and body.go have what it shares with responses
 //	respond.go   writes the response
-//	watch.go     notices that a client has gone away
+//	disconnect.go     notices that a client has gone away
 //	client.go    sends a request to a backend, over a connection from idle.go; upload.go sends its body
 //	response.go  reads the response
 package http1

@@ -14,7 +14,7 @@ type Preference struct {
 	HashKey    string
 	MaxTries   int // how many backends are tried at most; 0: three, as in ingress-nginx
 
-	loggedIn *Endpoint // see login.go; usually nil
+	loggedIn *Endpoint // see ntlm.go; usually nil
 }
 
 // choose takes the backend of the client's login or session, or that of the request's hash, or else any. It is nil

@@ -12,18 +12,18 @@
 //	ingress.go      finds the hosts that a change concerns, and builds the ports
 //	host.go         compiles one host from its Ingresses
 //	rule.go         compiles one path
-//	reading.go      the paths that ingress-nginx reads otherwise
-//	unlike.go       names the differences that remain
+//	nginxpath.go      the paths that ingress-nginx reads otherwise
+//	nginxdiff.go       names the differences that remain
 //	order.go        the order in which rules are tried
-//	server.go       the annotations that count for all Ingresses of a host
+//	serverblock.go       the annotations that count for all Ingresses of a host
 //	fallback.go     the paths without a rule
 //	snippet.go      the snippets of a host and of a class
 //	alias.go        the other names of a host
 //	canary.go       lets an Ingress share the requests of another one
 //	owner.go        the namespace that has a host
-//	part.go         keeps namespaces apart in the rules without a host
+//	partition.go         keeps namespaces apart in the rules without a host
 //	certificate.go  the certificate of a host
-//	secure.go       client certificates, and TLS with backends
+//	tls.go       client certificates, and TLS with backends
 //	passthrough.go  the hosts whose backends terminate TLS themselves
 //	protection.go   closes rules, and finds protected paths that others hide
 //	report.go       the problems of an Ingress, for its owner

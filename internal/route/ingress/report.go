@@ -88,7 +88,7 @@ type report struct {
 	findings    map[model.IngressName]model.Findings
 	canaries    map[model.IngressName][]CanaryPath
 	uses        []ruleUse // sorted by Ingress when the host is compiled
-	twoReadings bool      // see reading.go
+	twoReadings bool      // see nginxpath.go
 }
 
 func (r *report) title() string {

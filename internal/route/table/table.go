@@ -14,11 +14,11 @@
 //	table.go       ports, listeners and hosts
 //	lookup.go      finds the rule for a request, and the certificate for a connection
 //	hosts.go       finds names and wildcards
-//	part.go        chooses among the namespaces of a host
+//	partition.go        chooses among the namespaces of a host
 //	rule.go        what happens to the requests of a rule
 //	match.go       which requests a rule is for
 //	index.go       finds the first rule that matches, without trying all
-//	snippet.go     takes a request through the snippets of nginx (location.go, steps.go)
+//	snippet.go     takes a request through the snippets of nginx (location.go, snippetrun.go)
 //	backend.go     divides the requests of a rule among pools
 //	protection.go  keeps requests from passing by a rule that protects
 //	path.go        brings paths into their normal form

@@ -7,13 +7,13 @@
 //	dns.go        the DNS server of this node
 //	heartbeat.go  which other nodes work
 //	leader.go     work for the whole cluster, which one agent does at a time
-//	memory.go     what an agent keeps on disk for the next one
+//	savedstate.go     what an agent keeps on disk for the next one
 //	replace.go    two agents on one node: the newer one takes over
-//	state.go      whether the agent has read all that it needs
+//	initialsync.go      whether the agent has read all that it needs
 //	kubeproxy.go  the settings and the rules that kube-proxy has left
 //	ranges.go     the ranges of ClusterIPs, which must not cut off the cluster
-//	ownnode.go    whether the agent needs the other Nodes
-//	started.go    the startup probe
+//	nodewatch.go    whether the agent needs the other Nodes
+//	startupprobe.go    the startup probe
 //
 // It links neither Kubernetes' own code nor etcd.
 package agent

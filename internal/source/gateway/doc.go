@@ -6,7 +6,7 @@
 //
 // The files, in reading order:
 //
-//	object.go     the kinds, and how an object is read; reported.go reads its status
+//	object.go     the kinds, and how an object is read; status.go reads its status
 //	rule.go       reads the rules of routes, with match.go and filter.go
 //	graph.go      finds what a change makes stale, and joins it again
 //	reference.go  looks up grants, certificates and CAs
@@ -17,5 +17,5 @@
 //	attach.go     attaches a route to its parents
 //	backend.go    looks up the backends of a route
 //	policy.go     joins BackendTLSPolicies
-//	protection.go finds what minato cannot enforce: policies of other vendors (vendor.go), and annotations
+//	protection.go finds what minato cannot enforce: policies of other vendors (thirdparty.go), and annotations
 package gateway

@@ -3,7 +3,7 @@
 //
 //	ingress.go     converts the spec, and applies the annotations
 //	annotation.go  what the annotations of other controllers ask for
-//	closed.go      the Ingresses that stand in for one that is set aside
+//	failclosed.go      the Ingresses that stand in for one that is set aside
 package ingress
 
 import (

@@ -6,7 +6,7 @@
 //	bgpobjects.go     converts the objects for BGP, with bgppeer.go and bgpadvertisement.go
 //	bgpjoin.go        joins them; bgpnotes.go finds the settings that have no effect
 //	poolconfig.go     reads the ConfigMap, with bgpconfig.go and strictyaml.go
-//	bounds.go         the limits for their sizes
+//	limits.go         the limits for their sizes
 package metallb
 
 import (

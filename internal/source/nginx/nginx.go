@@ -11,13 +11,13 @@
 //	canary.go     canaries, and the annotations that they inherit
 //	access.go     who may send requests, and how many
 //	ranges.go     lists of addresses
-//	users.go      files of passwords (descrypt.go)
+//	htpasswd.go      files of passwords (descrypt.go)
 //	snippet.go    snippets: their blocks (compile.go), steps (steps.go) and settings (directives.go)
 //	configmap.go  the keys of its ConfigMap that protect all Ingresses
 //	parameters.go some of these keys as parameters of minato's own classes and Gateways
 //	restrict.go   the keys that limit annotations
 //	validation.go the values that ingress-nginx refuses
-//	text.go       text with variables
+//	template.go       text with variables
 package nginx
 
 import (

@@ -7,12 +7,12 @@
 //
 //	writer.go      finds the objects that a change concerns
 //	queue.go       reconciles them at a limited rate, and retries
-//	front.go       the Service of a Gateway, which package front writes
-//	targets.go     its target ports
+//	proxyservice.go       the Service of a Gateway, which package front writes
+//	targetports.go     its target ports
 //	endpoints.go   its EndpointSlices
 //	programmed.go  whether a Gateway and its listeners work
 //	gateway.go     the status of Gateways and ListenerSets
-//	parents.go     the status of routes and policies
+//	routestatus.go     the status of routes and policies
 //	cluster.go     what differs for pods and agents
 //	class.go       the GatewayClass
 //	patch.go       reads and writes a status

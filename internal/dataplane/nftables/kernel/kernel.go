@@ -15,17 +15,17 @@
 //	program.go   finds the Services that have changed, and later deletes what is gone
 //	round.go     assigns and commits Services in groups
 //	table.go     commits the changes of one table
-//	watched.go   notices commits of other processes
-//	other.go     commits and looks up for other parts of this process
-//	exposed.go   closes frontends whose source ranges cannot be programmed
+//	generation.go   notices commits of other processes
+//	shared.go     commits and looks up for other parts of this process
+//	failclosed.go   closes frontends whose source ranges cannot be programmed
 //	observe.go   reads and repairs the tables
 //	diff.go      compares them with what was programmed
 //	live.go      reads single elements
 //	lookup.go    tells where a connection goes
 //	count.go     counts connections
 //	affinity.go  warns when session affinity has no room for more clients
-//	rescue.go    removes Service ranges that cut off the node
-//	lacks.go     serves on a kernel without numgen or fib
+//	unblock.go    removes Service ranges that cut off the node
+//	features.go     serves on a kernel without numgen or fib
 //	metrics.go   exports metrics
 package kernel
 

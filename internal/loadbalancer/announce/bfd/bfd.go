@@ -4,8 +4,8 @@
 // the asynchronous mode of RFC 5880, over one hop (RFC 5881) or several (RFC 5883), without echo and authentication.
 //
 //	bfd.go      a session, which runs the timers
-//	machine.go  the state machine, without I/O
-//	ports.go    the sockets
+//	statemachine.go  the state machine, without I/O
+//	listeners.go    the sockets
 package bfd
 
 import (

@@ -8,10 +8,10 @@
 // network namespace of a virtual node, and keeps every route that a peer sends.
 //
 //	speaker.go     follows the snapshots, and starts and stops sessions
-//	turn.go        lets one node after the other reset its sessions
+//	rollingreset.go        lets one node after the other reset its sessions
 //	routes.go      the routes of each address, and those that are being withdrawn
 //	table.go       the routes that one peer should have
-//	session.go     connects to one peer again and again; detector.go runs its BFD
+//	session.go     connects to one peer again and again; bfd.go runs its BFD
 //	path.go        finds the addresses of a session, and dials; unnumbered.go finds the router on a link
 //	open.go        negotiates a connection; parameters.go reads what the peer offers
 //	connection.go  keeps a connection in line with the table, and ends it

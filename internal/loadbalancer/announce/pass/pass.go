@@ -5,7 +5,7 @@
 //
 // Such a copy differs from a forwarded packet in two ways, and each can make the node drop it:
 //
-//   - It keeps the time at which it was received, which the queue fq takes for a departure time (queue.go).
+//   - It keeps the time at which it was received, which the queue fq takes for a departure time (qdisc.go).
 //   - It passes the hook OUTPUT, and conntrack does not track it (firewall.go).
 //
 // A Path cures the first, and finds out about the second. It does both only while the node passes packets on.

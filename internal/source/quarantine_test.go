@@ -89,7 +89,7 @@ func wantAside(t *testing.T, s *model.Snapshot, want ...string) {
 	var got []string
 	for _, a := range s.Quarantined {
 		got = append(got, a.Object.String())
-		if !strings.Contains(a.String(), "aside_test.go") {
+		if !strings.Contains(a.String(), "quarantine_test.go") {
 			t.Errorf("the text does not say where the panic was: %s", a)
 		}
 	}

@@ -16,9 +16,9 @@
 // reset, unless one of the nodes has changed its orders in the last seconds. The nodes may then disagree, so the packet
 // is dropped, and TCP sends it again.
 //
-//	direct.go  follows the snapshots
+//	dsr.go  follows the snapshots
 //	family.go  knows the node's links
-//	report.go  tells users what the node does
+//	status.go  tells users what the node does
 //	table.go   changes the elements
 //	rules.go   has the static rules
 package direct

@@ -3,11 +3,11 @@
 // A Prober carries out the steps where the client is: Direct from this process, package incluster in a container of any
 // cluster. The package itself creates nothing in a cluster, and builds for every operating system.
 //
-//	attempt.go  chooses the steps
-//	direct.go   carries them out with the sockets of this process, with resolve.go (the resolver of a pod) and http.go
-//	order.go    does so in a container with minato's image
-//	judge.go    compares the observations with the calculation, with unchecked.go (what is still open)
-//	surprise.go follows a name that leads to another Service than calculated
+//	liveprobe.go  chooses the steps
+//	local.go   carries them out with the sockets of this process, with resolve.go (the resolver of a pod) and http.go
+//	agent.go    does so in a container with minato's image
+//	compare.go    compares the observations with the calculation, with unchecked.go (what is still open)
+//	dnsmismatch.go follows a name that leads to another Service than calculated
 //	request.go  judges the protocols and the certificate, and follows the client's HTTP proxy
 //	redirect.go follows redirects, with confine.go (where the probe may connect then)
 //	cause.go    names the likely cause of a failure, with sockets.go (where a pod listens)

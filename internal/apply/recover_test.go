@@ -75,7 +75,7 @@ func TestAPanicInAPhaseIsReportedAndTheComponentIsResetBeforeItGoesOn(t *testing
 			f := &fragile{panicsIn: phase}
 			cfg := apply.Config{Programmers: []apply.Programmer{f}, Publishers: []apply.Publisher{f}}
 			_, board := start(t, cfg, func(*source.Builder) {})
-			if e := board.Entries()[0]; phase != "observe" && !strings.Contains(e.Error, "panic at apply/guard_test.go") {
+			if e := board.Entries()[0]; phase != "observe" && !strings.Contains(e.Error, "panic at apply/recover_test.go") {
 				t.Errorf("%s: the error is %q", phase, e.Error)
 			}
 			time.Sleep(1500 * time.Millisecond)

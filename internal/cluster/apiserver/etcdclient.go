@@ -1,0 +1,46 @@
+package apiserver
+
+import (
+	"context"
+	"path"
+	"time"
+
+	etcdkubernetes "go.etcd.io/etcd/client/v3/kubernetes"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/storage/etcd3"
+	"k8s.io/apiserver/pkg/storage/storagebackend"
+	"k8s.io/klog/v2"
+)
+
+// saveTimeout limits how long a stopping API waits to save the last heartbeats.
+const saveTimeout = 2 * time.Second
+
+// connect returns the client of the store for one resource. Leases are served from a mirror in memory, because the
+// heartbeats of nodes would wear out a memory card.
+func (b backend) connect(cfg *storagebackend.ConfigForResource, prefix string) (_ *etcdkubernetes.Client,
+	_ etcd3.Compactor, disconnect func(), _ error) {
+	if cfg.GroupResource != coordinationv1.Resource("leases") {
+		kube := &etcdkubernetes.Client{Client: b.store.NewClient()}
+		kube.Kubernetes = kube
+		return kube, b.store, func() { kube.Close() }, nil
+	}
+	leases := path.Join(cfg.Prefix, prefix)
+	isHeartbeat := func(ctx context.Context, key string) bool {
+		folder, node := path.Split(key)
+		user, ok := request.UserFrom(ctx)
+		return ok && user.GetName() == "system:node:"+node && folder == leases+"/"+corev1.NamespaceNodeLease+"/"
+	}
+	mirror, err := b.store.NewMirror(context.Background(), leases+"/", isHeartbeat)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	return mirror.Client(), mirror, func() {
+		ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+		defer cancel()
+		if err := mirror.Close(ctx); err != nil {
+			klog.ErrorS(err, "saving the Leases of the nodes failed; their kubelets renew them at the next start")
+		}
+	}, nil
+}
