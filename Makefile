@@ -122,7 +122,7 @@ release: image ## write programs, packages, images, chart, manifests, manual, SB
 ##@ Test
 .PHONY: check lint vuln test ci test-all test-race test-netns test-walkthrough test-walkthrough-dual test-walkthrough-ipv6 test-container test-helm images
 
-# A suite that is asked for by name fails if it lacks privileges or a program; see internal/sys/need.
+# A suite that is asked for by name fails if it lacks privileges or a program; see internal/sys/testenv.
 test-%: export CI = true
 stress stress-connections stress-ingress stress-instance oracle oracle-ingress conformance conformance-gateway: export CI = true
 
@@ -172,7 +172,7 @@ test-container: container ## as root: run the image of `minato up` with runc
 
 test-helm: ## render charts for `explain --helm` with Helm 3 and 4
 	for v in 3 4; do helm=$$(scripts/helm $$v) && MINATO_HELM=$$helm go test -vet=off -count=1 -run Chart \
-		./internal/cli/client ./internal/source/manifest/helm || exit; done
+		./internal/cli/client ./internal/gather/manifest/helm || exit; done
 
 images: ## make the test images from Debian packages
 	go run ./test/images

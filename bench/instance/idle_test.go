@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/world"
 )
 
@@ -77,7 +77,7 @@ func BenchmarkIdleWrites(b *testing.B) {
 
 // mountDisk mounts a new loop device until the benchmark ends.
 func mountDisk(b *testing.B) string {
-	need.RequirePrivileges(b)
+	testenv.RequirePrivileges(b)
 	run := func(argv ...string) {
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
 			b.Fatalf("%v: %v\n%s", argv, err, out)

@@ -5,7 +5,7 @@ import (
 	"flag"
 	"os"
 
-	"minato/internal/inspect/attempt"
+	"minato/internal/inspect/liveprobe"
 	"minato/internal/inspect/verify/probe"
 )
 
@@ -21,14 +21,14 @@ func probeFlags(fs *flag.FlagSet) *probeMode {
 		"run as a probe server, which only replies with this pod's name and the client IP")
 	fs.StringVar(&m.ports, "probe-ports", "8080/tcp,8080/udp", "comma-separated `ports` of --probe-server")
 	fs.BoolVar(&m.client, "probe-client", false, "run the probes read from standard input, print the results and exit")
-	fs.StringVar(&m.order, attempt.RequestFlag, "",
+	fs.StringVar(&m.order, liveprobe.RequestFlag, "",
 		"make the connection that this `JSON` describes, print the result and exit")
 	return m
 }
 
 func (m *probeMode) run(ctx context.Context) error {
 	if m.order != "" {
-		return attempt.HandleRequest(ctx, m.order, os.Stdout)
+		return liveprobe.HandleRequest(ctx, m.order, os.Stdout)
 	}
 	if m.client {
 		return probe.HandleRequest(ctx, os.Stdin, os.Stdout)

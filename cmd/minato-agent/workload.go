@@ -16,7 +16,7 @@ import (
 	"minato/internal/run/agent"
 	"minato/internal/run/workload"
 	"minato/internal/source"
-	"minato/internal/statuswriter/shared"
+	"minato/internal/statuswriter/agentsecret"
 	"minato/internal/sys/version"
 )
 
@@ -135,7 +135,7 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 }
 
 func controllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
-	c = &workload.ControllerConfig{NodeName: cfg.NodeName, Dir: shared.Dir(cfg.ControllerDir),
+	c = &workload.ControllerConfig{NodeName: cfg.NodeName, Dir: agentsecret.Dir(cfg.ControllerDir),
 		MetalLBMetrics: cfg.MetalLBMetrics}
 	if cfg.Components.LoadBalancer {
 		c.Pools = &cfg.LoadBalancerDefaults

@@ -21,8 +21,8 @@ import (
 	"minato/internal/dns/directive"
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/dryrun"
 	"minato/internal/source/file"
-	"minato/internal/source/trial"
 )
 
 // fragile is a Programmer and an Observer that panics once in one phase, while it holds its lock.
@@ -113,7 +113,7 @@ func TestACorefileThatPanicsIsSetAsideAndTheLastSettingsStay(t *testing.T) {
 		return &corefile.Applier{Env: corefile.Environment{Domain: "cluster.local"}, Table: s, Server: s,
 			Log: slog.New(slog.DiscardHandler)}
 	}
-	plan := trial.NewPlanner(trial.Config{CheckCorefile: func(c *model.DNSConfig) []model.DNSProblem {
+	plan := dryrun.NewPlanner(dryrun.Config{CheckCorefile: func(c *model.DNSConfig) []model.DNSProblem {
 		if c != nil && c.Corefile == text("13") {
 			panic("injected")
 		}

@@ -133,7 +133,7 @@ var rules = []struct {
 		"below explain, packages import only those after them in its comment",
 		"--all and a single explanation share their causes, and no cause depends on a client or on the printing",
 		func(s source, imp string) bool {
-			order := []string{"/printer", "/calls", "/trace", "/check", "/policy", "/lookup", "/question", "/cause", ""}
+			order := []string{"/printer", "/calls", "/trace", "/check", "/policy", "/lookup", "/query", "/cause", ""}
 			from, inside := strings.CutPrefix(s.pkg, "internal/inspect/explain")
 			to, own := strings.CutPrefix(imp, module+"internal/inspect/explain")
 			return inside && own && slices.Index(order, to) <= slices.Index(order, from)
@@ -169,13 +169,14 @@ var rules = []struct {
 		},
 	},
 	{
-		"k8s.io only in source, statuswriter, cluster and the kubectl command",
+		"k8s.io only in source, gather, statuswriter, cluster and the kubectl command",
 		"Kubernetes types end where the model begins",
 		func(s source, imp string) bool {
 			return strings.HasPrefix(imp, "k8s.io/") &&
 				!within(s.pkg, "internal/source", "internal/statuswriter", "internal/cluster", "internal/cli/kubectl",
-					"internal/migrate", "internal/inspect/podexec", "test", "bench") && s.pkg != "internal/inspect/verify" &&
-				s.pkg != "internal/inspect/attempt/incluster" && s.pkg != "internal/inspect/installed"
+					"internal/gather", "internal/migrate", "internal/inspect/podexec", "test", "bench") &&
+				s.pkg != "internal/inspect/verify" &&
+				s.pkg != "internal/inspect/liveprobe/incluster" && s.pkg != "internal/inspect/installed"
 		},
 	},
 	{
@@ -221,7 +222,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return within(s.pkg, "internal/cluster") && within(strings.TrimPrefix(imp, module),
 				"internal/dataplane", "internal/dns", "internal/loadbalancer/announce", "internal/route", "internal/apply", "internal/inspect/explain",
-				"internal/source")
+				"internal/source", "internal/gather")
 		},
 	},
 	{
@@ -230,7 +231,7 @@ var rules = []struct {
 		func(s source, imp string) bool {
 			return within(s.pkg, "internal/model", "internal/source", "internal/apply", "internal/dataplane", "internal/dns",
 				"internal/loadbalancer/announce", "internal/route", "internal/loadbalancer/health", "internal/inspect/explain", "internal/apply/status",
-				"internal/node") &&
+				"internal/node", "internal/gather") &&
 				within(strings.TrimPrefix(imp, module), "internal/cluster", "internal/run/instance", "internal/run", "internal/cli")
 		},
 	},

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 const clientProgram = module + "cmd/kubectl-minato"
@@ -37,10 +37,10 @@ func TestTheClientLinksNoQUIC(t *testing.T) {
 }
 
 func TestTheClientIsSmall(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	const most = 67_900_000 // scripts/release refuses 70 MB, and other systems need up to 3% more than Linux
 	file := filepath.Join(t.TempDir(), "kubectl-minato")
-	if err := need.Build(file, clientProgram, "-ldflags=-s -w"); err != nil { // as `make client`
+	if err := testenv.Build(file, clientProgram, "-ldflags=-s -w"); err != nil { // as `make client`
 		t.Fatal(err)
 	}
 	built, err := os.Stat(file)

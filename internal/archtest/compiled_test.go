@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // Kubernetes' packages take minutes to compile. These tests keep `make ci` from compiling them more often.
@@ -22,7 +22,7 @@ func script(t *testing.T, name string, args ...string) []string {
 }
 
 func TestTheAPIServerIsNotCompiledForTheRaceDetector(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	const linksIt = `{{$p := .}}{{range .Deps}}{{if eq . "k8s.io/apiserver/pkg/server"}}{{$p.ImportPath}}{{end}}{{end}}`
 	list := []string{"list", "-test", "-f", linksIt}
 	if found := goCommand(t, nil, append(list, script(t, "packages", "race")...)...); found != "" {
@@ -34,7 +34,7 @@ func TestTheAPIServerIsNotCompiledForTheRaceDetector(t *testing.T) {
 }
 
 func TestTheQuickTestsCoverEveryJobWithoutTheAPIServer(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	quick := script(t, "packages", "quick")
 	for pkg, want := range map[string]bool{
 		"dataplane/nftables/kernel": true, "dns/server": true, "proxy": true, "loadbalancer/ipam": true,
@@ -47,7 +47,7 @@ func TestTheQuickTestsCoverEveryJobWithoutTheAPIServer(t *testing.T) {
 }
 
 func TestAllModulesShareOneClientGo(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	const scheme = "k8s.io/client-go/kubernetes/scheme"
 	list := func(folder string, args ...string) []string {
 		return strings.Fields(goCommand(t, nil, append([]string{"list", "-C", "../../" + folder, "-deps"}, args...)...))

@@ -11,7 +11,7 @@ import (
 // two folders import each other.
 var folders = []string{
 	"archtest", "cli", "migrate", "run", "node", "inspect",
-	"statuswriter", "source", "cluster", "proxy", "route", "loadbalancer", "dns", "dataplane", "apply",
+	"gather", "statuswriter", "source", "cluster", "proxy", "route", "loadbalancer", "dns", "dataplane", "apply",
 	"model", "text", "sys",
 }
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // listed is a package as `go list` prints it.
@@ -28,7 +28,7 @@ func (p listed) Import(path string) (*types.Package, error) {
 
 // Compiling for another system takes minutes. Checking the types, without the functions of dependencies, takes seconds.
 func TestTheProgramsBuildForOtherSystems(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	for _, tt := range []struct{ system, arch, programs string }{
 		{"darwin", "amd64", clientProgram},
 		{"windows", "amd64", clientProgram},

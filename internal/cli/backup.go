@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/cli/client"
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 	"minato/internal/run/backup"
 	"minato/internal/run/container"
 	"minato/internal/run/instance"
@@ -129,7 +129,7 @@ func restoreCommand(o *options) *cobra.Command {
 			if len(head.EmptyVolumes) > 0 {
 				fmt.Fprintf(c.OutOrStdout(),
 					"these claims have empty volumes: %s; if you have their directories, copy them to %s\n",
-					strings.Join(folders.ClaimNames(head.EmptyVolumes), ", "), inst.VolumesDir())
+					strings.Join(localpv.ClaimNames(head.EmptyVolumes), ", "), inst.VolumesDir())
 			}
 			return nil
 		}),

@@ -20,7 +20,7 @@ import (
 
 	"minato/internal/cli/client"
 	"minato/internal/run/instance"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // execute runs a command line and returns its output and its error.
@@ -35,7 +35,7 @@ func execute(args ...string) (string, error) {
 }
 
 func TestUsageErrorsSayWhatToDoAndEndWith2(t *testing.T) {
-	need.RequireContainers(t) // up checks the machine before some of its flags
+	testenv.RequireContainers(t) // up checks the machine before some of its flags
 	state := t.TempDir()
 	for name, tt := range map[string]struct {
 		args []string
@@ -177,7 +177,7 @@ func TestAnInstanceKeepsWhatIsNotSaid(t *testing.T) {
 }
 
 func TestAnImageIsLoadedFromTheContainerEngineOfTheMachine(t *testing.T) {
-	need.RequireRoot(t) // run folders belong to root
+	testenv.RequireRoot(t) // run folders belong to root
 	i, err := instance.New("cli-load", t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -292,7 +292,7 @@ func TestProgressEndsWithReadyOrAnErrorOrNotAtAll(t *testing.T) {
 }
 
 func TestWithoutANameTheInstanceIsSaidWhereOthersRun(t *testing.T) {
-	need.RequireRoot(t) // run folders belong to root
+	testenv.RequireRoot(t) // run folders belong to root
 	other, err := instance.New(fmt.Sprintf("test-%d", os.Getpid()), t.TempDir())
 	if err != nil {
 		t.Fatal(err)

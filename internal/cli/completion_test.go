@@ -8,7 +8,7 @@ import (
 
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestEveryShellGetsACompletion(t *testing.T) {
@@ -24,7 +24,7 @@ func TestEveryShellGetsACompletion(t *testing.T) {
 // instance's name.
 func servedInstance(t *testing.T) string {
 	t.Helper()
-	need.RequireRoot(t) // the folder of control sockets is root's
+	testenv.RequireRoot(t) // the folder of control sockets is root's
 	inst, err := instance.New("cli-completion-test", t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"minato/internal/cli/client"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestAFileIsNamedAlsoInErrorsAboutSeveralFlags(t *testing.T) {
-	need.RequireContainers(t) // up checks the machine before some of its flags
+	testenv.RequireContainers(t) // up checks the machine before some of its flags
 	file := filepath.Join(t.TempDir(), "f.yaml")
 	for content, want := range map[string]string{
 		"# lab\nname: A/B":                 `f.yaml:2: name: invalid --name "A/B"`,

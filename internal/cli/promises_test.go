@@ -17,7 +17,7 @@ import (
 	"minato/internal/inspect/flows"
 	"minato/internal/inspect/verify"
 	"minato/internal/migrate/ingress"
-	"minato/internal/migrate/survey"
+	"minato/internal/migrate/preflight"
 	"minato/internal/run/instance"
 	"minato/internal/sys/controlsocket"
 	"minato/test/promises"
@@ -83,7 +83,7 @@ func TestPromisesOfJSON(t *testing.T) {
 	today.AddJSON("explain", reflect.TypeFor[explain.Result]())
 	today.AddJSON("flows", reflect.TypeFor[flows.Flow]())
 	today.AddJSON("image list", reflect.TypeOf((*controlsocket.Client).Images).Out(0))
-	today.AddJSON("migrate cluster", reflect.TypeFor[survey.Report]())
+	today.AddJSON("migrate cluster", reflect.TypeFor[preflight.Report]())
 	today.AddJSON("migrate ingress", reflect.TypeOf(ingress.Check).Out(0))
 	today.AddJSON("node list", reflect.TypeOf((*options).nodes).Out(0))
 	today.AddJSON("verify", reflect.TypeFor[verify.Report]())

@@ -7,7 +7,7 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/trial"
+	"minato/internal/source/dryrun"
 )
 
 // The Loop finds these methods by type assertions, which would fail silently.
@@ -19,7 +19,7 @@ var (
 // planner runs the plans of this node, to find the objects for which they panic.
 func (n *Node) planner() model.Planner {
 	if d := n.cfg.DNS; d != nil {
-		return trial.NewPlanner(trial.Config{PlanDNS: d.table.DryRun, CheckCorefile: d.ValidateCorefile})
+		return dryrun.NewPlanner(dryrun.Config{PlanDNS: d.table.DryRun, CheckCorefile: d.ValidateCorefile})
 	}
-	return trial.NewPlanner(trial.Config{})
+	return dryrun.NewPlanner(dryrun.Config{})
 }

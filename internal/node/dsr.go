@@ -7,7 +7,7 @@ import (
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/inspect/explain"
 	"minato/internal/loadbalancer/announce"
-	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/sys/nfnl"
@@ -42,7 +42,7 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	}
 	n.close = append(n.close, r.Close)
 
-	n.direct, err = direct.New(direct.Config{Node: cfg.Node, Commit: commit, Path: path,
+	n.direct, err = dsr.New(dsr.Config{Node: cfg.Node, Commit: commit, Path: path,
 		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil, PredecessorDone: cfg.Sockets.PredecessorDone(),
 		Warn: n.warn("DirectServerReturnUnavailable"), Log: cfg.Log})
 	if err != nil {

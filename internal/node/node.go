@@ -34,7 +34,7 @@ import (
 	"minato/internal/dataplane/localhost"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/loadbalancer/announce/bgp"
-	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/lan"
 	healthserver "minato/internal/loadbalancer/health/server"
 	"minato/internal/model"
@@ -140,7 +140,7 @@ type Node struct {
 	loopback *localhost.Server
 	speakers []*lan.Speaker
 	bgp      *bgp.Speaker
-	direct   *direct.Applier
+	direct   *dsr.Applier
 	ingress  *proxy.Server
 	health   *healthserver.Server
 }

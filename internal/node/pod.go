@@ -20,7 +20,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/dns/corefile"
 	"minato/internal/model"
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 )
 
 // Pod is DNS or Ingress in an ordinary pod; with neither, it is the controller. It needs no privileges, and programs
@@ -212,7 +212,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			}
 			serving, stop := context.WithCancel(ctx)
 			open[address] = stop
-			servers.Go(func() { _ = drain.ServeUntilDone(serving, &http.Server{Handler: mux}, l, 0) })
+			servers.Go(func() { _ = graceful.ServeUntilDone(serving, &http.Server{Handler: mux}, l, 0) })
 		}
 		select {
 		case <-ctx.Done():

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 	"minato/internal/sys/netns"
 )
 
@@ -55,7 +55,7 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 		return l, err
 	})
 	if err == nil {
-		err = drain.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
+		err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)
 	}
 	if err != nil && ctx.Err() == nil {
 		d.cfg.Log.Warn("dns: probes are not answered", "address", at, "error", err)

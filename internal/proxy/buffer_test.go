@@ -16,7 +16,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/proxy/spool"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // buffering serves host x with buffered requests. A client can get 2 MB of the folder.
@@ -62,7 +62,7 @@ server.serve_forever()
 `
 
 func wsgiref(t *testing.T) (addr string) {
-	cmd := exec.CommandContext(t.Context(), need.RequireBinary(t, "python3"), "-c", wsgiProgram)
+	cmd := exec.CommandContext(t.Context(), testenv.RequireBinary(t, "python3"), "-c", wsgiProgram)
 	out, _ := cmd.StdoutPipe()
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start Python: %v", err)

@@ -5,10 +5,10 @@ package proxy
 import (
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestNoneOf100000CallsOfGRPCIsLostOrRepeated(t *testing.T) {
-	need.SkipIfShort(t)
+	testenv.SkipIfShort(t)
 	callAcrossRenewals(t, 100_000)
 }

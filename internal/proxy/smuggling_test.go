@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"minato/internal/proxy/proxytest"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 const next = proxytest.ClosingRequest
@@ -73,8 +73,8 @@ func (c *requestCounter) take() string {
 // startProgram runs a program until the test ends, and skips the test if it is not installed.
 func startProgram(t *testing.T, name string, args ...string) io.Reader {
 	t.Helper()
-	need.SkipIfShort(t) // `make test` installs no servers
-	cmd := exec.Command(need.RequireBinary(t, name), args...)
+	testenv.SkipIfShort(t) // `make test` installs no servers
+	cmd := exec.Command(testenv.RequireBinary(t, name), args...)
 	cmd.Stderr = t.Output()
 	out, err := cmd.StdoutPipe()
 	if err == nil {

@@ -15,10 +15,10 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/cluster/controllers"
-	"minato/internal/cluster/folders"
-	"minato/internal/cluster/images/garbage"
+	"minato/internal/cluster/images/imagegc"
 	"minato/internal/cluster/images/unpack"
 	"minato/internal/cluster/kubelet"
+	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/nodes"
 	"minato/internal/cluster/scheduler"
 	"minato/internal/model"
@@ -73,7 +73,7 @@ func (u *up) startCluster() error {
 			RootCA:         api.CACertPEM(),
 			SigningCAFile:  api.CAFile(),
 			TokenGenerator: api.SecretTokenGenerator(),
-			VolumeDir:      folders.Dir(u.inst.VolumesDir()),
+			VolumeDir:      localpv.Dir(u.inst.VolumesDir()),
 			IsNodeAlive:    u.nodeAlive,
 		})
 	})
@@ -300,7 +300,7 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		Runtime: runtime, Images: images, WatchExits: u.containerd.WatchExits, Registries: u.containerd.Registries,
 		WaitPodWithdrawn: u.fleet.AwaitPodWithdrawn, WaitDataplaneSynced: u.fleet.AwaitApplied,
 		ClusterDNS: u.cfg.DNSAddrs()[:1], ClusterDomain: u.cfg.ClusterDomain,
-		ServingCert: serving, ClientCA: api.ClientCA(), VolumeDir: folders.Dir(u.inst.VolumesDir()),
+		ServingCert: serving, ClientCA: api.ClientCA(), VolumeDir: localpv.Dir(u.inst.VolumesDir()),
 		StateDir: dir, PodLogsDir: filepath.Join(dir, "logs"),
 		SeccompDir: filepath.Join(u.inst.StateDir, "seccomp"), CgroupRoot: u.inst.CgroupRoot(), Evictor: evictor,
 		OnStartCheck: func(err error) { u.reportStarts(n.Name, err) },
@@ -347,7 +347,7 @@ func (u *up) startControl(pods func(context.Context) *kube.PodLookup) error {
 		Policies: u.policies.Enforcer, Log: u.opt.Log})
 	answers.PausePodSync = u.holdKubelets
 	answers.Images, answers.LoadImages = loader.ListImages, loader.Load
-	answers.RemoveImage = garbage.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
+	answers.RemoveImage = imagegc.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
 		Untag: u.containerd.Untag}.Remove
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))

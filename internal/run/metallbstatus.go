@@ -7,15 +7,15 @@ import (
 	"minato/internal/model"
 	"minato/internal/run/fleet"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/announced"
+	"minato/internal/statuswriter/metallbstatus"
 	"minato/internal/sys/wake"
 )
 
 // startAnnounced starts the writers of ServiceL2Status, ServiceBGPStatus and the Events about announcements.
 func (u *up) startAnnounced(api statuswriter.API) {
 	api.Source = heard{u.fleet}
-	cfg := announced.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
-	u.Run("status of announcements", announced.New(cfg).Run)
+	cfg := metallbstatus.Config{API: api, Namespace: loadBalancerDefaults(u.cfg).Namespace()}
+	u.Run("status of announcements", metallbstatus.New(cfg).Run)
 	u.Run("events of announcements", statuswriter.NewUnreachableRecorder(api, 0).Run)
 }
 

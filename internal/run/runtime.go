@@ -13,13 +13,13 @@ import (
 	"minato/internal/cluster/cni"
 	"minato/internal/cluster/containerd"
 	"minato/internal/cluster/images"
-	"minato/internal/cluster/images/garbage"
+	"minato/internal/cluster/images/imagegc"
 	"minato/internal/cluster/images/unpack"
 	"minato/internal/cluster/kubelet"
 	"minato/internal/run/attach"
 	"minato/internal/run/container"
 	"minato/internal/source/kube"
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 )
 
 // startRuntime starts what runs pods: the mirror for loaded images, the socket of the CNI plugin, and containerd.
@@ -101,7 +101,9 @@ func (u *up) startRegistry(loader *unpack.Loader) error {
 // runHTTP serves until the instance ends, and then waits a moment for requests in progress.
 func (u *up) runHTTP(name string, l net.Listener, h http.Handler) {
 	const grace = 2 * time.Second
-	u.Run(name, func(ctx context.Context) error { return drain.ServeUntilDone(ctx, &http.Server{Handler: h}, l, grace) })
+	u.Run(name, func(ctx context.Context) error {
+		return graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, grace)
+	})
 }
 
 // listenRoot opens a unix socket that only root can use.
@@ -127,10 +129,10 @@ func (u *up) startEvictor() (*kubelet.Evictor, error) {
 	if err != nil {
 		return nil, err
 	}
-	collector := &garbage.Collector{
+	collector := &imagegc.Collector{
 		Runtime: runtime, Images: unpacked, Log: u.opt.Log,
 		PinnedRefs: u.images.PinnedRefs, OnRemove: u.images.Remove,
-		StatDisk: func() (garbage.DiskStats, error) { return garbage.StatDisk(u.inst.ContainerdDir()) },
+		StatDisk: func() (imagegc.DiskStats, error) { return imagegc.StatDisk(u.inst.ContainerdDir()) },
 	}
 	u.Run("garbage of images", collector.Run)
 	return kubelet.NewEvictor(u.inst.StateDir, collector, u.opt.Log)

@@ -11,8 +11,8 @@ import (
 	"minato/internal/dns"
 	"minato/internal/model"
 	"minato/internal/route"
+	"minato/internal/source/dryrun"
 	"minato/internal/source/file"
-	"minato/internal/source/trial"
 )
 
 // noPanic fails if a guard has caught a panic.
@@ -30,7 +30,7 @@ func planAll(t *testing.T, snapshots ...*model.Snapshot) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan, spare := trial.NewPlanner(trial.Config{PlanDNS: names.DryRun}), &model.Node{Name: "node1"}
+	plan, spare := dryrun.NewPlanner(dryrun.Config{PlanDNS: names.DryRun}), &model.Node{Name: "node1"}
 	for _, s := range snapshots {
 		noPanic(t, s)
 		if s = s.ForNode(spare); s.NodeByName("node1") != nil {

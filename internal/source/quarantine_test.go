@@ -14,10 +14,10 @@ import (
 	"minato/internal/route"
 	"minato/internal/route/table"
 	"minato/internal/source"
+	"minato/internal/source/dryrun"
 	"minato/internal/source/file"
 	"minato/internal/source/ingress"
 	"minato/internal/source/metallb"
-	"minato/internal/source/trial"
 )
 
 // The panics of these tests come from converters and Planners that the tests pass in, as the program passes its own.
@@ -109,7 +109,7 @@ func failing(bad func(*model.Snapshot) bool) model.Planner {
 			return wrap(plan(s))
 		}
 	}
-	return wrap(trial.NewPlanner(trial.Config{}))
+	return wrap(dryrun.NewPlanner(dryrun.Config{}))
 }
 
 func TestAServiceThatCannotBeReadKeepsItsLastVersionUntilItIsCorrectedOrDeleted(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"minato/internal/apply"
 	"minato/internal/apply/status"
 	"minato/internal/model"
-	"minato/internal/source/trial"
+	"minato/internal/source/dryrun"
 	"minato/internal/statuswriter/events"
 	"minato/internal/sys/guard"
 )
@@ -75,7 +75,7 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 		} else {
 			a.Log.Error("a bug in minato interrupted the writing of statuses and Events; trying again", "error", failure)
 			if source, ok := a.Source.(apply.Isolator); ok {
-				source.Isolate(good, trial.NewPlanner(trial.Config{}))
+				source.Isolate(good, dryrun.NewPlanner(dryrun.Config{}))
 			}
 			again, due = retryAfter, true
 		}

@@ -20,7 +20,7 @@ import (
 	"minato/internal/source"
 	sourceingress "minato/internal/source/ingress"
 	"minato/internal/statuswriter/events"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 // IngressComponent is the name under which an IngressWriter reports; it belongs to no node.
@@ -83,7 +83,7 @@ func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	return &IngressWriter{cfg: cfg, plan: routes.New(model.EmptySnapshot()), problems: cfg.newRecorder(nil),
 		lostAt: map[string]time.Time{},
 		fronts: ingressFronts{servesTarget: cfg.ListensOnTargetPort, targets: map[string]routes.Ports{},
-			writer: front.Writer{Client: cfg.Client, FieldManager: frontManager,
+			writer: proxyservice.Writer{Client: cfg.Client, FieldManager: frontManager,
 				RateLimiter: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
 }
 

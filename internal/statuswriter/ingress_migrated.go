@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"minato/internal/model"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 // MigratedServiceComponent is the name under which a MigratedServiceWriter reports; it belongs to no node.
@@ -76,8 +76,8 @@ func (w MigratedServiceWriter) follow(ctx context.Context, moved, own *model.Ser
 		if own == nil || slice.ManagedBy != w.ProxyService.Name {
 			continue
 		}
-		want := front.Endpoints(slice.IPv6, own.Slices...)
-		if reflect.DeepEqual(want, front.Endpoints(slice.IPv6, slice)) {
+		want := proxyservice.Endpoints(slice.IPv6, own.Slices...)
+		if reflect.DeepEqual(want, proxyservice.Endpoints(slice.IPv6, slice)) {
 			continue
 		}
 		// A revert takes a slice back by its label. The test keeps a late write from undoing that.

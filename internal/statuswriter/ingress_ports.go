@@ -8,7 +8,7 @@ import (
 
 	"minato/internal/model"
 	routes "minato/internal/route"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 var frontPorts = []struct {
@@ -59,7 +59,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 		if f.class == "" && i < len(frontPorts) && len(have) > 0 {
 			continue
 		}
-		protocol := front.APIProtocol(want.protocol)
+		protocol := proxyservice.APIProtocol(want.protocol)
 		at := slices.IndexFunc(all, func(p corev1.ServicePort) bool {
 			return p.Name == want.name || p.Port == int32(want.port) && p.Protocol == protocol
 		})
@@ -76,8 +76,12 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 func (f ingressFront) portsCurrent(svc *model.Service) bool {
 	var have []corev1.ServicePort
 	for _, p := range svc.Ports {
-		have = append(have, corev1.ServicePort{Name: p.Name, Protocol: front.APIProtocol(p.Protocol), Port: int32(p.Port),
-			TargetPort: intstr.Parse(p.TargetPort)})
+		have = append(have, corev1.ServicePort{
+			Name:       p.Name,
+			Protocol:   proxyservice.APIProtocol(p.Protocol),
+			Port:       int32(p.Port),
+			TargetPort: intstr.Parse(p.TargetPort),
+		})
 	}
 	return slices.Equal(have, f.shapePorts(have))
 }

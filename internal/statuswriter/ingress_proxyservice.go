@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/model"
 	routes "minato/internal/route"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 // ProxyService is the Service of type LoadBalancer in front of the proxies. It exists while there is an Ingress to
@@ -76,7 +76,11 @@ func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 	}
 	for _, p := range ports {
 		slice.Ports = append(slice.Ports,
-			discoveryv1.EndpointPort{Name: &p.name, Port: new(int32(p.target)), Protocol: new(front.APIProtocol(p.protocol))})
+			discoveryv1.EndpointPort{
+				Name:     &p.name,
+				Port:     new(int32(p.target)),
+				Protocol: new(proxyservice.APIProtocol(p.protocol)),
+			})
 	}
 }
 
@@ -91,7 +95,7 @@ func sliceNames(n model.ServiceName) []string {
 
 // ingressFronts decides which fronts the Ingresses need where no manifest has them.
 type ingressFronts struct {
-	writer       front.Writer
+	writer       proxyservice.Writer
 	servesTarget func(node string, port uint16) (listening, known bool)
 	targets      map[string]routes.Ports // the last ones of each class; the snapshot may lack the Service that has them
 }
@@ -195,7 +199,7 @@ func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		slice := fs.writer.NewSlice(f.name, sliceNames(f.name)[i], family)
 		if f.fill(slice); len(slice.Endpoints) > 0 || had[slice.Name] != nil {
-			want, current = append(want, slice), current && front.IsSliceUpToDate(had[slice.Name], slice)
+			want, current = append(want, slice), current && proxyservice.IsSliceUpToDate(had[slice.Name], slice)
 		}
 	}
 	if current {
@@ -209,14 +213,14 @@ func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.
 	if owned && (err == nil || have != nil) { // if a new port is refused, the others still need their endpoints
 		err = errors.Join(err, fs.writer.WriteSlices(ctx, have, want))
 	}
-	if err != nil && !front.IsWriteConflict(err) {
+	if err != nil && !proxyservice.IsWriteConflict(err) {
 		return fmt.Errorf("write Service %s: %w", f.name, err)
 	}
 	return nil
 }
 
 func (fs *ingressFronts) delete(ctx context.Context, name model.ServiceName) error {
-	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !front.IsWriteConflict(err) {
+	if err := fs.writer.Delete(ctx, name, sliceNames(name), createdHere); !proxyservice.IsWriteConflict(err) {
 		return err
 	}
 	return nil
@@ -227,7 +231,7 @@ func listening(s *model.Snapshot, svc *model.Service, portsOn func(node string) 
 	if portsOn == nil {
 		portsOn = func(string) (routes.Ports, bool) { return routes.Ports{}, false }
 	}
-	for _, p := range front.ProxyNodes(s, frontPortsOf(svc), portsOn) {
+	for _, p := range proxyservice.ProxyNodes(s, frontPortsOf(svc), portsOn) {
 		nodes = append(nodes, proxy{Node: p.Node, ports: p.Ports})
 	}
 	return nodes

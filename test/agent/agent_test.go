@@ -23,9 +23,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 	"minato/test/feed"
 )
 
@@ -37,7 +37,7 @@ const (
 )
 
 // binary is minato-agent, built once.
-var binary, removeBinary = need.BuildOnce("minato/cmd/minato-agent",
+var binary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent",
 	"-ldflags=-s -w -X minato/internal/sys/version.Release="+release)
 
 func TestMain(m *testing.M) {

@@ -23,7 +23,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/scheme"
 
-	"minato/internal/statuswriter/silent"
+	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/feed"
@@ -60,9 +60,10 @@ func (c *lanCluster) machineWith(i int, api http.HandlerFunc) *world {
 func (c *lanCluster) keepSilentNodes(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	o, _, _ := scheme.Codecs.UniversalDeserializer().Decode(body, nil, nil)
-	if lease, ok := o.(*coordinationv1.Lease); ok && lease.Name == silent.LeaseName && lease.Namespace == "minato-system" {
+	if lease, ok := o.(*coordinationv1.Lease); ok && lease.Name == deadnodes.LeaseName &&
+		lease.Namespace == "minato-system" {
 		c.mu.Lock()
-		c.published = append(c.published, lease.Annotations[silent.Annotation])
+		c.published = append(c.published, lease.Annotations[deadnodes.Annotation])
 		c.api.Set(lease)
 		c.mu.Unlock()
 	}

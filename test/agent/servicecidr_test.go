@@ -13,14 +13,14 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // awaitRanges waits until the data path guards exactly these ranges.
 func (w *world) awaitRanges(want ...string) {
 	w.t.Helper()
-	need.RequireBinary(w.t, "nft")
+	testenv.RequireBinary(w.t, "nft")
 	await(w.t, func() error {
 		sets, err := netnstest.TryRun(w.node, "sh", "-ec", "nft list set ip minato range; nft list set ip6 minato range")
 		if got := regexp.MustCompile(`[0-9a-f.:]+/\d+`).FindAllString(sets, -1); err != nil || !slices.Equal(got, want) {

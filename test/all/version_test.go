@@ -6,11 +6,11 @@ import (
 	"os/exec"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestOnlyResultsMayChangeWithoutANewVersion(t *testing.T) {
-	need.RequireBinary(t, "git")
+	testenv.RequireBinary(t, "git")
 	const functions = `write() { mkdir -p "${1%/*}"; echo x >>"$1"; }
 		commit() { git add -A; git -c user.name=test -c user.email=test@example.com commit -qm x; }
 	`

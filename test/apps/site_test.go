@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/images/recipe"
 	"minato/test/world"
 )
@@ -32,7 +32,7 @@ type site struct {
 }
 
 func start(t *testing.T) *site {
-	need.SkipUnlessSelected(t, "test-apps")
+	testenv.SkipUnlessSelected(t, "test-apps")
 	s := &site{World: world.Start(t, world.Config{Up: []string{"--nodes=1", "--take-over-class=nginx"}}), root: debian(t),
 		shared: world.Certificate(t, "*.minato.test", "*.nginx.test", "*.gateway.test")}
 	s.Must(t, "sh", "-c", `cd "$0" && head -c 20M /dev/urandom >large`, s.shared)
@@ -53,7 +53,7 @@ func debian(t *testing.T) string {
 		t.Fatal(err)
 	}
 	root := filepath.Join(cache, fmt.Sprintf("apps-%.4x", sha256.Sum256([]byte(packages))))
-	need.RequireBinary(t, "mmdebstrap")
+	testenv.RequireBinary(t, "mmdebstrap")
 	if out, err := exec.Command("sh", "-ec", `[ ! -d "$0" ] || exit 0
 		rm -rf --one-file-system "$0.new"; mkdir -p "$0.new"
 		mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --include="$1" trixie "$0.new"

@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 	"minato/test/vm/guest"
 )
 
@@ -45,7 +45,7 @@ func New(t testing.TB, images ...string) *Cluster {
 // NewWith starts a cluster and waits until its nodes are ready. The cluster ends with the test.
 func NewWith(t testing.TB, layout Layout, images ...string) *Cluster {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	expectPackages(t)
 	layout.Version = cmp.Or(layout.Version, kubernetesVersion)
 	c := &Cluster{layout: layout, client: fromConda(t, "kubectl", layout.Version), name: fmt.Sprint(prefix, os.Getpid())}

@@ -26,10 +26,10 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"minato/internal/cluster/kubelet/cgroup"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/portforward"
+	"minato/internal/sys/testenv"
 	"minato/test/world"
 )
 
@@ -45,7 +45,7 @@ type engine struct {
 }
 
 func newEngine(t testing.TB) *engine {
-	image, err := tarball.ImageFromPath(need.RequireEnv(t, "MINATO_CONTAINER", "test-container"), nil)
+	image, err := tarball.ImageFromPath(testenv.RequireEnv(t, "MINATO_CONTAINER", "test-container"), nil)
 	if err != nil {
 		t.Fatalf("MINATO_CONTAINER does not name the image: %v", err)
 	}

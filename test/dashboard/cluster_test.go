@@ -19,9 +19,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"minato/internal/gather/mirror"
 	"minato/internal/inspect/dashboard"
 	"minato/internal/inspect/flows"
-	"minato/internal/source/mirror"
 	"minato/internal/sys/netns/netnstest"
 	"minato/test/world"
 )

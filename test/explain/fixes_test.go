@@ -20,8 +20,8 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // glance is how long a connection that must stay denied may take. The evaluator judges each one too, so a slow machine
@@ -30,7 +30,7 @@ const glance = 30 * time.Millisecond
 
 func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 	g, d, counts := newGuarded(t), policySource(76), map[string]int{}
-	for denied, draws := 0, 0; denied < need.Rounds(500) && !t.Failed(); draws++ {
+	for denied, draws := 0, 0; denied < testenv.Rounds(500) && !t.Failed(); draws++ {
 		if draws%40 == 0 {
 			g.redraw(d)
 		}
@@ -54,7 +54,7 @@ func TestAPrintedFixAdmitsItsClientAndNoOther(t *testing.T) {
 			g.tryFix(a, fix)
 		}
 	}
-	if t.Log(counts); counts["fixed"] < need.Rounds(200) || counts["fixed with Local"] == 0 {
+	if t.Log(counts); counts["fixed"] < testenv.Rounds(200) || counts["fixed with Local"] == 0 {
 		t.Error("too few connections got a fix")
 	}
 }

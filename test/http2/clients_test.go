@@ -29,9 +29,9 @@ import (
 	"minato/internal/proxy"
 	"minato/internal/proxy/wire"
 	"minato/internal/route"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 const (
@@ -143,7 +143,7 @@ func (r *rollout) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 }
 
 func startWeb(t *testing.T, client string) *rollout {
-	need.RequireBinary(t, client)
+	testenv.RequireBinary(t, client)
 	r := startRollout(t, model.HTTP)
 	go http.Serve(r.listen(backendAddr), r)
 	t.Cleanup(func() {

@@ -23,7 +23,7 @@ import (
 	"minato/internal/inspect/remote"
 	"minato/internal/inspect/show"
 	"minato/internal/migrate/ingress"
-	"minato/internal/migrate/survey/surveytest"
+	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source/nginx"
@@ -94,7 +94,7 @@ func startReleaseWith(t *testing.T, keys map[string]string, services string, obj
 	var policy model.IngressPolicy
 	must(t, policy.AddTakeOverClasses("nginx"))
 	must(t, policy.AddTakeOverConfigMaps("edge/controller"))
-	controllers := slices.DeleteFunc(decode(t, surveytest.TakeOverManifests), func(o runtime.Object) bool {
+	controllers := slices.DeleteFunc(decode(t, preflighttest.TakeOverManifests), func(o runtime.Object) bool {
 		_, isIngress := o.(*networkingv1.Ingress)
 		return isIngress
 	})

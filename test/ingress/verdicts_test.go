@@ -15,15 +15,15 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/remote"
 	"minato/internal/migrate/ingress"
-	"minato/internal/migrate/survey"
-	"minato/internal/migrate/survey/surveytest"
+	"minato/internal/migrate/preflight"
+	"minato/internal/migrate/preflight/preflighttest"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 	"minato/internal/source/nginx"
 )
 
@@ -136,7 +136,7 @@ func (c cluster) test(t *testing.T) {
 	if c.flag != "" {
 		c.changes = []string{program, program + ", " + c.flag, "take-over-flag: []", "take-over-flag: [" + c.flag + "]"}
 	}
-	manifests := strings.NewReplacer(c.changes...).Replace(surveytest.TakeOverManifests) + behindSite + c.ingresses
+	manifests := strings.NewReplacer(c.changes...).Replace(preflighttest.TakeOverManifests) + behindSite + c.ingresses
 	var policy model.IngressPolicy
 	must(t, errors.Join(policy.AddTakeOverClasses("nginx"), policy.AddTakeOverConfigMaps("edge/controller"),
 		policy.AddTakeOverFlag(c.flag)))
@@ -204,11 +204,11 @@ func (c cluster) testMigrate(t *testing.T, w *world) {
 	if got := results["default/site"]; got.Result != c.migrate || m.Controllers[0].ConfigMap != "edge/controller" {
 		t.Errorf("migrate ingress: %+v, served by %+v", got, m.Controllers[0])
 	}
-	read, err := survey.Read(t.Context(), w.api)
+	read, err := preflight.Read(t.Context(), w.api)
 	must(t, err)
 	var topics []string
-	for _, f := range survey.Check(read).Findings {
-		if f.Class == "nginx" && f.Level == survey.Blocks {
+	for _, f := range preflight.Check(read).Findings {
+		if f.Class == "nginx" && f.Level == preflight.Blocks {
 			topics = append(topics, f.Topic)
 		}
 	}

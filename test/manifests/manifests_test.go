@@ -1,4 +1,4 @@
-// Package manifests_test compares source/manifest with upstream's API server and controllers.
+// Package manifests_test compares gather/manifest with upstream's API server and controllers.
 package manifests_test
 
 import (
@@ -27,8 +27,8 @@ import (
 	"minato/internal/cluster/apiserver"
 	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/controllers"
-	"minato/internal/cluster/folders"
-	"minato/internal/source/manifest"
+	"minato/internal/cluster/localpv"
+	"minato/internal/gather/manifest"
 )
 
 const namespace = "shop"
@@ -36,7 +36,7 @@ const namespace = "shop"
 func TestUpstream(t *testing.T) {
 	cfg := apiservertest.Config(t, t.TempDir())
 	cfg.ServiceCIDRs = append(cfg.ServiceCIDRs, netip.MustParsePrefix("fd00:10:96::/108"))
-	api, volumes := apiservertest.StartWithConfig(t, cfg), folders.Dir(t.TempDir())
+	api, volumes := apiservertest.StartWithConfig(t, cfg), localpv.Dir(t.TempDir())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"minato/internal/cluster/apiserver"
-	"minato/internal/source/manifest"
+	"minato/internal/gather/manifest"
 )
 
 // candidates are documents with a gap, and what to fill it with. The API alone says which ones are valid.

@@ -15,7 +15,7 @@ import (
 	"minato/internal/apply/status"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/announced"
+	"minato/internal/statuswriter/metallbstatus"
 )
 
 func TestTheStatusOfAServiceNamesItsNodesAndPeers(t *testing.T) {
@@ -40,7 +40,7 @@ func TestTheStatusOfAServiceNamesItsNodesAndPeers(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := announced.New(announced.Config{Namespace: m.namespace, RetryDelay: 10 * time.Millisecond,
+	w := metallbstatus.New(metallbstatus.Config{Namespace: m.namespace, RetryDelay: 10 * time.Millisecond,
 		API: statuswriter.API{Client: m.agent, Source: m.builder, Board: new(status.Board),
 			Log: slog.New(slog.NewTextHandler(t.Output(), nil))}})
 	ctx, cancel := context.WithCancel(t.Context())

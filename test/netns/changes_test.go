@@ -15,15 +15,15 @@ import (
 
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/testenv"
 )
 
 // elements counts the changes of elements that another process sees.
 func (w *world) listing() string {
 	w.t.Helper()
-	need.RequireBinary(w.t, "nft")
+	testenv.RequireBinary(w.t, "nft")
 	out, err := netnstest.TryRun(w.node, "sh", "-c", "nft --handle list ruleset 2>/dev/null")
 	if err != nil {
 		w.t.Fatalf("nft list ruleset: %v\n%s", err, out)

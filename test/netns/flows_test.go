@@ -17,10 +17,10 @@ import (
 
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/model"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/testenv"
 )
 
 // client is a UDP socket that goes on sending from one port, as a resolver or a metrics client does.
@@ -397,7 +397,7 @@ func TestAConnectionThatMetTwoTablesGetsThrough(t *testing.T) {
 	w.serve(5)
 	w.apply(w.service("web", 1, nil, "10.244.1.5"))
 	w.run(w.pod(5), "ip route add blackhole "+outsideAddr)
-	need.RequireBinary(t, "nft")
+	testenv.RequireBinary(t, "nft")
 	w.run(w.node, "nft flush chain ip minato postrouting")
 	var err error
 	if w.dp, err = kernel.Open(kernel.Config{Netns: w.node, MaxAffinityClients: 7}); err != nil {

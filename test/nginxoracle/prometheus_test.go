@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // startPrometheus lets Debian's Prometheus scrape minato as deploy/monitoring/ingress-nginx.yaml does. The result
 // returns the values of a query, and none while Prometheus is not ready.
 func startPrometheus(t *testing.T, minato *side) (query func(string) []string) {
 	t.Helper()
-	need.SkipUnlessSelected(t, "ci") // it downloads Prometheus
+	testenv.SkipUnlessSelected(t, "ci") // it downloads Prometheus
 	file, err := DownloadPrometheus(t.Context())
 	check(t, err)
 	dir := t.TempDir() // installed, the package would start a server

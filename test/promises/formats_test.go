@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/inspect/attempt"
 	"minato/internal/inspect/explain"
+	"minato/internal/inspect/liveprobe"
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 )
@@ -18,8 +18,8 @@ import (
 // formats are stored on disk, or pass between binaries of different releases. Release c9e19091 wrote the files in
 // testdata, with every field set. Never rewrite them.
 var formats = map[string]reflect.Type{
-	"probe-request.json": reflect.TypeFor[attempt.ProbeRequest](),
-	"probe-reply.json":   reflect.TypeFor[attempt.ProbeResponse](),
+	"probe-request.json": reflect.TypeFor[liveprobe.ProbeRequest](),
+	"probe-reply.json":   reflect.TypeFor[liveprobe.ProbeResponse](),
 	"dns-config.json":    reflect.TypeFor[model.DNSConfig](),
 	"kernel-state.json":  reflect.TypeFor[explain.KernelState](),
 	"pools.json":         reflect.TypeFor[report.Pools](),

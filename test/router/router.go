@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // Kind is a routing program.
@@ -127,7 +127,7 @@ func (r *Router) daemon(ready func() error, argv ...string) {
 		r.t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := exec.Command(need.RequireBinary(r.t, argv[0]), argv[1:]...)
+	cmd := exec.Command(testenv.RequireBinary(r.t, argv[0]), argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := netnstest.Start(r.ns, cmd); err != nil {
 		r.t.Fatalf("start %s: %v", r.kind, err)

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // programs maps the name of an imitated program to its shell script.
@@ -22,7 +22,7 @@ type programs map[string]string
 // they are imitated, the programs that would change the machine fail.
 func run(t *testing.T, line string, imitated programs) string {
 	t.Helper()
-	need.RequireBinary(t, "make")
+	testenv.RequireBinary(t, "make")
 	dir, bin := t.TempDir(), t.TempDir()
 	makefile, err := os.ReadFile("../../Makefile")
 	err = errors.Join(err, os.WriteFile(dir+"/Makefile", makefile, 0o644),

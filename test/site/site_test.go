@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 	"minato/test/world"
 )
 
@@ -22,7 +22,7 @@ import (
 func build(t *testing.T, checkout string) (dir, output string, err error) {
 	t.Helper()
 	dir = t.TempDir()
-	cmd := exec.Command(need.RequireBinary(t, "mkdocs"), "build", "--config-file", checkout+"/deploy/site/mkdocs.yml",
+	cmd := exec.Command(testenv.RequireBinary(t, "mkdocs"), "build", "--config-file", checkout+"/deploy/site/mkdocs.yml",
 		"--site-dir", dir)
 	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
 	out, err := cmd.CombinedOutput()

@@ -15,7 +15,7 @@ import (
 
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/loadbalancer/announce"
-	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/loadbalancer/announce/relay"
 	"minato/internal/model"
@@ -41,7 +41,7 @@ type Node struct {
 	*model.Node
 	NS, Pods  netns.NS
 	Dataplane *kernel.Applier
-	Direct    *direct.Applier
+	Direct    *dsr.Applier
 	Relay     *relay.Relay
 	Path      *pass.Path
 	Joined    bool
@@ -135,7 +135,7 @@ func (n *Node) start(succeeding bool) {
 	r, err := relay.New(relay.Config{Node: n.Name, Netns: n.NS, Addr: n.Addrs[0], Path: path,
 		HasPredecessor: succeeding, Warn: warn, Log: log})
 	n.must(err)
-	a, err := direct.New(direct.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, SendsHeartbeats: true,
+	a, err := dsr.New(dsr.Config{Node: *n.Node, Commit: n.Dataplane.Commit, Path: path, SendsHeartbeats: true,
 		Warn: warn, Log: log})
 	n.must(err)
 

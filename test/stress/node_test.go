@@ -22,9 +22,9 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/testenv"
 )
 
 // node is what keeps the kernel at what the API says.
@@ -40,7 +40,7 @@ type process struct {
 	stop func()
 }
 
-var agentBinary, removeBinary = need.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
+var agentBinary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
 
 func (p *process) start() {
 	at, err := agentBinary()

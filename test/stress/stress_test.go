@@ -21,10 +21,10 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/testenv"
 )
 
 var (
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestStress(t *testing.T) {
-	need.SkipUnlessSelected(t, "stress")
+	testenv.SkipUnlessSelected(t, "stress")
 	first := *seed
 	if first == 0 {
 		first = rand.Uint64() >> 12

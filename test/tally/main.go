@@ -1,6 +1,6 @@
 // Command tally reads the output of `go test -json`, prints what a person needs of it, and ends with the numbers of
 // passed, failed and skipped tests. A skip counts as a failure unless skips.txt expects it, so a missing program or
-// privilege cannot hide a test. With -quick, tests may also be left out by package need; the reasons are listed.
+// privilege cannot hide a test. With -quick, tests may also be left out by package testenv; the reasons are listed.
 package main
 
 import (

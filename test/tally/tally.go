@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // event is a line of `go test -json`. Without a Test, it is about the package.
@@ -39,7 +39,7 @@ const slowSeconds = 20
 type tally struct {
 	out      io.Writer
 	expected []skip
-	quick    bool // accept the skips of package need
+	quick    bool // accept the skips of package testenv
 
 	running  map[id]*strings.Builder // the output of everything that has not ended
 	blamed   map[string]bool         // packages that have a failed test
@@ -108,7 +108,7 @@ func (t *tally) endTest(of id, e event) {
 				return
 			}
 		}
-		if _, rest, found := strings.Cut(output, need.SkipPrefix); found && t.quick {
+		if _, rest, found := strings.Cut(output, testenv.SkipPrefix); found && t.quick {
 			message, _, _ := strings.Cut(rest, "\n")
 			t.skipped[reason{"left out", message}]++
 			return

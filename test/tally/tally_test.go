@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestOnlyPassedTestsAndExpectedSkipsAreGreen(t *testing.T) {
@@ -83,8 +83,9 @@ func TestOnlyTheQuickTierMayLeaveTestsOut(t *testing.T) {
 		message, shows string
 		quick, green   bool
 	}{
-		{need.SkipPrefix + "nft is missing", "\nleft out (1): nft is missing\n1 passed, 0 failed, 1 skipped\n", true, true},
-		{need.SkipPrefix + "nft is missing", "failed: p TestB (skipped", false, false},
+		{testenv.SkipPrefix + "nft is missing", "\nleft out (1): nft is missing\n1 passed, 0 failed, 1 skipped\n",
+			true, true},
+		{testenv.SkipPrefix + "nft is missing", "failed: p TestB (skipped", false, false},
 		{"a reason of its own", "failed: p TestB (skipped", true, false},
 	} {
 		var out strings.Builder

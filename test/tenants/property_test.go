@@ -15,7 +15,7 @@ import (
 	"minato/internal/route/table"
 	"minato/internal/source"
 	"minato/internal/source/file"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 var pairs = flag.Int("pairs", 10_000, "number of random pairs of namespaces")
@@ -27,7 +27,7 @@ func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 		t.Fatal(err)
 	}
 	compared := map[string]int{}
-	for seed := range need.Rounds(*pairs) {
+	for seed := range testenv.Rounds(*pairs) {
 		random := rand.New(rand.NewPCG(uint64(seed), 48))
 		a, b := &tenant{Rand: random, name: "a", year: 2020}, &tenant{Rand: random, name: "b", year: 2021}
 		for _, n := range []*tenant{a, b} {
@@ -63,7 +63,7 @@ func TestNoNamespaceChangesTheRoutesOfAnother(t *testing.T) {
 	}
 	t.Log("compared requests:", compared)
 	for _, kind := range []string{"Ingress", "HTTPRoute"} {
-		if compared[kind] < need.Rounds(*pairs) {
+		if compared[kind] < testenv.Rounds(*pairs) {
 			t.Errorf("only %d requests have reached an %s", compared[kind], kind)
 		}
 	}

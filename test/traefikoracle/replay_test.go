@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/remote"
-	"minato/internal/source/manifest"
 )
 
 // mayBeUnknown matches the requests that meet a broken route or another matcher than Host, Path and PathPrefix, and

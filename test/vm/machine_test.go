@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 	"minato/test/vm/guest"
 	"minato/test/world"
 )
@@ -64,7 +64,7 @@ func (m machine) take(t *testing.T, steps []step) {
 // release returns the folder of `make release`. Tests call it first, so a plain `go test` downloads and boots nothing.
 func release(t *testing.T) string {
 	t.Helper()
-	return need.RequireEnv(t, "MINATO_RELEASE", "test-vm")
+	return testenv.RequireEnv(t, "MINATO_RELEASE", "test-vm")
 }
 
 func released(t *testing.T, name string) string {

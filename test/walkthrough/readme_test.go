@@ -8,8 +8,8 @@ import (
 	"regexp"
 	"testing"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 	"minato/test/readme"
 	"minato/test/world"
 )
@@ -17,7 +17,7 @@ import (
 // The commands of the README work as printed, in the printed order, on one cluster.
 func TestREADME(t *testing.T) {
 	t.Parallel()
-	need.RequireBinary(t, "script") // for output as on a terminal
+	testenv.RequireBinary(t, "script") // for output as on a terminal
 	w := world.Start(t, world.Config{Images: []string{"nginx", "thr3a/debugger"}, IPv4: "the README shows IPv4"})
 	run := checkout(t, w)
 	readme.Follow(t, podTime, run)

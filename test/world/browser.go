@@ -18,9 +18,9 @@ import (
 
 	"golang.org/x/net/websocket"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // Browser is a page of a headless Chromium, driven by the Chrome DevTools Protocol. It is for one goroutine.
@@ -43,7 +43,7 @@ func (w *World) Browse(t testing.TB, url string, flags ...string) *Browser {
 // which is skipped on a machine without one.
 func BrowseIn(t testing.TB, ns netns.NS, url string, flags ...string) *Browser {
 	t.Helper()
-	program := need.RequireBinary(t, "chromium")
+	program := testenv.RequireBinary(t, "chromium")
 	profile, err := os.MkdirTemp("", "minato-browser-")
 	if err != nil {
 		t.Fatal(err)

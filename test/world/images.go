@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/images/recipe"
 )
 
@@ -23,7 +23,7 @@ var archives struct {
 func imageFiles(t testing.TB, names ...string) map[string]string {
 	t.Helper()
 	if _, err := exec.LookPath("apt-get"); err != nil {
-		need.SkipUnsupported(t, "the pods' images are built with apt-get; run `make test` on Debian or Ubuntu")
+		testenv.SkipUnsupported(t, "the pods' images are built with apt-get; run `make test` on Debian or Ubuntu")
 	}
 	archives.Lock()
 	defer archives.Unlock()

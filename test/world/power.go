@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // The ioctl that stops a file system at once, and its flag to write neither data nor the journal (linux/ext4.h).
@@ -37,7 +37,7 @@ type Machine struct {
 // NewMachine returns a machine on which no instance has run yet. It ends with the test.
 func NewMachine(t testing.TB) *Machine {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	minato := program(t)
 	dir, err := os.MkdirTemp("", dirPrefix)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // Config says what differs from one world to another.
@@ -52,7 +52,7 @@ const dirPrefix = "minato-world-"
 // it.
 func Start(t testing.TB, c Config) *World {
 	t.Helper()
-	need.RequireContainers(t)
+	testenv.RequireContainers(t)
 	if c.IPv4 != "" && OverIPv6() {
 		t.Skip("not over IPv6 alone: " + c.IPv4)
 	}
@@ -214,7 +214,7 @@ func program(t testing.TB) string {
 	t.Helper()
 	file, err := filepath.Abs(os.Getenv("MINATO_BIN"))
 	if os.Getenv("MINATO_BIN") == "" {
-		need.SkipUnlessSelected(t, "test-all")
+		testenv.SkipUnlessSelected(t, "test-all")
 		file, err = build()
 	}
 	if err != nil {
@@ -233,5 +233,5 @@ var build = sync.OnceValues(func() (string, error) {
 	if out, err := exec.Command("make", "-C", root, "build").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("make build: %w\n%s", err, out)
 	}
-	return filepath.Join(root, "bin", "minato"), need.TrackSources("minato/cmd/...")
+	return filepath.Join(root, "bin", "minato"), testenv.TrackSources("minato/cmd/...")
 })

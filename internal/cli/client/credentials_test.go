@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"minato/internal/apply/status"
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/dashboard"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
@@ -22,8 +23,7 @@ import (
 	"minato/internal/inspect/show"
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/source/manifest"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // marker matches the start and the end of every part of a planted credential. So it also finds one that was shortened,
@@ -227,7 +227,7 @@ func hidingPlaces() []hidingPlace {
 func TestNoOutputHasAPlantedCredential(t *testing.T) { plantCredentials(t, hidingPlaces()) }
 
 func TestNoOutputAboutChartsHasAPlantedCredential(t *testing.T) {
-	t.Setenv("PATH", need.RequireEnv(t, "MINATO_HELM", "test-helm"))
+	t.Setenv("PATH", testenv.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	repository := httptest.NewServer(http.NotFoundHandler())
 	defer repository.Close()

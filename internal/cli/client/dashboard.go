@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"minato/internal/gather/mirror"
 	"minato/internal/inspect/dashboard"
 	"minato/internal/inspect/installed"
 	"minato/internal/source/kube"
-	"minato/internal/source/mirror"
 	"minato/internal/sys/connlimit"
 )
 

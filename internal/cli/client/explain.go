@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/inspect/remote"
 	"minato/internal/migrate/ingress"
 	"minato/internal/sys/controlsocket"
@@ -131,7 +131,7 @@ func (e *explainFlags) scope(byDefault string) string {
 func (e *explainFlags) askCluster(c *cobra.Command) error {
 	cluster, err := remote.Open(c.Context(),
 		remote.Target{Kubeconfig: e.target.Kubeconfig, Context: e.target.Context, Namespace: e.query.Namespace},
-		question.CandidateNamespaces(e.query)...)
+		query.CandidateNamespaces(e.query)...)
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/inspect/installed"
-	"minato/internal/migrate/survey"
+	"minato/internal/migrate/preflight"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -55,7 +55,7 @@ func (i *Installation) ask(f func(*installed.Cluster) (ok bool, err error)) erro
 		return err
 	}
 	defer cluster.Close()
-	cluster.ReadOverview = survey.ReadOverview
+	cluster.ReadOverview = preflight.ReadOverview
 	switch ok, err := f(cluster); {
 	case errors.Is(err, installed.ErrNotInstalled):
 		return fmt.Errorf("%w, so `%s` has no pods to ask; `explain`, `dashboard`, `verify` and `migrate` work without "+

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"minato/internal/cluster/apiserver/kubeversion"
-	"minato/internal/source/manifest"
-	"minato/internal/source/manifest/helm"
-	"minato/internal/source/manifest/repository"
+	"minato/internal/gather/manifest"
+	"minato/internal/gather/manifest/helm"
+	"minato/internal/gather/manifest/repository"
 	"minato/internal/text/layout"
 	"minato/internal/text/plural"
 )

@@ -12,21 +12,21 @@ import (
 
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/verify"
-	"minato/internal/migrate/move"
-	"minato/internal/migrate/survey"
+	"minato/internal/migrate/cutover"
+	"minato/internal/migrate/preflight"
 	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
 )
 
 // clusterMigration holds the flags of `minato migrate cluster`.
 type clusterMigration struct {
-	move.Config
+	cutover.Config
 	target             Target
 	output             string
-	switched, reverted []survey.Component
+	switched, reverted []preflight.Component
 	skipVerify, values bool
 	plugin             bool
-	install            survey.Image // of the printed steps
+	install            preflight.Image // of the printed steps
 }
 
 func migrateClusterCommand(o *Options) *cobra.Command {
@@ -79,11 +79,11 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 
 // movedComponents is the value of --switch and --revert. An empty one is an error, so that a script with an unset
 // variable does not report success.
-func movedComponents(field *[]survey.Component) *value {
+func movedComponents(field *[]preflight.Component) *value {
 	return &value{"stringSlice", "", func(text string) error {
-		return AppendList(field, text, func(word string) (survey.Component, error) {
-			switch c := survey.Component(word); c {
-			case survey.Proxy, survey.DNS, survey.LoadBalancer, survey.Ingress:
+		return AppendList(field, text, func(word string) (preflight.Component, error) {
+			switch c := preflight.Component(word); c {
+			case preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress:
 				return c, nil
 			}
 			return "", errors.New("must be proxy, dns, loadbalancer or ingress, or a list of them")
@@ -98,9 +98,9 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 	case m.values && (m.switched != nil || m.reverted != nil):
 		return errors.New("--values has no effect with --switch or --revert")
 	case m.switched != nil:
-		m.Direction, m.Components = move.Switch, m.switched
+		m.Direction, m.Components = cutover.Switch, m.switched
 	case m.reverted != nil:
-		m.Direction, m.Components = move.Revert, m.reverted
+		m.Direction, m.Components = cutover.Revert, m.reverted
 	default:
 		for _, name := range []string{"node", "force", "skip-verify", "timeout"} {
 			if c.Flags().Changed(name) {
@@ -108,13 +108,13 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 			}
 		}
 		var err error
-		m.install, err = survey.ParseImage(m.Image)
+		m.install, err = preflight.ParseImage(m.Image)
 		if err != nil && c.Flags().Changed("image") {
 			return fmt.Errorf("--image %q: %w", m.Image, err)
 		}
 	}
 	switch given := c.Flags().Changed("class"); {
-	case given && !slices.Contains(m.Components, survey.Ingress):
+	case given && !slices.Contains(m.Components, preflight.Ingress):
 		return errors.New("--class has no effect without --switch ingress or --revert ingress")
 	case given && len(m.Classes) == 0:
 		return errors.New("--class needs the name of a class")
@@ -138,22 +138,22 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 			return err
 		}
 		defer agents.Close()
-		m.Agents, m.ProbeHTTP = agents, move.NewPortForwardProber(api, m.Client)
-		m.StartProbes = func(ctx context.Context, image string, nodes []string) (move.Prober, error) {
+		m.Agents, m.ProbeHTTP = agents, cutover.NewPortForwardProber(api, m.Client)
+		m.StartProbes = func(ctx context.Context, image string, nodes []string) (cutover.Prober, error) {
 			return verify.Start(ctx, verify.Config{REST: api, Image: image, Nodes: nodes})
 		}
 	}
 	if m.Direction != "" {
-		if err := move.Run(ctx, m.Config); err != nil || m.output == controlsocket.OutputText {
+		if err := cutover.Run(ctx, m.Config); err != nil || m.output == controlsocket.OutputText {
 			return err
 		}
 	}
-	cluster, err := survey.Read(ctx, m.Client)
+	cluster, err := preflight.Read(ctx, m.Client)
 	if err != nil {
 		return err
 	}
 	cluster.Image = m.install
-	report := survey.Check(cluster)
+	report := preflight.Check(cluster)
 	report.Steps.SetInvocation(m.target.Kubeconfig, m.target.Context, m.plugin)
 	if m.values {
 		return m.printValues(out, report.Values, cluster.ReadErrors)
@@ -170,7 +170,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 }
 
 // printValues fails if objects were not read: without Cilium's settings, for example, the values start a second proxy.
-func (m *clusterMigration) printValues(out io.Writer, values survey.Values, unread []error) error {
+func (m *clusterMigration) printValues(out io.Writer, values preflight.Values, unread []error) error {
 	if len(unread) > 0 {
 		return fmt.Errorf("the values could be wrong: %w", errors.Join(unread...))
 	}

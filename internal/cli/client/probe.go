@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"minato/internal/inspect/attempt/incluster"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/installed"
+	"minato/internal/inspect/liveprobe/incluster"
 	"minato/internal/inspect/remote"
 	"minato/internal/text/layout"
 )

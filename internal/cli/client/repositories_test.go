@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/internal/text/scripttest"
 )
 
@@ -21,7 +21,7 @@ func TestRepositories(t *testing.T) { runScripts(t, "testdata/repositories") }
 
 // TestCharts is TestRepositories with the real Helm.
 func TestCharts(t *testing.T) {
-	t.Setenv("PATH", need.RequireEnv(t, "MINATO_HELM", "test-helm"))
+	t.Setenv("PATH", testenv.RequireEnv(t, "MINATO_HELM", "test-helm"))
 	runScripts(t, "testdata/charts")
 }
 

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/cluster/nodes"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/internal/text/checklist"
 )
 
@@ -280,7 +280,7 @@ func TestJSON(t *testing.T) {
 
 // The other tests run on this machine too, so its kernel must have all features.
 func TestTheRealKernel(t *testing.T) {
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	for _, f := range append(Host{}.ProbeServiceFeatures(), Host{}.ProbeNodeFeatures()...) {
 		if f.Err != nil && f.Name != "SCTP" {
 			t.Errorf("%s: %v", f.Name, f.Err)

@@ -30,7 +30,7 @@ import (
 	storageutil "k8s.io/kubernetes/pkg/apis/storage/util"
 	"k8s.io/kubernetes/pkg/controlplane/controller/defaultservicecidr"
 
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 )
 
 // systemNamespaces exist from the start. They include MetalLB's namespace, so that manifests that configure MetalLB can
@@ -201,6 +201,6 @@ func defaultClass() *storagev1.StorageClass {
 	return &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "standard",
 			Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}},
-		Provisioner: folders.Provisioner, VolumeBindingMode: &later, AllowVolumeExpansion: &expands,
+		Provisioner: localpv.Provisioner, VolumeBindingMode: &later, AllowVolumeExpansion: &expands,
 	}
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"minato/internal/cluster/cni/plugin"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/testenv"
 )
 
 // attacher records its requests and returns err.
@@ -55,7 +55,7 @@ func ask(a Attacher, r Request) *httptest.ResponseRecorder {
 
 func namespace(t *testing.T, name string) netns.NS {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	path := filepath.Join(t.TempDir(), name)
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"minato/internal/cluster/containerd/containerdtest"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // download does what a pull does with a blob, up to its last byte or up to its commit.
@@ -56,7 +56,7 @@ func TestAPullThatAPowerCutEndedIsRepeated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := containerdtest.Start(t)
-			if out, err := exec.Command(need.RequireBinary(t, "ctr"), "--address", w.Config.Socket(), "--namespace", "k8s.io",
+			if out, err := exec.Command(testenv.RequireBinary(t, "ctr"), "--address", w.Config.Socket(), "--namespace", "k8s.io",
 				"leases", "create", "--id", "pull").CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}

@@ -20,7 +20,7 @@ import (
 	"minato/internal/cluster/containerd"
 	"minato/internal/cluster/containerd/containerdtest"
 	"minato/internal/cluster/images"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestMain(m *testing.M) { containerdtest.Main(m) }
@@ -246,7 +246,7 @@ func leftovers(t *testing.T, config containerd.Config) {
 	if strings.Contains(string(mounts), config.Dir) || strings.Contains(string(mounts), config.RunDir) {
 		t.Errorf("mounts are left:\n%s", mounts)
 	}
-	out, err := exec.Command(need.RequireBinary(t, "ps"), "-eo", "stat,args").Output()
+	out, err := exec.Command(testenv.RequireBinary(t, "ps"), "-eo", "stat,args").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"minato/internal/cluster/containerd"
 	"minato/internal/cluster/containerd/containerdtest"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestStopRemovesWhatContainersHaveWrittenAlsoWhenContainerdIsDead(t *testing.T) {
@@ -58,6 +58,6 @@ func writableLayer(t *testing.T, id string) string {
 			}
 		}
 	}
-	need.SkipUnsupported(t, "overlayfs cannot use the temporary folder; set TMPDIR to one on a disk")
+	testenv.SkipUnsupported(t, "overlayfs cannot use the temporary folder; set TMPDIR to one on a disk")
 	return ""
 }

@@ -11,7 +11,7 @@ import (
 	clientcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/kubernetes/pkg/controller/volume/events"
 
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 )
 
 // advice says what the user can do about a claim that waits, by the reason of upstream's Event. It applies if the
@@ -21,9 +21,10 @@ var advice = map[string]struct{ about, text string }{
 	events.FailedBinding: {"no storage class is set",
 		"create a PersistentVolume of this size, or leave storageClassName out of the claim"},
 	events.ProvisioningFailed: {"storageclass.storage.k8s.io",
-		"create this StorageClass with the provisioner " + folders.Provisioner + ", or leave storageClassName out of the claim"},
+		"create this StorageClass with the provisioner " + localpv.Provisioner +
+			", or leave storageClassName out of the claim"},
 	events.ExternalProvisioning: {"", "minato has no CSI drivers; unless you have installed this provisioner, use a " +
-		"StorageClass with the provisioner " + folders.Provisioner},
+		"StorageClass with the provisioner " + localpv.Provisioner},
 }
 
 // advising is the client of upstream's volume binder, whose Events say why a claim waits. The client adds the advice.

@@ -24,7 +24,7 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 )
 
 // Config configures the controllers.
@@ -34,7 +34,7 @@ type Config struct {
 	// Informers are shared with the process's other components.
 	Informers informers.SharedInformerFactory
 	// VolumeDir contains the persistent volumes.
-	VolumeDir folders.Dir
+	VolumeDir localpv.Dir
 	// RootCA is published as the ConfigMap kube-root-ca.crt in every namespace.
 	RootCA []byte
 	// SigningCAFile is a file with the certificate and the key that sign approved CertificateSigningRequests.

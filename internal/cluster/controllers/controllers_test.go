@@ -17,7 +17,7 @@ import (
 	"minato/internal/cluster/apiserver"
 	"minato/internal/cluster/apiserver/apiservertest"
 	"minato/internal/cluster/controllers"
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/scheduler"
 )
 
@@ -28,7 +28,7 @@ func start(t *testing.T) (*apiserver.Server, kubernetes.Interface) {
 	run(t, func(ctx context.Context) error {
 		return controllers.Run(ctx,
 			controllers.Config{RESTConfig: s.PrivilegedConfig(), Informers: s.Informers(), RootCA: s.CACertPEM(),
-				SigningCAFile: s.CAFile(), TokenGenerator: s.SecretTokenGenerator(), VolumeDir: folders.Dir(dir),
+				SigningCAFile: s.CAFile(), TokenGenerator: s.SecretTokenGenerator(), VolumeDir: localpv.Dir(dir),
 				NodeMonitorGracePeriod: 4 * time.Second})
 	})
 	run(t, func(ctx context.Context) error {

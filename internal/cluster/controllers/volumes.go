@@ -18,7 +18,7 @@ import (
 	"k8s.io/kubernetes/pkg/volume"
 	"k8s.io/kubernetes/pkg/volume/csimigration"
 
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 )
 
 // claimsResync is upstream's default of --pvclaimbinder-sync-period.
@@ -41,7 +41,7 @@ func hasEphemeralClaim(pod any) bool {
 }
 
 func (b *builder) volumeControllers(ctx context.Context) {
-	core, plugins := b.inf.Core().V1(), []volume.VolumePlugin{folders.Plugin{Dir: b.cfg.VolumeDir}}
+	core, plugins := b.inf.Core().V1(), []volume.VolumePlugin{localpv.Plugin{Dir: b.cfg.VolumeDir}}
 	claims, volumes, pods := core.PersistentVolumeClaims(), core.PersistentVolumes(), core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/klauspost/compress/zstd"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // loadBytes loads an archive from a file whose name says nothing about its format.
@@ -40,7 +40,7 @@ func TestCompressedArchivesLoadUnlessTheyAreCutShort(t *testing.T) {
 	archives := map[string][]byte{"plain": plain, "zstd": z.EncodeAll(plain, nil),
 		"pzstd": z.EncodeAll(plain, []byte("\x50\x2a\x4d\x18\x04\x00\x00\x00size"))}
 	for _, program := range []string{"gzip", "xz", "bzip2"} {
-		if archives[program], err = exec.Command(need.RequireBinary(t, program), "--stdout", file).Output(); err != nil {
+		if archives[program], err = exec.Command(testenv.RequireBinary(t, program), "--stdout", file).Output(); err != nil {
 			t.Fatalf("%s: %v", program, err)
 		}
 	}

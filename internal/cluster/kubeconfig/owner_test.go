@@ -6,11 +6,11 @@ import (
 	"syscall"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestMergeGivesAwayOnlyWhatItCreates(t *testing.T) {
-	need.RequireRoot(t) // giving files away needs root
+	testenv.RequireRoot(t) // giving files away needs root
 	const user = 4242
 	dir := t.TempDir()
 	for _, file := range []string{"beside", "home/.kube/config"} {

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	clienttesting "k8s.io/client-go/testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // life is what a pod goes through from its creation to its end, on a bench that may be reborn at any moment.
@@ -88,7 +88,7 @@ func TestADeathAtAnyMomentChangesNothing(t *testing.T) {
 			if boundaries < 20 {
 				t.Fatalf("only %d boundaries", boundaries)
 			}
-			for at := 1; at <= boundaries; at += need.Stride() {
+			for at := 1; at <= boundaries; at += testenv.Stride() {
 				t.Run(fmt.Sprint("boundary ", at), func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) { l.run(t, at) })
 				})

@@ -26,8 +26,8 @@ import (
 
 	"minato/internal/cluster/cni"
 	"minato/internal/cluster/containerd/containerdtest"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/testenv"
 )
 
 var buildPod = sync.OnceValues(func() ([]byte, error) {
@@ -36,7 +36,7 @@ var buildPod = sync.OnceValues(func() ([]byte, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := need.Build(dir+"/pod", "./testdata/pod", "-ldflags=-s -w"); err != nil {
+	if err := testenv.Build(dir+"/pod", "./testdata/pod", "-ldflags=-s -w"); err != nil {
 		return nil, err
 	}
 	return os.ReadFile(dir + "/pod")

@@ -30,12 +30,12 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/network/dns"
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
 
-	"minato/internal/cluster/folders"
 	"minato/internal/cluster/kubelet/cgroup"
 	"minato/internal/cluster/kubelet/probe"
 	"minato/internal/cluster/kubelet/server"
 	"minato/internal/cluster/kubelet/usage"
 	"minato/internal/cluster/kubelet/volumes"
+	"minato/internal/cluster/localpv"
 	"minato/internal/model"
 	"minato/internal/sys/idmap"
 	"minato/internal/sys/netns"
@@ -85,7 +85,7 @@ type Config struct {
 	ServingCert func() *tls.Certificate // for the node's address and name
 	ClientCA    *x509.CertPool          // of client certificates; those of system:masters may do everything here
 
-	VolumeDir  folders.Dir // of persistent volumes; may be all nodes'
+	VolumeDir  localpv.Dir // of persistent volumes; may be all nodes'
 	StateDir   string      // pods' volumes and files, a folder per pod; the node's alone
 	PodLogsDir string      // pods' logs; the node's alone
 	// ManifestDir holds the manifests of static pods. It is created if missing. Optional: by default it is "manifests" in

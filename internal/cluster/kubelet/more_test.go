@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	cri "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/testenv"
 )
 
 // exec runs a command in a pod's container and fails the test if it fails.
@@ -110,7 +110,7 @@ func (w *world) logFile(podName string) string {
 // virtualNode is a namespace with an address of its own.
 func virtualNode(t *testing.T) netns.NS {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	path := "/run/netns/kubelettest"
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)

@@ -17,14 +17,14 @@ import (
 	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 
 	"minato/internal/cluster/mounts"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // secretBench has a pod with the Secret "key" in the volume "secret", which its container also mounts by a subPath, and
 // volumes of the other kinds.
 func secretBench(t *testing.T, policy v1.RestartPolicy) (b *bench, volumes string) {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	pod, mode := simple(policy), new(int32(0o644))
 	for name, source := range map[string]v1.VolumeSource{
 		"secret":    {Secret: &v1.SecretVolumeSource{SecretName: "key", DefaultMode: mode}},

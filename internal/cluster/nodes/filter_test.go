@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // street is a host with two networks besides the uplink: a second network card with a neighbour behind it, and a bridge
@@ -263,7 +263,7 @@ func TestAHostThatCannotFilterDoesNotForward(t *testing.T) {
 	w := netnstest.New(t)
 	c := config(t, w, 1)
 	// The kernel refuses to replace a table that another process owns.
-	owner := exec.Command(need.RequireBinary(t, "nft"), "--interactive")
+	owner := exec.Command(testenv.RequireBinary(t, "nft"), "--interactive")
 	in, err := owner.StdinPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -15,10 +15,10 @@ import (
 
 	"minato/internal/dataplane/firewall"
 	"minato/internal/model"
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
 	"minato/internal/sys/nfnl"
+	"minato/internal/sys/testenv"
 )
 
 // others has counters, a rule without a target, a goto, an extension as target, and an empty chain.
@@ -82,7 +82,7 @@ func saved(t *testing.T, ns netns.NS, program string) string {
 func await(t *testing.T, ns netns.NS, program, chain string, lines ...string) {
 	t.Helper()
 	for deadline := time.Now().Add(netnstest.LongTimeout); ; time.Sleep(50 * time.Millisecond) {
-		got, err := netnstest.TryRun(ns, need.RequireBinary(t, program), "-w", "-S", chain)
+		got, err := netnstest.TryRun(ns, testenv.RequireBinary(t, program), "-w", "-S", chain)
 		if _, rules, _ := strings.Cut(got, "\n"); err == nil && strings.TrimSpace(rules) == strings.Join(lines, "\n") {
 			return
 		} else if time.Now().After(deadline) {

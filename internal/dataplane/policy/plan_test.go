@@ -15,7 +15,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/policies"
 )
 
@@ -160,7 +160,7 @@ func reap(t *testing.T, plan *policy.Plan) []policy.Step {
 // The two ends of a connection may be one step apart, and so may the lookups of one packet.
 func TestEachChangeLeadsToTheNewVerdictsAndNoStepLeavesTheOldAndTheNew(t *testing.T) {
 	allowed, denied := 0, 0
-	for seed := range need.Rounds(uint64(8)) {
+	for seed := range testenv.Rounds(uint64(8)) {
 		d, plan, kernel := newDraw(seed), policy.New(), sets{}
 		now := world{map[model.ObjectName]*model.NetworkPolicy{}, map[netip.Addr]*policy.Member{}}
 		for range 120 {
@@ -232,7 +232,7 @@ func TestEachChangeLeadsToTheNewVerdictsAndNoStepLeavesTheOldAndTheNew(t *testin
 			t.Errorf("seed %d: without pods, these elements are left: %v", seed, left)
 		}
 	}
-	if least := need.Rounds(5000); allowed < least || denied < least {
+	if least := testenv.Rounds(5000); allowed < least || denied < least {
 		t.Errorf("%d allowed and %d denied connections are too little variety", allowed, denied)
 	}
 }

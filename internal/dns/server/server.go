@@ -46,7 +46,7 @@ import (
 	"minato/internal/dns/forward"
 	"minato/internal/dns/listen"
 	"minato/internal/model"
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/wake"
@@ -231,7 +231,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	metrics.Handle("/metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	for _, l := range socks.Metrics {
 		wg.Go(func() {
-			if err := drain.ServeUntilDone(serving, &http.Server{Handler: metrics}, l, 0); err != nil {
+			if err := graceful.ServeUntilDone(serving, &http.Server{Handler: metrics}, l, 0); err != nil {
 				s.log.Warn("dns: metrics are no longer served", "address", l.Addr(), "error", err)
 			}
 		})

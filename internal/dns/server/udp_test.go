@@ -8,7 +8,7 @@ import (
 	mdns "github.com/miekg/dns"
 
 	"minato/internal/dns/batch"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // One round is a question sent, read, answered, written and received: what serveUDP does for each.
@@ -17,7 +17,7 @@ func TestNoAllocationFromTheSocketAndBack(t *testing.T) {
 		t.Run(at, func(t *testing.T) {
 			listening, err := net.ListenPacket("udp", at)
 			if err != nil {
-				need.SkipUnsupported(t, "the loopback lacks an address; enable IPv6: "+err.Error())
+				testenv.SkipUnsupported(t, "the loopback lacks an address; enable IPv6: "+err.Error())
 			}
 			defer listening.Close()
 			conn := listening.(*net.UDPConn)

@@ -8,13 +8,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"minato/internal/gather/mirror"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/remote"
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/internal/source/mirror"
 )
 
 // pingInterval is the time between two checks that the API answers.

@@ -17,10 +17,10 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 
 	"minato/internal/apply/status"
+	"minato/internal/gather/mirror"
 	"minato/internal/inspect/dashboard"
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/report"
-	"minato/internal/source/mirror"
 	"minato/internal/sys/controlsocket"
 	"minato/test/podapi"
 )

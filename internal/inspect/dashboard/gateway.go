@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"minato/internal/inspect/explain/cause"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/text/plural"
@@ -38,7 +38,7 @@ func routeOf(s *model.Snapshot, r *model.Route, text string) (out Ingress, found
 	for i := range r.Rules {
 		rule, target := ruleText(r, i), route.DescribeTarget(&r.Rules[i])
 		if whole || contains(text, rule, target) {
-			out.add(func() Route { return Route{rule, target, question.ExampleDestination(s, r, i)} })
+			out.add(func() Route { return Route{rule, target, query.ExampleDestination(s, r, i)} })
 		}
 	}
 	return out, whole || len(out.Routes) > 0

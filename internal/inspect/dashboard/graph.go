@@ -9,7 +9,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/route/ingress"
@@ -251,7 +251,7 @@ func (g *graph) addRoute(r *model.Route) {
 	}
 	b.Query = Query{From: from, To: strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()}
 	for i, rule := range r.Rules {
-		ask := Query{From: from, To: question.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
+		ask := Query{From: from, To: query.ExampleDestination(g.snapshot, r, i), Namespace: r.Ref.Namespace}
 		for _, backend := range rule.Backends {
 			if backend.Kind != "Service" || backend.Weight == 0 {
 				continue

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/model"
 	"minato/internal/route/ingress"
 )
@@ -73,7 +73,7 @@ func eachPath(i *model.Ingress, canaryPaths []ingress.CanaryPath,
 // example returns a URL for a host and a path of an Ingress. It uses HTTPS if the host has TLS, because plain HTTP
 // would usually end at a redirect.
 func example(i *model.Ingress, host, path string) string {
-	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: question.ExamplePath(i, path)}
+	u := url.URL{Scheme: "http", Host: strings.Replace(host, "*", "any", 1), Path: query.ExamplePath(i, path)}
 	if slices.ContainsFunc(i.TLS, func(t model.IngressTLS) bool {
 		return len(t.Hosts) == 0 || slices.Contains(t.Hosts, host)
 	}) {

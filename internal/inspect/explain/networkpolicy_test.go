@@ -13,13 +13,13 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/printer"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/inspect/remote"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 	"minato/internal/text/layout"
 )
 

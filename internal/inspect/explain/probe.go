@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// Probe is the record of real connections from the client. Package attempt makes them, and corrects the Result.
+// Probe is the record of real connections from the client. Package liveprobe makes them, and corrects the Result.
 type Probe struct {
 	From            string      `json:"from,omitempty"` // where the connections started
 	Steps           []ProbeStep `json:"steps,omitempty"`

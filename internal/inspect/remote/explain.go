@@ -10,13 +10,13 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
+	"minato/internal/gather/inventory"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/calls"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/inventory"
 )
 
 // Explain answers a question.

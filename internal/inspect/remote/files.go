@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 	"minato/internal/text/plural"
 )
 

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain/calls"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 )
 
 // check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is no finding if

@@ -5,10 +5,10 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/loadbalancer/announce"
 	"minato/internal/loadbalancer/ipam"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 )
 
 // planFiles returns the cluster of some manifests. If they have pools, Services get their addresses from these.

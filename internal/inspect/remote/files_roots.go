@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 )
 
 // CheckFiles lists what is broken in manifests. It checks each root apart, and reports a mistake in a base once. Calls

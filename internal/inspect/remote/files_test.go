@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
-	"minato/internal/source/manifest"
 	"minato/internal/text/layout"
 )
 

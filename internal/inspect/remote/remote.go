@@ -20,13 +20,13 @@ import (
 	"minato/internal/dns/corefile"
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
+	"minato/internal/gather/inventory"
+	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/installed"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/inventory"
 	"minato/internal/source/kube"
-	"minato/internal/source/vendors"
 )
 
 // Target is a cluster, as kubectl's flags select it. An empty field has the value that kubectl uses without the flag.
@@ -41,7 +41,7 @@ type Cluster struct {
 
 	inventory *inventory.Inventory
 	agents    installed.AgentNotes
-	vendors   vendors.Input
+	vendors   thirdparty.Input
 }
 
 // Open reads a cluster. An account that may not read all namespaces gets that of the target, and the others.
@@ -92,13 +92,13 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
 	}
-	c.setVendors(vendors.List(ctx, client, namespaces))
+	c.setVendors(thirdparty.List(ctx, client, namespaces))
 	return c, nil
 }
 
-func (c *Cluster) setVendors(in vendors.Input) {
+func (c *Cluster) setVendors(in thirdparty.Input) {
 	c.vendors = in
-	c.World.ThirdParty = vendors.Convert(in, vendors.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
+	c.World.ThirdParty = thirdparty.Convert(in, thirdparty.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
 }
 
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.

@@ -18,7 +18,7 @@ import (
 
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/source/kube"
 	"minato/internal/text/layout"
 )
@@ -41,7 +41,7 @@ func cluster(t *testing.T) *fake.Clientset {
 
 // answer explains with a resolver that knows only shop.example.com.
 func answer(t *testing.T, client kube.API, q explain.Query) (explain.Result, error) {
-	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), question.CandidateNamespaces(q)...)
+	c, err := Read(t.Context(), client, cmp.Or(q.Namespace, "default"), query.CandidateNamespaces(q)...)
 	if err != nil {
 		return explain.Result{}, err
 	}

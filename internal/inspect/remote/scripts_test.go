@@ -24,13 +24,13 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"sigs.k8s.io/yaml"
 
+	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/source"
 	"minato/internal/source/gateway"
 	"minato/internal/source/kube"
-	"minato/internal/source/vendors"
 	"minato/internal/text/layout"
 	"minato/internal/text/scripttest"
 )
@@ -70,7 +70,7 @@ func runCommand(t *testing.T, client kube.API, args []string) string {
 	flags.StringVar(&q.From, "from", "", "")
 	flags.StringVar(&q.Namespace, "n", "shop", "")
 	_ = flags.Parse(args[1:]) // it panics
-	c, err := Read(t.Context(), client, q.Namespace, question.CandidateNamespaces(q)...)
+	c, err := Read(t.Context(), client, q.Namespace, query.CandidateNamespaces(q)...)
 	if err != nil {
 		return fmt.Sprintf("error: %v\n", err)
 	}
@@ -181,7 +181,7 @@ func fakeAPI(t *testing.T, objects, rights string) kube.API {
 	}
 	for _, o := range custom {
 		version := o.GetObjectKind().GroupVersionKind().GroupVersion()
-		if kinds := vendors.Kinds(version.Group); kinds != nil && served[version.String()] == nil {
+		if kinds := thirdparty.Kinds(version.Group); kinds != nil && served[version.String()] == nil {
 			served[version.String()] = &metav1.APIResourceList{GroupVersion: version.String()}
 			client.Resources = append(client.Resources, served[version.String()])
 			for _, kind := range kinds {

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/installation"
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/source/installation"
 	"minato/internal/source/kube"
 )
 

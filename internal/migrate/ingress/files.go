@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"slices"
 
+	"minato/internal/gather/installation"
+	"minato/internal/gather/manifest"
 	"minato/internal/model"
-	"minato/internal/source/installation"
-	"minato/internal/source/manifest"
 )
 
 // CheckFiles is Check for manifests. If they have alternatives, such as two overlays, it lists the Ingresses of each,

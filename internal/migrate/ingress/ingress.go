@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/installation"
+	"minato/internal/gather/manifest"
 	"minato/internal/model"
-	"minato/internal/source/installation"
 	"minato/internal/source/kube"
-	"minato/internal/source/manifest"
 )
 
 // Migration says how minato would serve the Ingresses of a cluster if it were installed with Values.

@@ -11,8 +11,8 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
+	"minato/internal/gather/manifest"
 	"minato/internal/model"
-	"minato/internal/source/manifest"
 )
 
 var update = flag.Bool("update", false, "write the results into testdata")

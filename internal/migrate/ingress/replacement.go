@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/installation"
 	"minato/internal/model"
 	"minato/internal/route"
-	"minato/internal/source/installation"
 )
 
 // successor is the minato that would run in place of an ingress-nginx.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/installation"
 	"minato/internal/model"
-	"minato/internal/source/installation"
 	"minato/internal/source/nginx"
 )
 

@@ -19,7 +19,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source/kube"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/policies"
 )
 
@@ -280,7 +280,7 @@ func TestRandomPoliciesDecideAsTheOracleAndMissingFactsNeverMislead(t *testing.T
 
 func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 	connections, suggested := allConnections(), 0
-	for seed := range need.Rounds(uint64(200)) {
+	for seed := range testenv.Rounds(uint64(200)) {
 		before, d := randomPolicies(seed), directions[seed%2]
 		denied := slices.DeleteFunc(slices.Clone(connections), func(c netpol.Connection) bool { return oracle(before, d, c) })
 		if len(denied) == 0 {
@@ -302,7 +302,7 @@ func TestTheSuggestedPolicyAllowsItsConnectionAndChangesNoOther(t *testing.T) {
 			}
 		}
 	}
-	if suggested < need.Rounds(100) {
+	if suggested < testenv.Rounds(100) {
 		t.Errorf("only %d policies were suggested", suggested)
 	}
 }

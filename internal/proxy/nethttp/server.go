@@ -15,13 +15,13 @@ import (
 
 	"minato/internal/proxy/message"
 	"minato/internal/sys/connlimit"
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 )
 
 // Server serves the connections of clients.
 type Server struct {
 	life     context.Context
-	http     *drain.Server
+	http     *graceful.Server
 	queue    chan net.Conn
 	refusals *message.RejectionCounter
 	requests sync.WaitGroup // also tunnels, which http.Server does not know
@@ -49,7 +49,7 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 	protocols.SetHTTP1(true)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
-	s.http = drain.New(&http.Server{
+	s.http = graceful.New(&http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.requests.Add(1)
 			defer s.requests.Done()

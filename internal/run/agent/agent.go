@@ -35,7 +35,7 @@ import (
 	"minato/internal/dataplane/firewall"
 	"minato/internal/dataplane/nftables/kernel"
 	"minato/internal/dataplane/reset"
-	"minato/internal/loadbalancer/announce/direct"
+	"minato/internal/loadbalancer/announce/dsr"
 	"minato/internal/loadbalancer/announce/heartbeat"
 	"minato/internal/loadbalancer/announce/pass"
 	"minato/internal/loadbalancer/announce/relay"
@@ -48,7 +48,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/shared"
+	"minato/internal/statuswriter/agentsecret"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
@@ -72,7 +72,7 @@ type Config struct {
 	MetalLBMetrics       bool // the metrics also have the names of MetalLB
 	// HeartbeatKeyFile has the key that all agents share. Without it, they send no heartbeats.
 	HeartbeatKeyFile string
-	// ControllerDir has the files of package shared. With it, the controller does the work for the whole cluster.
+	// ControllerDir has the files of package agentsecret. With it, the controller does the work for the whole cluster.
 	ControllerDir  string
 	AgentNamespace string // has the Service and the Lease that say which agents and nodes are alive
 	model.IngressPolicy
@@ -123,7 +123,7 @@ func (a *agent) start() (err error) {
 	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
-	a.servers.Log, a.servers.ExtraServers = a.Log, shared.Dir(a.ControllerDir).ReadAPIServers
+	a.servers.Log, a.servers.ExtraServers = a.Log, agentsecret.Dir(a.ControllerDir).ReadAPIServers
 	a.servers.OnConnect = func(at netip.AddrPort) {
 		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(at) })
 		a.connecting(at.Addr().Unmap())
@@ -338,7 +338,7 @@ func Cleanup(ctx context.Context) error {
 		reset.RemoveInherited(host, dataplane),
 		dataplane.Remove(ctx),
 		relay.RemoveRules(host, dataplane.Commit),
-		direct.RemoveRules(host, dataplane.Commit),
+		dsr.RemoveRules(host, dataplane.Commit),
 		pass.RemoveRules(host, dataplane.Commit),
 		firewall.Remove(ctx, host))
 }

@@ -13,7 +13,7 @@ import (
 	"minato/internal/loadbalancer/announce/lan"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/statuswriter/silent"
+	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/netns"
 )
 
@@ -47,7 +47,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 		return a.builder
 	}
 	view := source.NewNodeView(a.builder, self.Name)
-	publisher := silent.NewPublisher(silent.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log},
+	publisher := deadnodes.NewPublisher(deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log},
 		self.Name, func(node string) bool {
 			n := a.builder.Current().NodeByName(node)
 			return n != nil && n.Ready

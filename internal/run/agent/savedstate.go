@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
-	"minato/internal/statuswriter/shared"
+	"minato/internal/statuswriter/agentsecret"
 	"minato/internal/sys/atomicfile"
 )
 
@@ -102,7 +102,7 @@ func (a *agent) know(s *model.Snapshot) memory {
 	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 		now.Addrs, now.PodCIDRs = n.Addrs, n.PodCIDRs
 	}
-	if servers := shared.APIServers(s); len(servers) > 0 {
+	if servers := agentsecret.APIServers(s); len(servers) > 0 {
 		now.Servers = servers
 	}
 	return now

@@ -10,7 +10,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/announced"
+	"minato/internal/statuswriter/metallbstatus"
 	"minato/internal/sys/netns"
 )
 
@@ -32,10 +32,10 @@ func (a Allocator) Writers() []func(context.Context) error {
 	if a.Pools == nil {
 		return all
 	}
-	statuses := announced.Config{API: a.API, Namespace: a.Pools.Namespace()}
+	statuses := metallbstatus.Config{API: a.API, Namespace: a.Pools.Namespace()}
 	statuses.Source = a.HeartbeatSource
 	return append(all, statuswriter.NewAddressWriter(statuswriter.AddressConfig{API: a.API}).Run,
-		a.followLinks, announced.New(statuses).Run,
+		a.followLinks, metallbstatus.New(statuses).Run,
 		statuswriter.NewUnreachableRecorder(statuses.API, 0).Run)
 }
 

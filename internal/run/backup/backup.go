@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"minato/internal/cluster/apiserver/store"
-	"minato/internal/cluster/folders"
+	"minato/internal/cluster/localpv"
 	"minato/internal/run/instance"
 	"minato/internal/sys/atomicfile"
 )
@@ -219,7 +219,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 			return head, fmt.Errorf("put %s in its place: %w", name, err)
 		}
 	}
-	head.EmptyVolumes, err = folders.Dir(inst.VolumesDir()).CreateMissing(head.Volumes)
+	head.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(head.Volumes)
 	return head, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/calls"
 	"minato/internal/inspect/explain/check"
@@ -15,7 +16,6 @@ import (
 	"minato/internal/inspect/report"
 	"minato/internal/model"
 	"minato/internal/source/kube"
-	"minato/internal/source/vendors"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 	"minato/internal/text/layout"
@@ -80,7 +80,7 @@ func (c control) world(ctx context.Context, pods *kube.PodLookup) explain.World 
 	w.Pods, w.PodCIDRs, w.ServiceCIDRs = pods, settings.PodCIDRs(), c.Network.ServiceRanges()
 	w.SetPolicyEngine(c.Policies.Engine())
 	w.Denials = c.Policies.Denials
-	w.ThirdParty = vendors.Convert(vendors.List(ctx, pods.Client, nil), vendors.Services{Snapshot: w.Snapshot})
+	w.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil), thirdparty.Services{Snapshot: w.Snapshot})
 	w.FormerNetworks = settings.Nodes[0].PreviousAddrs
 	if node.View.IsFrozen() { // no node knows the newest snapshot
 		w.Snapshot = c.Source.Current()

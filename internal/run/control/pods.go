@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"minato/internal/cluster/kubelet"
-	"minato/internal/inspect/attempt"
+	"minato/internal/inspect/liveprobe"
 	"minato/internal/model"
 )
 
@@ -40,7 +40,7 @@ func (c control) sockets(ctx context.Context) func(*model.Pod) ([]model.Socket, 
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, attempt.ParseListeningSockets(tables, protocol)...)
+			all = append(all, liveprobe.ParseListeningSockets(tables, protocol)...)
 		}
 		known[name] = all
 		return all, nil

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"minato/internal/inspect/attempt"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
+	"minato/internal/inspect/liveprobe"
 	"minato/internal/sys/controlsocket"
 	"minato/internal/sys/netns"
 )
@@ -36,9 +36,9 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 	}
 	prober, err := c.prober(ctx, r.From)
 	if prober.Notify = say; err != nil {
-		err = attempt.RecordFailure(&r, err)
+		err = liveprobe.RecordFailure(&r, err)
 	} else {
-		err = attempt.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
+		err = liveprobe.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
 			question.To = to
 			return c.explanation(ctx, question)
 		})
@@ -71,8 +71,8 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 }
 
 // prober returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
-func (c control) prober(ctx context.Context, from explain.Origin) (attempt.LocalProber, error) {
-	d := attempt.LocalProber{From: "this machine", Dial: netns.NS{}.DialContext, ReadSocketTables: c.socketTables,
+func (c control) prober(ctx context.Context, from explain.Origin) (liveprobe.LocalProber, error) {
+	d := liveprobe.LocalProber{From: "this machine", Dial: netns.NS{}.DialContext, ReadSocketTables: c.socketTables,
 		DialInPod: c.dialInPod}
 	switch {
 	case from.Assumed:
@@ -85,7 +85,7 @@ func (c control) prober(ctx context.Context, from explain.Origin) (attempt.Local
 		d.From, d.Dial = "the network namespace of pod "+from.Name, netns.FromPath(network.Netns).DialContext
 		resolvConf, resolvErr := readBeginning(network.ResolvConf)
 		hosts, hostsErr := readBeginning(network.Hosts)
-		d.ResolverFiles = &attempt.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
+		d.ResolverFiles = &liveprobe.ResolverFiles{ResolvConf: resolvConf, Hosts: hosts}
 		return d, cmp.Or(resolvErr, hostsErr)
 	case from.Kind == "node":
 		n, err := c.Fleet.LookupNode(from.Node)

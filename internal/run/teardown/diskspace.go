@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/images/garbage"
+	"minato/internal/cluster/images/imagegc"
 	"minato/internal/cluster/kubelet"
 	"minato/internal/run/instance"
 	"minato/internal/run/progress"
@@ -25,7 +25,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	if err != nil || !exists {
 		return err
 	}
-	disk, err := garbage.StatDisk(inst.StateDir)
+	disk, err := imagegc.StatDisk(inst.StateDir)
 	if err != nil || disk.Available >= least {
 		return err
 	}
@@ -47,7 +47,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	if err := errors.Join(logfile.Trim(inst.LogFile()), logfile.Trim(runtimeLog)); err != nil {
 		p.Printf("  shortening the logs failed: %v", err)
 	}
-	if disk, err = garbage.StatDisk(inst.StateDir); err != nil {
+	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
 	} else if disk.Available >= least {
 		p.Printf("  shortened the logs of minato and containerd, which was enough")
@@ -57,7 +57,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 		return err
 	}
 	before := disk.Available
-	if disk, err = garbage.StatDisk(inst.StateDir); err != nil {
+	if disk, err = imagegc.StatDisk(inst.StateDir); err != nil {
 		return err
 	}
 	p.Printf("  removed all containers: %d MiB", (max(disk.Available, before)-before)>>20)
@@ -72,7 +72,7 @@ func FreeDiskSpace(ctx context.Context, inst instance.Instance, least uint64, ou
 	}
 	slices.SortFunc(leftovers, func(a, b kubelet.EmptyDirUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	for _, l := range leftovers {
-		if disk, err = garbage.StatDisk(inst.StateDir); err != nil || disk.Available >= least {
+		if disk, err = imagegc.StatDisk(inst.StateDir); err != nil || disk.Available >= least {
 			return err
 		}
 		if err := l.RemoveVolumes(); err != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"minato/internal/run/instance"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestOnAFullDiskTheVolumesOfPodsGoAndNothingElse(t *testing.T) {
@@ -26,7 +26,7 @@ func TestOnAFullDiskTheVolumesOfPodsGoAndNothingElse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if !c.kept {
-				need.RequirePrivileges(t) // the network is removed first
+				testenv.RequirePrivileges(t) // the network is removed first
 			}
 			dir := t.TempDir()
 			inst := instance.Instance{Name: "room", StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run")}

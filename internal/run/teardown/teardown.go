@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"minato/internal/cluster/containerd"
-	"minato/internal/cluster/folders"
 	"minato/internal/cluster/kubeconfig"
 	"minato/internal/cluster/kubelet/volumes"
+	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/mounts"
 	"minato/internal/cluster/nodes"
 	"minato/internal/run/instance"
@@ -120,7 +120,7 @@ func announceVolumes(inst instance.Instance, p *progress.Reporter) error {
 		if err != nil {
 			return fmt.Errorf("measure a persistent volume: %w", err)
 		}
-		p.Printf("deleting the data of claim %s: %d MiB", folders.ClaimNames([]string{e.Name()})[0], bytes>>20)
+		p.Printf("deleting the data of claim %s: %d MiB", localpv.ClaimNames([]string{e.Name()})[0], bytes>>20)
 	}
 	return nil
 }

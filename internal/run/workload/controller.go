@@ -10,15 +10,15 @@ import (
 	"minato/internal/run/allocator"
 	"minato/internal/source"
 	"minato/internal/source/kube"
-	"minato/internal/statuswriter/shared"
+	"minato/internal/statuswriter/agentsecret"
 )
 
 // ControllerConfig configures the pod that works for the whole cluster in the place of the agents, so that nodes need
 // no rights for that. It runs in the network of its node, because it may be needed before there is a pod network.
 type ControllerConfig struct {
 	NodeName       string
-	Dir            shared.Dir
-	HeartbeatKey   []byte                       // see shared.Writer
+	Dir            agentsecret.Dir
+	HeartbeatKey   []byte                       // see agentsecret.Writer
 	Pools          *source.LoadBalancerDefaults // nil without the component loadbalancer
 	CRDManifest    string                       // a manifest with those that it creates if they are missing
 	MetalLBMetrics bool
@@ -48,7 +48,7 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	}
 	w.arrivals = func() uint64 { return 0 }
 	w.Run("shared values",
-		(&shared.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)
+		(&agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}).Run)
 	if crds := w.Controller.CRDManifest; crds != "" {
 		w.Run("CRDs", func(ctx context.Context) error {
 			w.api.CreateCRDs(ctx, crds)

@@ -35,7 +35,7 @@ import (
 	"minato/internal/source"
 	"minato/internal/source/kube"
 	"minato/internal/statuswriter"
-	"minato/internal/statuswriter/silent"
+	"minato/internal/statuswriter/deadnodes"
 	"minato/internal/sys/connlimit"
 	"minato/internal/sys/handover"
 	"minato/internal/sys/heap"
@@ -181,7 +181,7 @@ func (w *workload) followSilentNodes() apply.Source {
 	view := source.NewNodeView(w.builder, "")
 	w.Run("peers", view.Run)
 	w.Run("silent nodes", func(ctx context.Context) error {
-		silent.Watch(ctx, silent.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
+		deadnodes.Watch(ctx, deadnodes.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
 		return nil
 	})
 	return view

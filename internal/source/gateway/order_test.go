@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 	"minato/internal/route"
 	"minato/internal/source"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // The tests of this file compute for a long time in one goroutine, so the race detector would only slow them down.
@@ -85,7 +85,7 @@ func planText(p *route.Plan) string {
 
 func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 	world, served := versions(t), 0
-	for seed := range need.Rounds(uint64(4)) {
+	for seed := range testenv.Rounds(uint64(4)) {
 		random, b, plan := rand.New(rand.NewPCG(seed, 0)), source.NewBuilder(), route.New(model.EmptySnapshot())
 		documents := make([]string, len(world))
 		for step := range 150 {
@@ -108,7 +108,7 @@ func TestTheResultDoesNotDependOnTheOrderOfChanges(t *testing.T) {
 			}
 		}
 	}
-	if served < need.Rounds(60) {
+	if served < testenv.Rounds(60) {
 		t.Errorf("only %d states had a route in a port, so the test shows little", served)
 	}
 }

@@ -6,9 +6,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"minato/internal/gather/podconfig"
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/source/settings"
 )
 
 // samples has one pod of each workload: the newest, which has the current settings.
@@ -45,7 +45,7 @@ func (p *PodLookup) Callers(namespace string) (all []model.Caller) {
 	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
 		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
 	configMaps := p.configMaps(namespace, workloads)
-	var finder settings.CallFinder
+	var finder podconfig.CallFinder
 	for _, w := range workloads {
 		s := p.samples[w]
 		calls := finder.Calls(s.object, func(name string) *corev1.ConfigMap {
@@ -65,7 +65,7 @@ func (p *PodLookup) configMaps(scope string, workloads []model.ObjectRef) map[mo
 	}
 	used, namespaces := map[model.ObjectName]*corev1.ConfigMap{}, map[string]bool{}
 	for _, w := range workloads {
-		settings.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
+		podconfig.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}], namespaces[w.Namespace] = nil, true
 			return nil
 		})

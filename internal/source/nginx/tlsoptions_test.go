@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"minato/internal/model"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
@@ -19,7 +19,7 @@ func TestListsOfCiphersMeanTheSameAsInOpenSSL(t *testing.T) {
 		"ECDHE-RSA-AES128-GCM-SHA256:AES128-SHA", "kEECDH:!TLSv1", "ECDH+AES:!CBC", "ALL:!RSA:!SSLv3",
 		"ALL:!aNULL:!EXPORT56:RC4+RSA:+HIGH:+MEDIUM:+LOW:+SSLv2:+EXP",
 	} {
-		out, err := exec.Command(need.RequireBinary(t, "openssl"), "ciphers", list).Output()
+		out, err := exec.Command(testenv.RequireBinary(t, "openssl"), "ciphers", list).Output()
 		if err != nil {
 			t.Fatalf("openssl ciphers %s: %v", list, err)
 		}

@@ -11,7 +11,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 // maxEndpoints is the API's limit for one EndpointSlice.
@@ -41,7 +41,7 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 				}
 				for _, p := range p.WithHTTP3Port() {
 					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.TargetPort)),
-						Protocol: new(front.APIProtocol(p.Protocol))})
+						Protocol: new(proxyservice.APIProtocol(p.Protocol))})
 				}
 			}
 		}
@@ -68,7 +68,7 @@ func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.Gatewa
 	ipv6 bool) []discoveryv1.Endpoint {
 	if fs.cfg.ProxyService != (model.ServiceName{}) {
 		if own := s.Service(fs.cfg.ProxyService); own != nil {
-			return front.Endpoints(ipv6, own.Slices...)
+			return proxyservice.Endpoints(ipv6, own.Slices...)
 		}
 		return nil
 	}
@@ -77,7 +77,7 @@ func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.Gatewa
 		had[b.NodeName] = had[b.NodeName] || b.Ready && b.Addr.Port() == p.TargetPort
 	}
 	nodes := new(model.BackendSlice)
-	for _, n := range front.ProxyNodes(s, had, func(node string) (bool, bool) {
+	for _, n := range proxyservice.ProxyNodes(s, had, func(node string) (bool, bool) {
 		return fs.cfg.ListensOnTargetPort(node, p.TargetPort)
 	}) {
 		if a := n.Addr(ipv6); a.IsValid() {
@@ -85,5 +85,5 @@ func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.Gatewa
 				model.Backend{Addr: netip.AddrPortFrom(a, p.TargetPort), NodeName: n.Name, Ready: true, Serving: true})
 		}
 	}
-	return front.Endpoints(ipv6, nodes)
+	return proxyservice.Endpoints(ipv6, nodes)
 }

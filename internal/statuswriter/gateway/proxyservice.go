@@ -20,7 +20,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
-	"minato/internal/statuswriter/front"
+	"minato/internal/statuswriter/proxyservice"
 )
 
 const (
@@ -37,13 +37,13 @@ const (
 // fronts decides what the fronts of all Gateways contain, and whether they work.
 type fronts struct {
 	cfg     Config
-	writer  front.Writer
+	writer  proxyservice.Writer
 	states  map[model.ObjectName]*frontState // by Gateway
 	targets targets
 }
 
 func newFronts(cfg Config, limit flowcontrol.RateLimiter) *fronts {
-	return &fronts{cfg: cfg, writer: front.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
+	return &fronts{cfg: cfg, writer: proxyservice.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
 		states: map[model.ObjectName]*frontState{}}
 }
 
@@ -93,7 +93,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 	if have != nil && frontCurrent(have, g) {
 		fs.hold(f, targetsOf(have))
 	} else if err := fs.write(ctx, s, g, f); err != nil {
-		if !front.IsWriteConflict(err) {
+		if !proxyservice.IsWriteConflict(err) {
 			if f.refusal = refusal; refusal.Generation != g.Generation {
 				f.refusal = model.Condition{Generation: g.Generation,
 					Message: fmt.Sprintf("Service %s cannot be written: %v", name, err)}
@@ -104,7 +104,7 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		switch {
 		case have == nil:
 		case g.IsInternal() && have.Type != model.TypeClusterIP: // its external address must lead nowhere
-			if !front.IsWriteConflict(err) {
+			if !proxyservice.IsWriteConflict(err) {
 				_ = fs.writer.WriteSlices(ctx, have, nil) // tried again with the Service
 			}
 		default: // the ports that it has go on working
@@ -255,7 +255,7 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	}
 	for _, p := range all {
 		port := corev1.ServicePort{Name: p.Name(), Port: int32(p.Number), TargetPort: intstr.FromInt32(int32(p.Number)),
-			Protocol: front.APIProtocol(p.Protocol)}
+			Protocol: proxyservice.APIProtocol(p.Protocol)}
 		if p.Proxied { // Local keeps the client's address
 			port.TargetPort = intstr.FromInt32(int32(p.TargetPort))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal

@@ -7,7 +7,7 @@
 //
 //	writer.go      finds the objects that a change concerns
 //	queue.go       reconciles them at a limited rate, and retries
-//	proxyservice.go       the Service of a Gateway, which package front writes
+//	proxyservice.go       the Service of a Gateway, which package proxyservice writes
 //	targetports.go     its target ports
 //	endpoints.go   its EndpointSlices
 //	programmed.go  whether a Gateway and its listeners work

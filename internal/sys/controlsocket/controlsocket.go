@@ -21,7 +21,7 @@ import (
 	"strings"
 	"time"
 
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 )
 
 // Node is one row of `minato node list`. `minato node exec` uses its Netns.
@@ -123,7 +123,7 @@ func Serve(ctx context.Context, l net.Listener, b Backend) error {
 func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error {
 	const grace = 2 * time.Second
 	srv := &http.Server{Handler: routes, ReadHeaderTimeout: 10 * time.Second}
-	if err := drain.ServeUntilDone(ctx, srv, l, grace); err != nil {
+	if err := graceful.ServeUntilDone(ctx, srv, l, grace); err != nil {
 		return fmt.Errorf("serve the control socket: %w", err)
 	}
 	return nil

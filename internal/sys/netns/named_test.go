@@ -16,13 +16,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // alone runs the test again in a separate process with an empty /run. It returns true there.
 func alone(t *testing.T) bool {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	const inside = "MINATO_TEST_ALONE"
 	if os.Getenv(inside) != "" {
 		if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, ""); err != nil {
@@ -40,7 +40,7 @@ func alone(t *testing.T) bool {
 }
 
 func TestTheFirstNamespaceOfIproute2CoversNoneOfOurs(t *testing.T) {
-	ip := need.RequireBinary(t, "ip")
+	ip := testenv.RequireBinary(t, "ip")
 	if !alone(t) {
 		return
 	}

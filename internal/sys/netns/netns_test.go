@@ -14,12 +14,12 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func create(t *testing.T) NS {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	path := filepath.Join(Dir, fmt.Sprintf("netns-test-%d", os.Getpid()))
 	if err := Create(path); err != nil {
 		t.Fatal(err)

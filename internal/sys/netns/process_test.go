@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func TestNoThreadStaysInANewNamespace(t *testing.T) {
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	var made string
 	if err := DoInNewNamespace(func() (err error) {
 		made, err = os.Readlink("/proc/thread-self/ns/net")

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 	"minato/internal/sys/nfnl/nfnltest"
+	"minato/internal/sys/testenv"
 )
 
 // nftables is the common interface of the real kernel and the one in memory.
@@ -42,7 +42,7 @@ func both(t *testing.T, test func(t *testing.T, c nftables)) {
 // open makes an empty namespace for the test and opens a connection to it.
 func open(t *testing.T) *nfnl.Conn {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	path := filepath.Join(t.TempDir(), "netns")
 	if err := netns.Create(path); err != nil {
 		t.Fatal(err)

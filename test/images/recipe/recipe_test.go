@@ -22,9 +22,9 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/miekg/dns"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/netns/netnstest"
+	"minato/internal/sys/testenv"
 )
 
 // uses says of every image what the walkthroughs run in it.
@@ -68,7 +68,7 @@ var lookups = map[string][]string{
 }
 
 func TestEveryImageRunsWhatTheWalkthroughsRunInIt(t *testing.T) {
-	need.RequireRoot(t) // for chroot
+	testenv.RequireRoot(t) // for chroot
 	for _, name := range Names() {
 		t.Run(name, func(t *testing.T) {
 			if len(uses[name]) == 0 {
@@ -85,7 +85,7 @@ func TestEveryImageRunsWhatTheWalkthroughsRunInIt(t *testing.T) {
 }
 
 func TestNamesResolveInTheImages(t *testing.T) {
-	need.RequireRoot(t) // for chroot
+	testenv.RequireRoot(t) // for chroot
 	ns := webNamespace(t)
 	for name, commands := range lookups {
 		t.Run(name, func(t *testing.T) {
@@ -193,8 +193,8 @@ func cache(t *testing.T) string {
 
 func load(t *testing.T, name string) v1.Image {
 	t.Helper()
-	need.RequireBinary(t, "apt-get")
-	need.SkipUnlessSelected(t, "ci") // it downloads the packages of all images
+	testenv.RequireBinary(t, "apt-get")
+	testenv.SkipUnlessSelected(t, "ci") // it downloads the packages of all images
 	files, err := allTars()
 	if err != nil {
 		t.Fatal(err)

@@ -14,14 +14,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 var (
 	seed     = flag.Uint64("seed", 0, "run only the round with this seed, to its end; 0: random rounds")
 	duration = flag.Duration("duration", time.Minute, "how long new actions are begun")
 
-	agentBinary, removeBinary = need.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
+	agentBinary, removeBinary = testenv.BuildOnce("minato/cmd/minato-agent", "-ldflags=-s -w")
 )
 
 // decksPerRound is how often a round does each kind of action, before the next round starts with a new cluster.
@@ -33,8 +33,8 @@ func TestMain(m *testing.M) {
 }
 
 func TestHealthyConnectionsStayAndDeadOnesEnd(t *testing.T) {
-	need.SkipUnlessSelected(t, "stress-connections")
-	need.RequirePrivileges(t)
+	testenv.SkipUnlessSelected(t, "stress-connections")
+	testenv.RequirePrivileges(t)
 	if _, err := agentBinary(); err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/world"
 )
 
@@ -62,7 +62,7 @@ func (r *registry) put(t *testing.T, repository string, image v1.Image) string {
 
 func podProgram(t *testing.T) []byte {
 	file := filepath.Join(t.TempDir(), "pod")
-	if err := need.Build(file, "./testdata/pod", "-ldflags=-s -w"); err != nil {
+	if err := testenv.Build(file, "./testdata/pod", "-ldflags=-s -w"); err != nil {
 		t.Fatal(err)
 	}
 	program, err := os.ReadFile(file)

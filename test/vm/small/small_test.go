@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 	"minato/test/vm/guest"
 )
 
@@ -65,7 +65,7 @@ echo $! >/tmp/unshare`
 const inside = `first=$(pgrep -P $(cat /tmp/unshare)); minato() { nsenter -t $first -a minato "$@"; }; `
 
 func TestTheKernelOfDebian12(t *testing.T) {
-	minato := need.RequireEnv(t, "MINATO_BIN", "ci")
+	minato := testenv.RequireEnv(t, "MINATO_BIN", "ci")
 	files := guest.Linux61.Images(t, "busybox")
 	files["minato"] = minato
 	guest.Linux61.Compile(t, files, suites...)

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // written creates a store with n values and stops it.
@@ -127,7 +127,7 @@ func TestDamageIsSaidAndNothingIsChanged(t *testing.T) {
 // tmpfs returns a folder on a file system of its own.
 func tmpfs(t *testing.T, size string) string {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		t.Fatal(err)

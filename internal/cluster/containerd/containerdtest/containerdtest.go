@@ -24,14 +24,14 @@ import (
 
 	"minato/internal/cluster/containerd"
 	"minato/internal/cluster/images"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 const inside = "MINATO_CONTAINERDTEST"
 
 // Main is for TestMain. It runs the tests in namespaces of their own if it can create them.
 func Main(m *testing.M) {
-	if !need.IsPrivileged() {
+	if !testenv.IsPrivileged() {
 		os.Exit(m.Run())
 	}
 	if os.Getenv(inside) != "" {
@@ -104,7 +104,7 @@ const mirrorAuth = "Bearer test"
 // Prepare is like Start, but does not start containerd.
 func Prepare(t *testing.T) *Env {
 	t.Helper()
-	need.RequireContainers(t)
+	testenv.RequireContainers(t)
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	dir := t.TempDir()
 	store, err := images.Open(filepath.Join(dir, "images"), log)

@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"testing"
 
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 func aRoot(t *testing.T) string {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	roots, err := hierarchies()
 	if err != nil || len(roots) == 0 {
 		t.Fatalf("hierarchies: %v, %v", roots, err)

@@ -34,7 +34,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 	kubelettypes "k8s.io/kubelet/pkg/types"
 
-	"minato/internal/sys/drain"
+	"minato/internal/sys/graceful"
 )
 
 // Pods gives the server access to the node's pods. Its methods are called concurrently.
@@ -78,7 +78,7 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 	}
 	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
 	const grace = time.Second
-	return drain.ServeUntilDone(ctx, server, listener, grace)
+	return graceful.ServeUntilDone(ctx, server, listener, grace)
 }
 
 func (s Server) handler(clients *x509.CertPool) http.Handler {

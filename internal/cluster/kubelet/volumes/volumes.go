@@ -30,8 +30,8 @@ import (
 	"k8s.io/kubernetes/pkg/volume/util/subpath"
 	mount "k8s.io/mount-utils"
 
-	"minato/internal/cluster/folders"
 	"minato/internal/cluster/kubelet/env"
+	"minato/internal/cluster/localpv"
 )
 
 // ErrUnsupported says that a pod needs a kind of volume that this package does not support.
@@ -49,7 +49,7 @@ type Volumes struct {
 	NodeMemory   resource.Quantity // memory of the node, which limits volumes in memory
 
 	Client         kubernetes.Interface // for claims and their volumes
-	ProvisionedDir folders.Dir          // of the volumes that minato has provisioned
+	ProvisionedDir localpv.Dir          // of the volumes that minato has provisioned
 }
 
 // Volume is a volume that is ready for its containers.

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"minato/internal/cluster/kubelet/env"
-	"minato/internal/sys/need"
+	"minato/internal/sys/testenv"
 )
 
 // api is a fake API with the ConfigMap "settings", which tests can change, and the Secret "key".
@@ -46,7 +46,7 @@ func (a *api) sources() env.Sources {
 
 func (a *api) volumes(t *testing.T) Volumes {
 	t.Helper()
-	need.RequirePrivileges(t) // Remove unmounts
+	testenv.RequirePrivileges(t) // Remove unmounts
 	v := Volumes{Dir: t.TempDir(), NodeMemory: resource.MustParse("1Gi"),
 		RequestToken: func(_, account string, r *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 			a.tokens++

@@ -11,7 +11,7 @@ import (
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/inspect/explain/policy"
-	"minato/internal/inspect/explain/question"
+	"minato/internal/inspect/explain/query"
 	"minato/internal/model"
 )
 
@@ -50,7 +50,7 @@ func answer(w explain.World, q explain.Query) (explain.Result, error) {
 // run takes one connection through all stages.
 func run(w explain.World, q explain.Query) (*trace, error) {
 	c := cause.New(w)
-	from, to, err := question.Parse(c, q)
+	from, to, err := query.Parse(c, q)
 	if err != nil {
 		return nil, err
 	}

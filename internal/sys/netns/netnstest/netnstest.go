@@ -3,8 +3,8 @@
 // Package netnstest creates small networks for tests out of network namespaces: a "host", an "internet" behind it, and
 // further namespaces on demand. None of them is connected to the real network.
 //
-// The package needs privileges and the programs that it runs; see package need. It sets up the environment of a test,
-// never the code under test.
+// The package needs privileges and the programs that it runs; see package testenv. It sets up the environment of a
+// test, never the code under test.
 package netnstest
 
 import (
@@ -24,8 +24,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"minato/internal/sys/need"
 	"minato/internal/sys/netns"
+	"minato/internal/sys/testenv"
 )
 
 // The addresses in the World that New makes.
@@ -71,7 +71,7 @@ func UniqueName(role string) string {
 // to exist while a process or a socket uses it.
 func NewNamespace(t testing.TB, role string) netns.NS {
 	t.Helper()
-	need.RequirePrivileges(t)
+	testenv.RequirePrivileges(t)
 	sweep()
 	path := filepath.Join(netns.Dir, UniqueName(role))
 	if err := netns.Create(path); err != nil {
@@ -115,7 +115,7 @@ func AddVethPair(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bNam
 // Run runs a command in a namespace and returns its standard output. If the command fails, the test ends.
 func Run(t testing.TB, ns netns.NS, argv ...string) string {
 	t.Helper()
-	need.RequireBinary(t, argv[0])
+	testenv.RequireBinary(t, argv[0])
 	out, err := TryRun(ns, argv...)
 	if err != nil {
 		t.Fatalf("in %s: %s: %v\n%s", ns, strings.Join(argv, " "), err, out)

@@ -1,0 +1,198 @@
+// Package installation reads the installations of ingress-nginx in a cluster or in manifests, and computes the
+// snapshots that minato would have in their place.
+//
+//	cluster or files ─► Cluster ─► Controllers, with their flags, classes and Services
+//	                       └─► source.Load, with the jobs of an Ingress pod ─► model.Snapshot
+//
+// It only reads. An object that may exist but cannot be read gets a harmless stand-in, and NotRead names it.
+package installation
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"minato/internal/gather/manifest"
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/ingress"
+	"minato/internal/source/kube"
+	"minato/internal/text/plural"
+)
+
+// Cluster has the objects on which Ingresses depend.
+type Cluster struct {
+	// Controllers are the installations of ingress-nginx. If none was found, one is assumed for each class.
+	Controllers []*Controller
+	Ingresses   []*model.Ingress // as they are written, in the order of their names
+	// WorkloadsUnreadable says that the account may not list pods, so an ingress-nginx may have been missed.
+	WorkloadsUnreadable bool
+
+	ingresses []*networkingv1.Ingress
+	classes   map[string]*networkingv1.IngressClass
+	services  []*corev1.Service
+	workloads []*workload
+	pods      []*workload
+	listed    source.MemoryReader // the Ingresses, classes and Services again, for Preview
+
+	reader    source.Reader // for ConfigMaps and Secrets, which are read only when something names them
+	whyUnread string        // if the reader cannot see an object
+
+	mu      sync.Mutex
+	notRead map[unreadKind][]string // the names; none if the whole kind was not read
+}
+
+type unreadKind struct{ kind, why string }
+
+// The reasons for which an object is not read.
+const (
+	forbidden        = "not allowed for this account"
+	ReasonNotInFiles = "not in the files"
+)
+
+func newCluster(r source.Reader, whyUnread string) *Cluster {
+	return &Cluster{reader: r, whyUnread: whyUnread, classes: map[string]*networkingv1.IngressClass{},
+		listed: source.MemoryReader{}, notRead: map[unreadKind][]string{}}
+}
+
+// FromCluster reads a cluster. The account must be allowed to list its Ingresses and Services.
+func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
+	if _, err := client.Discovery().ServerVersion(); err != nil {
+		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
+	}
+	c := newCluster(kube.ClientReader(client), forbidden)
+	var missing []string
+	for _, k := range []source.Kind{source.IngressKind, source.ServiceKind, source.IngressClassKind,
+		source.DeploymentKind, source.DaemonSetKind, source.PodKind} {
+		switch err := c.reader.Each(ctx, k, source.Query{}, func(o source.Object) { c.add(o) }); {
+		case err == nil:
+		case !source.IsUnreadable(err):
+			return nil, fmt.Errorf("read the %s of the cluster: %w", k.Resource, err)
+		case k.IsOneOf(source.IngressKind, source.ServiceKind):
+			missing = append(missing, k.Resource)
+		default:
+			c.notRead[unreadKind{k.Resource, forbidden}] = nil
+			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
+		}
+	}
+	if len(missing) > 0 {
+		return nil, fmt.Errorf("this account may not read the %s of the whole cluster; an administrator can allow it with "+
+			"a ClusterRole: kubectl create clusterrole minato-migrate --verb=get,list --resource=%s",
+			strings.Join(missing, " and "), strings.Join(missing, ","))
+	}
+	return c, c.findControllers(ctx)
+}
+
+// FromManifests returns the cluster that manifests would make.
+func FromManifests(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+	written := set.DeclaredObjects()
+	c := newCluster(files{source.NewMemoryReader(written)}, ReasonNotInFiles)
+	for _, o := range written {
+		c.add(o)
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
+		if c.classes[name].Annotations[networkingv1.AnnotationIsDefaultIngressClass] != "true" {
+			continue
+		}
+		for _, i := range c.ingresses { // the API does this only when it creates an Ingress
+			if i.CreationTimestamp.IsZero() && ingress.ClassName(i) == "" {
+				i.Spec.IngressClassName = &name
+			}
+		}
+	}
+	return c, c.findControllers(ctx)
+}
+
+func (c *Cluster) add(o runtime.Object) {
+	switch o := o.(type) {
+	case *networkingv1.Ingress:
+		c.ingresses = append(c.ingresses, o)
+		c.listed.Put(o)
+	case *networkingv1.IngressClass:
+		c.classes[o.Name] = o
+		c.listed.Put(o)
+	case *corev1.Service:
+		c.services = append(c.services, o)
+		c.listed.Put(o)
+	case *appsv1.Deployment:
+		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: model.NameOf(o),
+			template: o.Spec.Template, replicas: o.Spec.Replicas})
+	case *appsv1.StatefulSet:
+		c.workloads = appendWorkload(c.workloads, workload{kind: "StatefulSet", name: model.NameOf(o),
+			template: o.Spec.Template, replicas: o.Spec.Replicas})
+	case *appsv1.DaemonSet:
+		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: model.NameOf(o),
+			template: o.Spec.Template, replicas: new(o.Status.DesiredNumberScheduled)})
+	case *corev1.Pod:
+		if !kube.IsPodFinished(o) {
+			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: model.NameOf(o),
+				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}, replicas: new(int32(1))})
+		}
+	}
+}
+
+// ClassController returns spec.controller of an IngressClass; empty if there is no such class.
+func (c *Cluster) ClassController(class string) string {
+	if o := c.classes[class]; o != nil {
+		return o.Spec.Controller
+	}
+	return ""
+}
+
+// ConfigMap is what is known about a ConfigMap.
+type ConfigMap struct {
+	Data         map[string]string
+	Missing      bool   // it does not exist
+	UnreadReason string // why it is unknown
+}
+
+// ConfigMap reads a ConfigMap.
+func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigMap, error) {
+	found, k, q := ConfigMap{Missing: true}, source.ConfigMapKind, source.QueryByName(name)
+	err := c.reader.Each(ctx, k, q, func(o source.Object) { found = ConfigMap{Data: o.(*corev1.ConfigMap).Data} })
+	if source.IsUnreadable(err) {
+		c.MarkUnread(k.Name, name, c.whyUnread)
+		return ConfigMap{UnreadReason: c.whyUnread}, nil
+	} else if err != nil {
+		return found, q.WrapError(k, err)
+	}
+	return found, nil
+}
+
+// MarkUnread adds an object to NotRead.
+func (c *Cluster) MarkUnread(kind string, name model.ObjectName, why string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := unreadKind{kind, why}
+	c.notRead[k] = append(c.notRead[k], name.String())
+}
+
+// UnreadObjects names the objects that were needed so far and could not be read, with the reasons.
+func (c *Cluster) UnreadObjects() (all []string) {
+	const few = 8
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for k, names := range c.notRead {
+		names = plural.Truncate(slices.Compact(slices.Sorted(slices.Values(names))), few)
+		all = append(all, strings.TrimSpace(k.kind+" "+strings.Join(names, ", "))+": "+k.why)
+	}
+	slices.Sort(all)
+	return all
+}
+
+// HasUnread reports whether NotRead has a whole resource, or one of some objects of a kind.
+func (c *Cluster) HasUnread(kind string, some ...model.ObjectName) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	names, lacks := c.notRead[unreadKind{kind, c.whyUnread}]
+	return lacks && names == nil ||
+		slices.ContainsFunc(some, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
+}

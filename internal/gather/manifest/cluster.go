@@ -1,0 +1,284 @@
+package manifest
+
+//lint:file-ignore SA1019 manifests still have Endpoints
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/model"
+)
+
+// The made-up cluster has one node and both IP families. Each range has room for maxObjects.
+const (
+	nodeName                     = "node1"
+	nodeIPv4, nodeIPv6           = "192.0.2.1", "2001:db8::1"
+	podsIPv4, podsIPv6           = "10.244.0.0/14", "fd00:10:244::/64"
+	servicesIPv4, servicesIPv6   = "10.96.0.0/12", "fd00:10:96::/108"
+	balancersIPv4, balancersIPv6 = "198.18.0.0/15", "2001:db8:1::/64"
+	firstNodePort, lastNodePort  = 30000, 32767
+)
+
+// systemManifests are the objects that every cluster has. NetworkPolicies select the pods of the DNS by this label.
+const systemManifests = `
+{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "kubernetes"},
+ "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]}}
+{"apiVersion": "v1", "kind": "Endpoints", "metadata": {"namespace": "default", "name": "kubernetes"},
+ "subsets": [{"addresses": [{"ip": "192.0.2.2"}], "ports": [{"name": "https", "port": 6443}]}]}
+{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "kube-system", "name": "kube-dns"},
+ "spec": {"selector": {"k8s-app": "kube-dns"},
+  "ports": [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53}]}}
+{"apiVersion": "v1", "kind": "Pod",
+ "metadata": {"namespace": "kube-system", "name": "kube-dns", "labels": {"k8s-app": "kube-dns"}},
+ "spec": {"dnsPolicy": "Default", "containers": [{"name": "dns", "ports": [
+  {"name": "dns", "containerPort": 53, "protocol": "UDP"}, {"name": "dns-tcp", "containerPort": 53},
+  {"name": "metrics", "containerPort": 9153}]}]}}`
+
+// build does the work of the API server, the controllers and the kubelet, and fills Objects.
+func (s *Set) build() error {
+	s.addSystem()
+	a := &allocator{holders: map[string]*object{}, last: map[string]netip.Addr{}, lastPort: firstNodePort - 1}
+	s.allocator = a
+	for _, o := range s.objects {
+		if !o.rejected {
+			s.reserve(o, a)
+		}
+	}
+	s.objects = slices.DeleteFunc(s.objects, func(o *object) bool { return o.rejected })
+	s.Objects = append(s.Objects, newNode(), &networkingv1.ServiceCIDR{
+		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes"},
+		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{servicesIPv4, servicesIPv6}},
+	})
+	namespaces := map[string]bool{"": true}
+	addNamespace := func(name string) {
+		if o := s.byKey[key{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
+			n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
+			setDefaults(n)
+			s.Objects = append(s.Objects, n)
+		}
+		namespaces[name] = true
+	}
+	addNamespace(s.namespace)
+	for _, o := range s.objects {
+		if addNamespace(o.namespace); o.workload != nil {
+			s.startPods(o, a)
+		}
+		if len(s.Objects) > maxObjects {
+			return fmt.Errorf("the manifests make more than the limit of %d pods", maxObjects)
+		}
+	}
+	for _, o := range s.objects {
+		switch t := o.typed.(type) {
+		case *corev1.Service:
+			a.allocate(t)
+			s.Objects = append(append(s.Objects, t), s.slicesOf(t)...)
+		case *discoveryv1.EndpointSlice:
+			// The controllers' own slices are in the output of `kubectl get`, and have just been computed again.
+			if by := t.Labels[discoveryv1.LabelManagedBy]; by != model.SelectorController && by != model.MirroringController {
+				s.Objects = append(s.Objects, t)
+			}
+		case *networkingv1.Ingress:
+			s.Routes.addIngress(o.key, &t.Spec)
+			s.Objects = append(s.Objects, t)
+		case *corev1.Namespace, *corev1.ConfigMap, *networkingv1.IngressClass, *networkingv1.NetworkPolicy,
+			*unstructured.Unstructured:
+			s.Objects = append(s.Objects, t)
+		}
+		if o.group() == model.GatewayGroup && o.typed != nil {
+			if err := s.addGatewayAPI(o); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// addSystem adds the objects of systemManifests that the files lack.
+func (s *Set) addSystem() {
+	system := newSet("")
+	for _, d := range document.Split("", []byte(systemManifests)) {
+		system.readDocument(d)
+	}
+	for _, o := range system.objects {
+		if own := s.byKey[o.key]; own == nil || own.rejected {
+			o.doc = nil
+			s.add(o)
+		}
+	}
+}
+
+func newNode() *corev1.Node {
+	return &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: nodeName, Labels: map[string]string{corev1.LabelHostname: nodeName}},
+		Spec:       corev1.NodeSpec{PodCIDR: podsIPv4, PodCIDRs: []string{podsIPv4, podsIPv6}},
+		Status: corev1.NodeStatus{
+			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+			Addresses: []corev1.NodeAddress{
+				{Type: corev1.NodeInternalIP, Address: nodeIPv4}, {Type: corev1.NodeInternalIP, Address: nodeIPv6},
+			},
+		},
+	}
+}
+
+// allocator makes up addresses and node ports that the manifests do not use.
+type allocator struct {
+	holders  map[string]*object    // by address or node port; the value is nil if several objects may have it
+	last     map[string]netip.Addr // by range
+	lastPort int32
+}
+
+// reserve records the addresses and node ports that an object names. Like the API, it rejects a Service that asks for
+// the ClusterIP or node port of an earlier one.
+func (s *Set) reserve(o *object, a *allocator) {
+	claim := func(field, value string) {
+		if first := a.holders[value]; first != nil && first != o {
+			s.reject(o, field, fmt.Sprintf("the API rejects it: %s is %s, which %s already has, at %s", field, value,
+				first.key, first.position("")))
+			return
+		}
+		a.holders[value] = o
+	}
+	var shared []string
+	switch t := o.typed.(type) {
+	case *corev1.Service:
+		for _, ip := range t.Spec.ClusterIPs {
+			if ip != corev1.ClusterIPNone {
+				claim("spec.clusterIP", ip)
+			}
+		}
+		for i, p := range t.Spec.Ports {
+			if p.NodePort != 0 && hasNodePorts(&t.Spec) {
+				field := fmt.Sprintf("spec.ports[%d].nodePort", i)
+				if claim(field, fmt.Sprint(p.NodePort)); p.NodePort < firstNodePort || p.NodePort > lastNodePort {
+					s.report(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
+						"wider than the usual %d-%d", p.NodePort, firstNodePort, lastNodePort), true)
+				}
+			}
+		}
+		if port := t.Spec.HealthCheckNodePort; port != 0 {
+			claim("spec.healthCheckNodePort", fmt.Sprint(port))
+		}
+		shared = append([]string{t.Spec.LoadBalancerIP}, t.Spec.ExternalIPs...)
+	case *discoveryv1.EndpointSlice:
+		for _, e := range t.Endpoints {
+			shared = append(shared, e.Addresses...)
+		}
+	case *corev1.Endpoints:
+		for _, subset := range t.Subsets {
+			for _, e := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
+				shared = append(shared, e.IP)
+			}
+		}
+	}
+	for _, ip := range shared {
+		if _, known := a.holders[ip]; !known {
+			a.holders[ip] = nil
+		}
+	}
+}
+
+// next returns the next free address of a range. The first address is left to a gateway.
+func (a *allocator) next(prefix string) string {
+	for {
+		a.last[prefix] = cmp.Or(a.last[prefix], netip.MustParsePrefix(prefix).Addr().Next()).Next()
+		if _, used := a.holders[a.last[prefix].String()]; !used {
+			return a.last[prefix].String()
+		}
+	}
+}
+
+// nextPort returns the next free node port, or 0 if there is none.
+func (a *allocator) nextPort() int32 {
+	for a.lastPort < 65535 {
+		if a.lastPort++; a.holders[fmt.Sprint(a.lastPort)] == nil {
+			return a.lastPort
+		}
+	}
+	return 0
+}
+
+func familyOf(ip string) corev1.IPFamily {
+	if strings.Contains(ip, ":") {
+		return corev1.IPv6Protocol
+	}
+	return corev1.IPv4Protocol
+}
+
+func ofFamily[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
+	if family == corev1.IPv6Protocol {
+		return ipv6
+	}
+	return ipv4
+}
+
+// allocate gives a Service its IP families, addresses and node ports.
+func (a *allocator) allocate(svc *corev1.Service) {
+	spec := &svc.Spec
+	if spec.Type == corev1.ServiceTypeExternalName {
+		return
+	}
+	setFamilies(spec)
+	for i, family := range spec.IPFamilies {
+		if i >= len(spec.ClusterIPs) && spec.ClusterIP != corev1.ClusterIPNone {
+			spec.ClusterIPs = append(spec.ClusterIPs, a.next(ofFamily(family, servicesIPv4, servicesIPv6)))
+		}
+		if spec.Type == corev1.ServiceTypeLoadBalancer {
+			ip := spec.LoadBalancerIP
+			if isAddress(ip) != nil || familyOf(ip) != family {
+				ip = a.next(ofFamily(family, balancersIPv4, balancersIPv6))
+			}
+			svc.Status.LoadBalancer.Ingress = append(svc.Status.LoadBalancer.Ingress,
+				corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
+		}
+	}
+	spec.ClusterIP = spec.ClusterIPs[0]
+	for i := range spec.Ports {
+		if spec.Ports[i].NodePort == 0 && hasNodePorts(spec) && ptr.Deref(spec.AllocateLoadBalancerNodePorts, true) {
+			spec.Ports[i].NodePort = a.nextPort()
+		}
+	}
+	if spec.Type == corev1.ServiceTypeLoadBalancer && spec.HealthCheckNodePort == 0 &&
+		spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+		spec.HealthCheckNodePort = a.nextPort()
+	}
+}
+
+// SetLoadBalancerIPs replaces the made-up load balancer addresses of a Service in Objects.
+func (s *Set) SetLoadBalancerIPs(name model.ServiceName, addrs []netip.Addr) {
+	status := &s.service(name.Namespace, name.Name).Status.LoadBalancer
+	status.Ingress = nil
+	for _, a := range addrs {
+		status.Ingress = append(status.Ingress, corev1.LoadBalancerIngress{IP: a.String()})
+	}
+}
+
+// setFamilies chooses the IP families as a dual-stack cluster does whose first family is IPv4.
+func setFamilies(spec *corev1.ServiceSpec) {
+	for i, ip := range spec.ClusterIPs {
+		if i >= len(spec.IPFamilies) {
+			spec.IPFamilies = append(spec.IPFamilies, familyOf(ip))
+		}
+	}
+	if len(spec.IPFamilies) == 0 {
+		spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol}
+	}
+	policy := corev1.IPFamilyPolicySingleStack
+	if spec.ClusterIP == corev1.ClusterIPNone && len(spec.Selector) == 0 {
+		policy = corev1.IPFamilyPolicyRequireDualStack
+	}
+	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
+	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
+		spec.IPFamilies = append(spec.IPFamilies, ofFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
+	}
+}

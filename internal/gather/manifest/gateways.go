@@ -1,0 +1,252 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/utils/ptr"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/gateway"
+)
+
+// gatewayKind is a kind of the Gateway API. Its older versions have no field that v1 lacks.
+type gatewayKind struct {
+	builtIn
+	removed []string // versions that only older CRDs serve
+}
+
+func gatewayKindOf(empty runtime.Object, removed string) gatewayKind {
+	return gatewayKind{builtIn{apiVersion: model.GatewayGroup + "/v1", empty: empty}, strings.Fields(removed)}
+}
+
+var gatewayKinds = []gatewayKind{
+	gatewayKindOf(&gatewayv1.GatewayClass{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.Gateway{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.ListenerSet{}, ""),
+	gatewayKindOf(&gatewayv1.HTTPRoute{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.GRPCRoute{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.TLSRoute{}, ""),
+	gatewayKindOf(&gatewayv1.TCPRoute{}, ""),
+	gatewayKindOf(&gatewayv1.UDPRoute{}, ""),
+	gatewayKindOf(&gatewayv1.ReferenceGrant{}, "v1alpha2"),
+	gatewayKindOf(&gatewayv1.BackendTLSPolicy{}, ""),
+}
+
+// readGatewayAPI reads an object of the Gateway API's group.
+func (s *Set) readGatewayAPI(o *object) {
+	i := slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return k.kind() == o.kind })
+	if i < 0 {
+		i = slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return similar(k.kind(), o.kind) })
+	}
+	if i < 0 { // it may be a kind of a newer release
+		s.readCustom(o)
+		return
+	}
+	k, version := gatewayKinds[i], strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
+	if slices.Contains(k.removed, version) {
+		s.report(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
+			version), true)
+	}
+	read := func(own gateway.Kind) bool { return own.Name == k.kind() && slices.Contains(own.Versions, version) }
+	if slices.ContainsFunc(gateway.Kinds(), read) || slices.Contains(k.removed, version) {
+		k.apiVersion = o.apiVersion
+	}
+	s.decode(o, k.builtIn)
+	s.add(o)
+}
+
+// addGatewayAPI adds an object in the form in which the API returns custom resources. Its status is left out.
+func (s *Set) addGatewayAPI(o *object) error {
+	var fields map[string]any
+	text, err := json.Marshal(o.typed) // the converter would make unsigned numbers, which JSON does not have
+	if err == nil {
+		err = json.Unmarshal(text, &fields)
+	}
+	if err != nil {
+		return fmt.Errorf("convert %s: %w", o.key, err)
+	}
+	delete(fields, "status")
+	u := &unstructured.Unstructured{Object: fields}
+	u.SetAPIVersion(o.apiVersion)
+	u.SetKind(o.kind)
+	s.Objects = append(s.Objects, u)
+	for _, rule := range document.DecodeLenient[anyRoute](o.json).Spec.Rules {
+		for _, b := range rule.BackendRefs {
+			if ptr.Deref(b.Kind, "Service") == "Service" {
+				s.Routes.byService[key{"Service", namespaceOf(b.Namespace, o), string(b.Name)}] = o.key
+			}
+		}
+	}
+	return nil
+}
+
+// AddInternalProxyServices adds the Services that minato would create for internal Gateways, because clients connect to
+// their names. planned is the snapshot of Objects. It reports whether it has added any.
+func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
+	for n, g := range planned.GatewayAPI.Gateways.All() {
+		name := model.GatewayService(n)
+		if !g.IsInternal() || len(g.Ports) == 0 || planned.Service(name) != nil {
+			continue
+		}
+		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
+		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name,
+			OwnerReferences: []metav1.OwnerReference{owner}}}
+		for _, port := range g.Ports {
+			for _, p := range port.WithHTTP3Port() {
+				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: p.Name(), Port: int32(p.Number),
+					Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String()))})
+			}
+		}
+		setDefaults(svc)
+		s.allocator.allocate(svc)
+		s.Objects, added = append(s.Objects, svc), true
+	}
+	return added
+}
+
+// reportPolicy warns of another vendor's object that is attached to a Gateway or a route. It may demand a login. The
+// known ones close their targets, so they are added to the objects.
+func (s *Set) reportPolicy(o *object) {
+	effect := "whatever it protects is open"
+	if u := new(unstructured.Unstructured); gateway.IsSupportedKind(o.apiVersion, o.kind) &&
+		u.UnmarshalJSON(o.json) == nil {
+		u.SetNamespace(cmp.Or(o.namespace, s.namespace))
+		effect = "it has no effect"
+		if read, err := source.ConvertGatewayObject(u); err == nil && read.RestrictsAccess() {
+			effect = "whatever it protects is closed, or open with the annotation " + model.ServeUnprotectedAnnotation
+			s.Objects = append(s.Objects, u)
+		}
+	}
+	type target struct {
+		Group string `json:"group"`
+		Kind  string `json:"kind"`
+		Name  string `json:"name"`
+	}
+	spec := document.DecodeLenient[struct {
+		Spec struct {
+			TargetRef  target   `json:"targetRef"`
+			TargetRefs []target `json:"targetRefs"`
+		} `json:"spec"`
+	}](o.json).Spec
+	var names []string
+	for _, t := range append(spec.TargetRefs, spec.TargetRef) {
+		if t.Group == model.GatewayGroup {
+			names = append(names, t.Kind+" "+t.Name)
+		}
+	}
+	if len(names) > 0 {
+		s.report(o, "", fmt.Sprintf("minato does not apply this policy to %s, so on a Gateway of minato, %s",
+			strings.Join(names, " and "), effect), true)
+	}
+}
+
+// anyRoute has the fields that the routes of all kinds share.
+type anyRoute struct {
+	Spec struct {
+		ParentRefs []gatewayv1.ParentReference `json:"parentRefs"`
+		Hostnames  []string                    `json:"hostnames"`
+		Rules      []struct {
+			BackendRefs []gatewayv1.BackendRef `json:"backendRefs"`
+		} `json:"rules"`
+	} `json:"spec"`
+}
+
+// listenerOwner has the fields that a Gateway and a ListenerSet share.
+type listenerOwner struct {
+	Spec struct {
+		Listeners []gatewayv1.Listener `json:"listeners"`
+	} `json:"spec"`
+}
+
+func namespaceOf(written *gatewayv1.Namespace, in *object) string {
+	return cmp.Or(string(ptr.Deref(written, "")), in.namespace)
+}
+
+// UnseenReason says why a Namespace or an object of the Gateway API may exist although it is not in the files. It
+// returns "" if it is in the files, or if its absence looks like a mistake. A ReferenceGrant has no name.
+func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
+	if o := e.own.byKey[key{ref.Kind, ref.Namespace, ref.Name}]; o != nil && (o.doc != nil || o.borrowed) {
+		return map[bool]string{true: "it has an error"}[o.rejected]
+	}
+	if why, ok := e.unseen[ref]; ok {
+		return why
+	}
+	mistake, made := false, e.in(ref.Namespace).Text != ""
+	for k, o := range e.own.byKey {
+		switch beside := k.namespace == ref.Namespace; {
+		case o.doc == nil && !o.borrowed || ref.Kind == "Namespace":
+		case ref.Kind == model.KindReferenceGrant: // it belongs beside what it protects
+			mistake = mistake || beside && !o.borrowed
+		case k.kind != ref.Kind:
+		case beside: // a root that defines Gateways is likely to have all that its routes need in that namespace
+			mistake = mistake || similar(k.name, ref.Name) || !made && !o.borrowed && e.own.Root != "" &&
+				ref.Kind == model.KindGateway
+		case k.name == ref.Name:
+			mistake = mistake || !made && e.unplaced(k.namespace, ref.Namespace).Text == "" &&
+				!(o.borrowed && ref.Namespace == e.own.namespace)
+		}
+	}
+	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name}).Text
+	if !mistake {
+		why = cmp.Or(why, "it is not in the files")
+	}
+	e.unseen[ref] = why
+	return why
+}
+
+// noteSecret records a Secret of the files, or one that cert-manager makes for a Certificate.
+func (s *Set) noteSecret(o *object) {
+	type certificate struct {
+		Spec struct {
+			SecretName string `json:"secretName"`
+		} `json:"spec"`
+	}
+	if o.apiVersion == "v1" && o.kind == "Secret" {
+		s.secrets[key{o.kind, o.namespace, o.name}] = nil
+		s.writtenSecrets = append(s.writtenSecrets, o)
+	} else if o.group() == "cert-manager.io" && o.kind == "Certificate" {
+		s.secrets[key{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
+	}
+}
+
+// MissingSecrets lists for each listener the Secrets with its certificates that are not in the files.
+func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
+	all := map[model.ListenerRef][]string{}
+	for _, o := range s.objects {
+		if o.group() != model.GatewayGroup {
+			continue
+		}
+		owner := model.ObjectRef{Kind: o.kind, ObjectName: model.ObjectName{Namespace: o.namespace, Name: o.name}}
+		for _, l := range document.DecodeLenient[listenerOwner](o.json).Spec.Listeners {
+			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
+				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, key{"Secret", namespaceOf(c.Namespace, o),
+					string(c.Name)}
+				switch maker, known := s.secrets[secret]; {
+				case ptr.Deref(c.Kind, "Secret") != "Secret" || known && maker == nil:
+				case known:
+					all[ref] = append(all[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, maker.key))
+				case issuesCertificates(o.meta) && l.Hostname != nil && secret.namespace == o.namespace:
+					all[ref] = append(all[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, o.key))
+				default:
+					all[ref] = append(all[ref], fmt.Sprintf("%s, which %s needs: it is not in the files", secret, ref))
+				}
+			}
+		}
+	}
+	return all
+}
+
+func issuesCertificates(m metav1.ObjectMeta) bool {
+	return m.Annotations["cert-manager.io/issuer"]+m.Annotations["cert-manager.io/cluster-issuer"] != ""
+}

@@ -1,0 +1,98 @@
+package kustomize
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/kustomize/api/types"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/gather/manifest/helm"
+)
+
+// charts returns the resources that stand for the field helmCharts.
+func (c *cleaner) charts(k *Kustomization) (entries []string) {
+	var waits []func() helm.Result
+	for i := range k.HelmCharts {
+		waits = append(waits, c.Helm.Start(c.release(k, i)))
+	}
+	for i, chart := range k.HelmCharts {
+		result := waits[i]()
+		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.objects(result.Documents)...)
+		if c.partial = true; !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
+			entries = append(entries,
+				c.gap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
+		}
+	}
+	return entries
+}
+
+func (c *cleaner) release(k *Kustomization, index int) helm.Release {
+	chart := k.HelmCharts[index]
+	rel := helm.Release{
+		Title:       "the release of " + chart.Name,
+		Source:      c.file,
+		SourceField: fmt.Sprintf("helmCharts[%d]", index),
+		Name:        cmp.Or(chart.ReleaseName, chart.NameTemplate, "release-name"),
+		Namespace:   cmp.Or(chart.Namespace, k.Namespace, c.outerNamespace, "default"),
+		KubeVersion: chart.KubeVersion,
+		APIVersions: chart.ApiVersions,
+		Chart:       helm.Chart{Repository: chart.Repo, Name: chart.Name, Version: chart.Version},
+	}
+	if c.Helm == nil {
+		return rel
+	}
+	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
+	home := resolve(c.folder, cmp.Or(cmp.Or(k.HelmGlobals, new(types.HelmGlobals)).ChartHome, types.HelmDefaultHome))
+	if chart.Repo != "" && chart.Version != "" {
+		home = filepath.Join(home, chart.Name+"-"+chart.Version)
+	}
+	if folder := filepath.Join(home, chart.Name); helm.IsChart(folder) || chart.Repo == "" {
+		rel.SetChartDir(c.RootDir, folder, c.DisplayName)
+		c.Files = append(c.Files, filepath.Join(folder, helm.ChartFile))
+	}
+	addFile := func(entry string) {
+		if path := resolve(c.folder, entry); rel.AddValuesFile(c.RootDir, path, c.DisplayName(path)) {
+			c.Files = append(c.Files, path)
+		} else if remote.MatchString(entry) || document.IsFile(path) {
+			rel.AddMissingValuesFile(entry)
+		} else {
+			rel.Failf("there is no file %s", entry)
+		}
+	}
+	if chart.ValuesFile != "" && (chart.ValuesMerge != "replace" || len(chart.ValuesInline) == 0) {
+		addFile(chart.ValuesFile)
+	}
+	if rel.AddValuesField(c.file, rel.SourceField+".valuesInline"); chart.ValuesMerge == "merge" {
+		if slices.Reverse(rel.Values); chart.ValuesFile == "" {
+			rel.UnreadValues = append(rel.UnreadValues, "the defaults that valuesMerge prefers")
+		}
+	}
+	for _, entry := range chart.AdditionalValuesFiles {
+		addFile(entry)
+	}
+	return rel
+}
+
+// objects returns the entry of a virtual file with rendered objects, which keep their positions.
+func (c *cleaner) objects(documents []*document.Document) []string {
+	var items [][]byte
+	for _, d := range documents {
+		value, _ := d.JSON()
+		items = append(items, value)
+	}
+	if len(items) == 0 {
+		return nil
+	}
+	entry := c.virtual(listOf(items))
+	c.written[resolve(c.folder, entry)] = documents
+	return []string{entry}
+}
+
+func listOf(items [][]byte) []byte {
+	return fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "List", "items": [%s]}`, bytes.Join(items, []byte(",")))
+}

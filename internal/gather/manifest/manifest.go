@@ -1,0 +1,209 @@
+// Package manifest reads Kubernetes manifests, and computes the cluster that they would make.
+//
+//	roots ─► documents ─► objects, with the API's defaults ─► pods, addresses, EndpointSlices
+//	             └─ Problems ─┘
+//
+// It parses YAML and JSON with the libraries of kubectl. It does the work of the API server and of the controllers only
+// as far as connections depend on it: all pods are ready and run on one node, and all addresses are made up.
+package manifest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/gather/thirdparty"
+	"minato/internal/model"
+	"minato/internal/text/redact"
+)
+
+// maxObjects limits the objects that are read, and the pods that are made for them.
+const maxObjects = 100_000
+
+// Set is the content of the manifests that are deployed together.
+type Set struct {
+	// Root names the kustomization or the root of Flux or Argo CD; it is empty if there are only plain manifests.
+	Root string
+	// Placeholders has the values that something else fills in.
+	Placeholders *Placeholders
+	// Unrendered says why something that the Set lacks may exist.
+	Unrendered *UnrenderedSources
+	// Objects are the objects of the cluster that the manifests would make. They include a node, the cluster's DNS and
+	// the Service of the API.
+	Objects []runtime.Object
+	// Problems are the faults of files and objects, in the order of reading.
+	Problems []ObjectDiagnostic
+	// UnknownKinds are the kinds that were not read, as "ServiceMonitor.monitoring.coreos.com"; sorted.
+	UnknownKinds []string
+	// SkippedFiles are the files in folders that contain no manifest.
+	SkippedFiles []string
+	// Routes are the objects that send requests to Services.
+	Routes Routes
+	// ThirdParty are the policies and routes of other APIs.
+	ThirdParty thirdparty.Input
+
+	namespace string
+	found     int // objects of any kind
+	objects   []*object
+	byKey     map[key]*object
+	custom    map[string][]*object // resources that may make pods and Services, by namespace
+	pods      map[string][]*pod    // by namespace
+	byLabel   map[label][]*pod
+	rights    rights
+	allocator *allocator
+	secrets   map[key]*object // the value is the Certificate that makes one; nil if it is in the files
+
+	writtenSecrets []*object
+	unread         []*object // all custom resources that minato does not read
+}
+
+// Position is a place in a file.
+type Position = document.Position
+
+// ObjectDiagnostic is a fault of a file or of one object in it.
+type ObjectDiagnostic struct {
+	Position              Position
+	Kind, Namespace, Name string // empty if the fault is not that of an object
+	Field                 string
+	Reason                string
+	// Warning says that a cluster may accept the manifest all the same.
+	Warning bool
+	// Code and Harmless are those of document.Diagnostic.
+	Code     model.Code
+	Harmless bool
+}
+
+func (p ObjectDiagnostic) String() string {
+	if p.Kind == "" {
+		return p.Position.String() + ": " + p.Reason
+	}
+	return fmt.Sprintf("%s: %s: %s", p.Position, key{p.Kind, p.Namespace, p.Name}, p.Reason)
+}
+
+// key identifies an object. The namespace is empty for the kinds that have none.
+type key struct{ kind, namespace, name string }
+
+func (k key) String() string {
+	return strings.TrimSpace(k.kind + " " + strings.TrimPrefix(k.namespace+"/"+k.name, "/"))
+}
+
+// object is an object of the manifests, or a pod that stands for a template.
+type object struct {
+	key
+	apiVersion string
+	doc        *document.Document // nil if the object is made up
+	path       string             // of the object in its document, such as "items[2]."
+	json       []byte
+	meta       metav1.ObjectMeta
+	typed      runtime.Object     // nil for a custom resource that minato does not read
+	vendor     *thirdparty.Object // nil unless package thirdparty reads it
+	workload   *workload          // nil if it has no pod template
+	unknown    []unknownValue
+	rejected   bool // the API would not store it
+	borrowed   bool // from another root
+	reported   bool // it has a Problem
+}
+
+// FormatPosition returns "file:line" of a field such as "spec.ports[1].targetPort". If the field is not written, the
+// line is that of its closest parent, or of the object. The name of Helm's template follows in parentheses, if there is
+// one.
+// The position of a pod is that of its template. Position returns "" for an object that is not in the files.
+func (s *Set) FormatPosition(kind, namespace, name, field string) string {
+	return s.Locate(kind, namespace, name, field).String()
+}
+
+// Locate is Position in parts.
+func (s *Set) Locate(kind, namespace, name, field string) Position {
+	if o := s.byKey[key{kind, namespace, name}]; o != nil {
+		return o.position(field)
+	}
+	return Position{}
+}
+
+// Has reports whether an object is in the files.
+func (s *Set) Has(kind, namespace, name string) bool {
+	o := s.byKey[key{kind, namespace, name}]
+	return o != nil && o.doc != nil
+}
+
+// chart is zero for an object that Helm has not rendered. o may be nil.
+func (o *object) chart() document.Chart {
+	if o == nil || o.doc == nil || o.doc.Chart == nil {
+		return document.Chart{}
+	}
+	return *o.doc.Chart
+}
+
+// MissingValuesNote says so if an object was rendered without some values of its release; empty otherwise.
+func (s *Set) MissingValuesNote(ref model.ObjectRef) string {
+	return s.byKey[key{ref.Kind, ref.Namespace, ref.Name}].chart().MissingValuesNote
+}
+
+// IsChartDefault reports whether only the templates of charts decide about a port of a Service: no value of the user
+// leads to the field, no route leads to the Service, and the user has written no NetworkPolicy beside it.
+func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
+	o := s.byKey[key{"Service", name.Namespace, name.Name}]
+	return o.chart().Downloaded && o.position(field) == o.position("") &&
+		s.Routes.RouteToService(name.Namespace, name.Name) == "" &&
+		!slices.ContainsFunc(s.objects, func(p *object) bool {
+			return p.kind == "NetworkPolicy" && p.namespace == o.namespace && !p.chart().Downloaded
+		})
+}
+
+// Annotations returns those of an object in the files, even if the API would reject it.
+func (s *Set) Annotations(ref model.ObjectRef) map[string]string {
+	if o := s.byKey[key{ref.Kind, ref.Namespace, ref.Name}]; o != nil {
+		return o.meta.Annotations
+	}
+	return nil
+}
+
+func (o *object) position(field string) Position {
+	if o.doc == nil {
+		return Position{}
+	}
+	return o.doc.Locate(o.path + field)
+}
+
+// Warn adds a warning about an object of the files, unless that has a Problem already, which is the likely cause.
+func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
+	if o := s.byKey[key{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
+		s.report(o, "", reason, true)
+	}
+}
+
+// report records a Problem of an object.
+func (s *Set) report(o *object, field, reason string, warning bool) {
+	o.reported = true
+	at := o.position(field)
+	if !warning && (strings.Contains(at.Text, "{{") || reason == document.ReasonUnrendered) {
+		reason, warning = document.ReasonUnrendered, o.doc.Discovered
+	}
+	s.Problems = append(s.Problems, ObjectDiagnostic{
+		Position: at, Kind: o.kind, Namespace: o.namespace, Name: o.name, Field: field, Reason: redact.Text(reason),
+		Warning: warning || o.chart().MissingValuesNote != "",
+	})
+}
+
+// reject records why the API would not store an object.
+func (s *Set) reject(o *object, field, reason string) {
+	s.report(o, field, reason, false)
+	o.rejected = true
+}
+
+// LocateSetting returns the line of a setting of a pod. Only a literal block, or a file of its own, has the lines of
+// its value.
+func (s *Set) LocateSetting(pod model.ObjectName, at model.Setting) Position {
+	p := s.Locate("Pod", pod.Namespace, pod.Name, at.Field)
+	if at.ConfigMap != "" {
+		p = s.Locate("ConfigMap", pod.Namespace, at.ConfigMap, at.Field)
+	}
+	if p.File != "" && p.Line == 0 || strings.HasSuffix(strings.TrimRight(p.Text, "+- \r\n"), "|") {
+		p.Line += 1 + at.Line
+	}
+	return p
+}

@@ -1,0 +1,215 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/source/annotation"
+)
+
+// maxReplicas limits the pods of a StatefulSet. They all have their own names, so one cannot stand for the others.
+const maxReplicas = 100
+
+// someRun ends the name of the Job of a CronJob. The number is the minute of its start, counted from 1970.
+const someRun = "-30000000"
+
+// workload is an object with a pod template. A Pod is its own template.
+type workload struct {
+	template corev1.PodTemplateSpec
+	path     string // of the template in the object, such as "spec.template."
+	selector *metav1.LabelSelector
+	spec     workloadSpec
+}
+
+// workloadSpec has the fields of all kinds of workloads. Custom resources such as Argo's Rollout use the same names.
+type workloadSpec struct {
+	Replicas       *int32                     `json:"replicas"`
+	Selector       json.RawMessage            `json:"selector"`
+	Template       corev1.PodTemplateSpec     `json:"template"`
+	ServiceName    string                     `json:"serviceName"`
+	Ordinals       appsv1.StatefulSetOrdinals `json:"ordinals"`
+	CompletionMode batchv1.CompletionMode     `json:"completionMode"`
+	JobTemplate    *withSpec                  `json:"jobTemplate"`
+}
+
+type withSpec struct {
+	Spec workloadSpec `json:"spec"`
+}
+
+// pod is a pod of the cluster, and the object that it stands for.
+type pod struct {
+	*corev1.Pod
+	owner  *object
+	served bool // a Service selects it
+}
+
+// label is a label of pods in any namespace.
+type label struct{ key, value string }
+
+func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }
+
+// checkWorkloadAnnotations reports mistakes in minato's own annotations on a workload and its pod template. No snapshot
+// has these annotations, so package check cannot see them.
+func (s *Set) checkWorkloadAnnotations(o *object) {
+	if o.workload == nil || o.doc == nil || o.rejected {
+		return
+	}
+
+	check := func(kind, field string, annotations map[string]string) {
+		_, ignored := annotation.Parse(kind, annotations)
+		for _, f := range ignored {
+			s.Problems = append(s.Problems, ObjectDiagnostic{Position: o.position(field), Kind: o.kind, Namespace: o.namespace,
+				Name: o.name, Field: field, Reason: f.String(), Warning: true, Code: f.Code})
+		}
+	}
+
+	check(o.kind, "metadata.annotations", o.meta.Annotations)
+	if w := o.workload; w.path != "" { // a Pod is its own template
+		check("pod template", w.path+"metadata.annotations", w.template.Annotations)
+	}
+}
+
+// workloadOf returns nil for an object that has no pod template.
+func workloadOf(o *object) *workload {
+	w := &workload{path: "spec.template."}
+	switch t := o.typed.(type) {
+	case *corev1.Pod:
+		w.path, w.template = "", corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
+	case nil, *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet,
+		*corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
+		if w.spec = document.DecodeLenient[withSpec](o.json).Spec; w.spec.JobTemplate != nil {
+			w.path, w.spec = "spec.jobTemplate.spec.template.", w.spec.JobTemplate.Spec
+		}
+		w.template, w.selector = w.spec.Template, document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
+		if o.kind == "ReplicationController" {
+			w.selector = &metav1.LabelSelector{MatchLabels: document.DecodeLenient[map[string]string](w.spec.Selector)}
+		}
+		if t == nil && len(w.template.Spec.Containers) == 0 {
+			return nil
+		}
+	default:
+		return nil
+	}
+	setPodDefaults(&w.template.Spec)
+	return w
+}
+
+// podsOf returns the pods that stand for a workload, with the names and labels that its controller gives them.
+func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
+	w := o.workload
+	add := func(name string, more labels.Set) *corev1.Pod {
+		p := &corev1.Pod{Spec: w.template.Spec, ObjectMeta: metav1.ObjectMeta{
+			Namespace: o.namespace, Name: name, Labels: labels.Merge(w.template.Labels, more),
+			Annotations: w.template.Annotations, OwnerReferences: o.meta.OwnerReferences,
+		}}
+		if o.kind != "Pod" {
+			p.OwnerReferences = []metav1.OwnerReference{
+				{APIVersion: o.apiVersion, Kind: o.kind, Name: o.name, Controller: new(true)},
+			}
+		}
+		all = append(all, p)
+		return p
+	}
+	switch o.kind {
+	case "Pod":
+		add(o.name, nil)
+	case "StatefulSet":
+		for i := range min(max(ptr.Deref(w.spec.Replicas, 1), 1), maxReplicas) {
+			index := strconv.Itoa(int(w.spec.Ordinals.Start) + int(i))
+			name := o.name + "-" + index
+			if s.byKey[key{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` has both
+				p := add(name, labels.Set{appsv1.StatefulSetPodNameLabel: name, appsv1.PodIndexLabel: index})
+				p.Spec.Hostname, p.Spec.Subdomain = name, w.spec.ServiceName
+			}
+		}
+	case "Job":
+		p := add(s.freePodName(o), labels.Set{batchv1.JobNameLabel: o.name, "job-name": o.name})
+		if w.spec.CompletionMode == batchv1.IndexedCompletion {
+			p.Spec.Hostname, p.Labels[batchv1.JobCompletionIndexAnnotation] = cmp.Or(p.Spec.Hostname, o.name+"-0"), "0"
+		}
+	case "CronJob":
+		job := o.name + someRun
+		add(s.freePodName(o), labels.Set{batchv1.JobNameLabel: job, "job-name": job})
+	case "DeploymentConfig": // of OpenShift
+		add(s.freePodName(o), labels.Set{"deploymentconfig": o.name})
+	default:
+		add(s.freePodName(o), nil)
+	}
+	return all
+}
+
+func (s *Set) freePodName(o *object) string {
+	name := o.name + "-pod"
+	for i := 2; s.byKey[key{"Pod", o.namespace, name}] != nil; i++ {
+		name = fmt.Sprint(o.name, "-pod", i)
+	}
+	return name
+}
+
+// startPods adds the ready pods of a workload. A workload that another one in the files controls makes none: the output
+// of `kubectl get` has the ReplicaSets of all earlier templates.
+func (s *Set) startPods(o *object, a *allocator) {
+	owner := metav1.GetControllerOfNoCopy(&o.meta)
+	if owner != nil && o.kind != "Pod" {
+		if parent := s.byKey[key{owner.Kind, o.namespace, owner.Name}]; parent != nil && parent.workload != nil {
+			return
+		}
+	}
+	for _, p := range s.podsOf(o) {
+		p.Spec.NodeName = nodeName
+		p.Status = corev1.PodStatus{
+			Phase: corev1.PodRunning, HostIP: nodeIPv4, PodIPs: []corev1.PodIP{{IP: nodeIPv4}, {IP: nodeIPv6}},
+			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
+		}
+		if !p.Spec.HostNetwork {
+			p.Status.PodIPs = []corev1.PodIP{{IP: a.next(podsIPv4)}, {IP: a.next(podsIPv6)}}
+		}
+		p.Status.PodIP = p.Status.PodIPs[0].IP
+		k, started := key{"Pod", p.Namespace, p.Name}, &pod{Pod: p, owner: o}
+		s.byKey[k] = &object{key: k, doc: o.doc, path: o.path + o.workload.path, meta: p.ObjectMeta}
+		s.pods[p.Namespace], s.Objects = append(s.pods[p.Namespace], started), append(s.Objects, p)
+		for k, v := range p.Labels {
+			s.byLabel[label{k, v}] = append(s.byLabel[label{k, v}], started)
+		}
+	}
+}
+
+// matching returns the pods of all namespaces that have the labels of a selector. An empty selector selects none.
+func (s *Set) matching(selector map[string]string) (all []*pod) {
+	var fewest []*pod
+	for i, k := range sortedKeys(selector) {
+		if with := s.byLabel[label{k, selector[k]}]; i == 0 || len(with) < len(fewest) {
+			fewest = with
+		}
+	}
+	for _, p := range fewest {
+		if labels.ValidatedSetSelector(selector).Matches(labels.Set(p.Labels)) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func (s *Set) selected(svc *corev1.Service) []*pod {
+	return slices.DeleteFunc(s.matching(svc.Spec.Selector), func(p *pod) bool { return p.Namespace != svc.Namespace })
+}
+
+// IsScaledToZero reports whether a pod stands for a workload with "replicas: 0". Such a workload still gets a pod,
+// because an autoscaler or an operator may start one.
+func (s *Set) IsScaledToZero(namespace, name string) bool {
+	return slices.ContainsFunc(s.pods[namespace], func(p *pod) bool {
+		return p.Name == name && ptr.Deref(p.owner.workload.spec.Replicas, 1) == 0
+	})
+}

@@ -1,0 +1,133 @@
+package repository
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/gather/manifest/kustomize"
+)
+
+type withSpec[T any] struct {
+	Spec T `json:"spec"`
+}
+
+type named struct {
+	Kind      string `json:"kind"`
+	Name      string `json:"name"`
+	Namespace string `json:"namespace"`
+}
+
+// fluxSpec has the fields of a Kustomization and of a HelmRelease.
+type fluxSpec struct {
+	TargetNamespace string `json:"targetNamespace"`
+	ReleaseName     string `json:"releaseName"`
+	KubeConfig      struct {
+		SecretRef    named `json:"secretRef"`
+		ConfigMapRef named `json:"configMapRef"`
+	} `json:"kubeConfig"`
+
+	SourceRef               named             `json:"sourceRef"`
+	Path                    string            `json:"path"`
+	NamePrefix              string            `json:"namePrefix"`
+	NameSuffix              string            `json:"nameSuffix"`
+	Patches                 []kustomize.Patch `json:"patches"`
+	PatchesStrategicMerge   []json.RawMessage `json:"patchesStrategicMerge"`
+	Components              []string          `json:"components"`
+	IgnoreMissingComponents bool              `json:"ignoreMissingComponents"`
+	CommonMetadata          struct {
+		Labels      map[string]string `json:"labels"`
+		Annotations map[string]string `json:"annotations"`
+	} `json:"commonMetadata"`
+	PostBuild *variables `json:"postBuild"`
+}
+
+func (s fluxSpec) cluster() string {
+	return cmp.Or(s.KubeConfig.SecretRef.Name, s.KubeConfig.ConfigMapRef.Name)
+}
+
+func (s fluxSpec) patches() (all []kustomize.Patch) {
+	for _, p := range s.Patches {
+		all = append(all, kustomize.Patch{Patch: p.Patch, Target: p.Target, Options: p.Options}) // Flux has no path
+	}
+	for _, patch := range s.PatchesStrategicMerge {
+		all = append(all, kustomize.Patch{Patch: string(patch)})
+	}
+	return all
+}
+
+func fluxKustomization(d *document.Document, at *place) deployer {
+	spec := specOf[fluxSpec](d)
+	if spec.SourceRef.Kind == "ExternalArtifact" {
+		spec.Path = at.beforeArtifact(spec.SourceRef.Name, spec.Path)
+	}
+	folder := at.find(spec.Path, func(string) bool { return spec.SourceRef.Name == "flux-system" })
+	if spec.PostBuild != nil {
+		spec.PostBuild.namespace = d.Namespace()
+	}
+	return deployer{folder: folder, cluster: spec.cluster(), variables: spec.PostBuild,
+		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
+		edit: func(k *kustomize.Kustomization) {
+			k.Namespace, k.NamePrefix = cmp.Or(spec.TargetNamespace, k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix)
+			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.patches()...)
+			for _, component := range spec.Components {
+				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(folder, component)) {
+					k.Components = append(k.Components, component)
+				}
+			}
+			if common := spec.CommonMetadata; len(common.Labels)+len(common.Annotations) > 0 {
+				k.Labels = append(k.Labels, kustomize.Label{Pairs: common.Labels})
+				k.CommonAnnotations = merged(k.CommonAnnotations, common.Annotations)
+			}
+		}}
+}
+
+type artifactGenerator struct {
+	Artifacts []struct {
+		Name string `json:"name"`
+		Copy []struct {
+			From string `json:"from"`
+			To   string `json:"to"`
+		} `json:"copy"`
+	} `json:"artifacts"`
+}
+
+// beforeArtifact returns the folder that an ArtifactGenerator beside the deployer copies to a path of an artifact.
+func (p *place) beforeArtifact(artifact, inside string) string {
+	if p == nil {
+		return inside
+	}
+	files, _ := os.ReadDir(filepath.Dir(p.file)) // without them, the path is not found
+	for _, f := range files {
+		file := filepath.Join(filepath.Dir(p.file), f.Name())
+		if !HasManifestName(file) || !document.IsFile(file) {
+			continue
+		}
+		for _, d := range p.documents(file) {
+			value, _ := d.JSON()
+			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
+				for _, c := range a.Copy {
+					_, from, _ := strings.Cut(c.From, "/") // after the alias of the source
+					from, whole := strings.CutSuffix(from, "/**")
+					below, err := filepath.Rel(filepath.Clean("./"+strings.TrimPrefix(c.To, "@artifact")), inside)
+					if a.Name == artifact && whole && err == nil && filepath.IsLocal(below) {
+						return filepath.Join(from, below)
+					}
+				}
+			}
+		}
+	}
+	return inside
+}
+
+func merged[M ~map[string]V, V any](all ...M) M {
+	sum := M{}
+	for _, one := range all {
+		maps.Copy(sum, one)
+	}
+	return sum
+}

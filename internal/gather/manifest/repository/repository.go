@@ -1,0 +1,135 @@
+// Package repository finds out what the manifests of some files and folders would deploy, and what belongs together.
+//
+//	files ─► survey ─► entries ─► kustomize, Flux, Argo CD ─► Roots ─► clusters
+//
+// A root is a kustomization that no other one includes, a set of plain manifests, or all that one entry of Flux or
+// Argo CD deploys to one cluster. Only Input.Helm fetches anything, or runs another program.
+package repository
+
+import (
+	"cmp"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/gather/manifest/helm"
+	"minato/internal/text/plural"
+)
+
+// Input names what to read.
+type Input struct {
+	Paths          []string // files, folders, and "-" for Stdin
+	Kustomizations []string // folders
+	Stdin          io.Reader
+	// NonRecursive leaves out the folders below those of Paths, except for those that a root uses.
+	NonRecursive bool
+	// Namespace is that of the objects that get none in any other way. The default is "default".
+	Namespace string
+	// Helm renders charts. If it is nil, they are left out.
+	Helm *helm.Renderer
+}
+
+// Name returns the paths for a message.
+func (in Input) Name() string {
+	names := slices.Concat(in.Paths, in.Kustomizations)
+	if i := slices.Index(names, "-"); i >= 0 {
+		names[i] = "stdin"
+	}
+	return strings.Join(names, ", ")
+}
+
+// Repository is the content of an Input.
+type Repository struct {
+	// Problems are those that belong to no root.
+	Problems []document.Diagnostic
+	// SkippedFiles are the files in folders that contain no manifest.
+	SkippedFiles []string
+
+	roots []*Root
+	plain *Root // the paths without any other root; they go with each of the roots
+}
+
+// Read returns an error only if it cannot read one of the paths. A fault in a file is a Problem.
+func Read(in Input) (*Repository, error) {
+	s, err := newSurvey(in)
+	if err != nil {
+		return nil, err
+	}
+	r := &Repository{plain: &Root{}}
+	for _, e := range s.entries() {
+		if !s.deployed[e.files[0]] || e.kustomization && s.paths[e.path].only {
+			r.roots = append(r.roots, deploy(s, e)...)
+		}
+	}
+	dropDeployed := func() { // the order of the entries is only a guess of which one deploys which
+		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
+			by := s.deployedBy[root.entry]
+			return by != "" && by != root.entry && s.deployedBy[by] != root.entry
+		})
+	}
+	dropDeployed()
+	for i := range s.paths {
+		r.addPlain(s, i)
+	}
+	dropDeployed() // plain manifests may deploy the folder of a chart
+	slices.SortStableFunc(r.roots, func(a, b *Root) int { return cmp.Compare(a.Name, b.Name) })
+	r.Problems = append(r.Problems, s.problems...)
+	if len(s.charts) > 0 && s.helm == nil {
+		var folders []string
+		for _, chart := range s.charts {
+			folders = append(folders, s.name(filepath.Dir(chart.files[0])))
+		}
+		r.Problems = append(r.Problems, document.Diagnostic{At: document.Position{File: plural.List(folders, 3)},
+			Warning: true, Reason: "charts are rendered only with --helm"})
+	}
+	return r, nil
+}
+
+// SeparateClusters returns the clusters to check one by one. Two roots are in one cluster only if the user has named
+// both.
+func (r *Repository) SeparateClusters() (clusters []*Root) {
+	for i, root := range r.roots {
+		if slices.ContainsFunc(r.roots[:i], func(o *Root) bool { return o.path == root.path || o.ConflictsWith(root) }) {
+			for _, root := range r.roots {
+				clusters = append(clusters, r.cluster(root))
+			}
+			r.lend(clusters)
+			return clusters
+		}
+	}
+	return []*Root{r.cluster(r.roots...)}
+}
+
+// MergedClusters returns clusters with as many roots as fit into each, so that each root is in one of them.
+func (r *Repository) MergedClusters() (clusters []*Root) {
+	var placed []*Root
+	for left := r.roots; len(left) > 0 || clusters == nil; {
+		var members, others []*Root
+		all := &Root{}
+		for i, root := range slices.Concat(left, placed) {
+			if !all.ConflictsWith(root) {
+				all.include(root)
+				members = append(members, root)
+			} else if i < len(left) {
+				others = append(others, root)
+			}
+		}
+		placed, left = append(placed, members[:len(left)-len(others)]...), others
+		clusters = append(clusters, r.cluster(members...))
+	}
+	return clusters
+}
+
+func (r *Repository) cluster(roots ...*Root) *Root {
+	all := &Root{members: roots}
+	var names []string
+	for _, root := range roots {
+		all.include(root)
+		names = append(names, root.Name)
+	}
+	all.include(r.plain)
+	all.Name = strings.Join(plural.Truncate(names, 3), " + ")
+	return all
+}

@@ -1,0 +1,60 @@
+package manifest
+
+import (
+	"slices"
+
+	"minato/internal/gather/manifest/document"
+	"minato/internal/text/plural"
+)
+
+// Errors lists the documents that cannot be read, and the objects that the API would reject.
+func Errors(sets []*Set) (all []string) {
+	for _, s := range sets {
+		for _, text := range s.problems(false) {
+			if !slices.Contains(all, text) {
+				all = append(all, text)
+			}
+		}
+	}
+	return all
+}
+
+// UnrenderedCount counts the charts, remote bases and other sources of the Set's root.
+func (s *Set) UnrenderedCount() int {
+	distinct := map[[3]string]bool{}
+	for _, m := range s.Unrendered.root.Unrendered {
+		distinct[[3]string{m.Name, m.Namespace, m.Release}] = true
+	}
+	return len(distinct)
+}
+
+// IsIncomplete reports whether files or sources that may have objects were not read.
+func (s *Set) IsIncomplete() bool {
+	return slices.ContainsFunc(s.Problems, func(p ObjectDiagnostic) bool {
+		return p.Warning && (p.Kind == "" || p.Reason == document.ReasonUnrendered)
+	})
+}
+
+func (s *Set) problems(warnings bool) (all []string) {
+	for _, p := range s.Problems {
+		if p.Warning == warnings && p.Code == "" {
+			all = append(all, p.String())
+		}
+	}
+	return all
+}
+
+// UnusedParts names the parts of the files that no answer has used.
+func (s *Set) UnusedParts() []string {
+	all := s.problems(true)
+	for _, written := range s.Placeholders.used() {
+		all = append(all, written+": this variable has no value in the files")
+	}
+	if kinds := s.Unrendered.unknownKinds; len(kinds) > 0 {
+		all = append(all, "objects of other kinds: "+plural.List(kinds, 8))
+	}
+	if files := s.SkippedFiles; len(files) > 0 {
+		all = append(all, "files without a Kubernetes object: "+plural.List(files, 8))
+	}
+	return all
+}

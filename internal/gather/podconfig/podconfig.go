@@ -1,0 +1,181 @@
+// Package podconfig reads how a pod is configured, and finds the addresses that it is meant to call: in its variables,
+// its commands, and the ConfigMaps that it uses.
+//
+// It reads no Secrets. Of an address it returns only the scheme, the host and the port, because a password may stand
+// beside them.
+package podconfig
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/model"
+)
+
+// ValueKind is the kind of a Value.
+type ValueKind uint8
+
+// The forms.
+const (
+	KindEnv     ValueKind = iota
+	KindCommand           // with the arguments
+	KindFile
+)
+
+// Value is one setting of a container.
+type Value struct {
+	model.Setting
+	Kind           ValueKind
+	Text           string
+	Unexpanded     string // Text with the references to variables in place of their values
+	ContainerIndex int
+	// WordFields has the field of each word of a Command, by the offset in Text at which that word starts.
+	WordFields map[int]string
+}
+
+// unknown takes the place of a variable whose value cannot be read.
+const unknown = "\x00"
+
+// reference matches $(NAME) of Kubernetes, the variables of shells and of Spring, and templates.
+var reference = regexp.MustCompile(`\$\([\w.-]+\)|\$\{[^{}]*\}|\$\w+|\{\{[^{}]*\}\}|%\(\w+\)s`)
+
+// maxText limits a value with its variables, which may double from one variable to the next.
+const maxText = 1 << 20
+
+// container collects the settings of one container.
+type container struct {
+	*corev1.Container
+	pod       *corev1.Pod
+	index     int
+	field     string
+	configMap func(name string) *corev1.ConfigMap
+	variables map[string]Value
+}
+
+// Values returns the settings of all containers, with the values of the variables in them. configMap returns nil for a
+// ConfigMap that cannot be read.
+func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []Value) {
+	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
+	for i := range containers {
+		c := container{&containers[i], pod, i, fmt.Sprintf("spec.containers[%d]", i), configMap, map[string]Value{}}
+		if init := i - len(pod.Spec.Containers); init >= 0 {
+			c.field = fmt.Sprintf("spec.initContainers[%d]", init)
+		}
+		c.readVariables()
+		for _, name := range slices.Sorted(maps.Keys(c.variables)) {
+			all = append(all, c.variables[name])
+		}
+		all = append(append(all, c.command()), c.files()...)
+	}
+	return all
+}
+
+// readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
+func (c container) readVariables() {
+	set := func(at model.Setting, text string) {
+		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
+	}
+	for _, from := range c.EnvFrom {
+		if from.ConfigMapRef == nil {
+			continue
+		}
+		for key, text := range c.data(from.ConfigMapRef.Name) {
+			set(inConfigMap(from.Prefix+key, from.ConfigMapRef.Name, key), text)
+		}
+	}
+	for i, e := range c.Env {
+		at := model.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
+		switch from := e.ValueFrom; {
+		case from == nil:
+			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
+		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
+			set(at, c.pod.Namespace)
+		case from.ConfigMapKeyRef != nil:
+			ref := from.ConfigMapKeyRef
+			set(inConfigMap(e.Name, ref.Name, ref.Key), cmp.Or(c.data(ref.Name)[ref.Key], unknown))
+		default:
+			set(at, unknown)
+		}
+	}
+}
+
+func inConfigMap(name, configMap, key string) model.Setting {
+	return model.Setting{Name: name, ConfigMap: configMap, Field: "data[" + key + "]"}
+}
+
+func (c container) data(configMap string) map[string]string {
+	if o := c.configMap(configMap); o != nil {
+		return o.Data
+	}
+	return nil
+}
+
+// expand replaces the references to variables. It leaves out credentials, which would lose their names.
+func (c container) expand(text string) string {
+	if !strings.Contains(text, "$") && !strings.Contains(text, "{{") && !strings.Contains(text, "%(") {
+		return text
+	}
+	room := maxText - len(text)
+	return reference.ReplaceAllStringFunc(text, func(written string) string {
+		name, _, _ := strings.Cut(strings.Trim(written, "$(){}"), ":") // without a default
+		v, ok := c.variables[name]
+		if !ok || roleOf(name) == secret || len(v.Text) > room || strings.Contains(v.Text, "\n") {
+			return unknown
+		}
+		room -= len(v.Text)
+		return v.Text
+	})
+}
+
+// command joins the words, because a flag and its value are often two of them.
+func (c container) command() Value {
+	v := Value{Setting: model.Setting{Name: "the command of " + c.Name}, Kind: KindCommand, ContainerIndex: c.index,
+		WordFields: map[int]string{}}
+	var text strings.Builder
+	words := slices.Concat(c.Command, c.Args)
+	for i, word := range words {
+		if v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i); i >= len(c.Command) {
+			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
+		}
+		text.WriteString(c.expand(word) + " ")
+	}
+	v.Text, v.Unexpanded = text.String(), strings.Join(words, " ")
+	return v
+}
+
+// files returns the keys of the ConfigMaps that the container mounts.
+func (c container) files() (all []Value) {
+	for _, mount := range c.VolumeMounts {
+		add := func(configMap string, items []corev1.KeyToPath) {
+			data := c.data(configMap)
+			for _, key := range slices.Sorted(maps.Keys(data)) {
+				i, file := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key }), key
+				if i >= 0 {
+					file = items[i].Path
+				}
+				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
+					all = append(all, Value{Setting: inConfigMap(key, configMap, key), Kind: KindFile, ContainerIndex: c.index,
+						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff")), Unexpanded: data[key]})
+				}
+			}
+		}
+		for _, v := range c.pod.Spec.Volumes {
+			if v.Name == mount.Name && v.ConfigMap != nil {
+				add(v.ConfigMap.Name, v.ConfigMap.Items)
+			} else if v.Name == mount.Name && v.Projected != nil {
+				for _, s := range v.Projected.Sources {
+					if s.ConfigMap != nil {
+						add(s.ConfigMap.Name, s.ConfigMap.Items)
+					}
+				}
+			}
+		}
+	}
+	return all
+}

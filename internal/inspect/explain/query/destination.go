@@ -1,0 +1,170 @@
+package query
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/route/table"
+)
+
+// portWithProtocol matches a destination that ends as minato and kubectl print ports, such as svc/dlna:1900/udp.
+var portWithProtocol = regexp.MustCompile(`^(.*:[\w-]+)/((?i:tcp|udp|sctp))$`)
+
+// cutProtocol splits DEST:PORT/PROTOCOL. In a URL, that would be a path.
+func cutProtocol(to string) (rest, protocol string) {
+	m := portWithProtocol.FindStringSubmatch(to)
+	if m == nil || strings.Contains(to, "://") {
+		return to, ""
+	}
+	return m[1], m[2]
+}
+
+func (w reader) destination(q explain.Query) (explain.Destination, error) {
+	if to, protocol := cutProtocol(q.To); protocol != "" {
+		if q.Protocol != "" && !strings.EqualFold(q.Protocol, protocol) {
+			return explain.Destination{}, explain.InvalidQueryf("%q and --protocol %s contradict each other; give only one",
+				q.To, q.Protocol)
+		}
+		q.To, q.Protocol = to, protocol
+	}
+
+	d := explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, ProtocolGuessed: q.Protocol == ""}
+	if kind, rest := kindOf(q.To); slices.Contains(gatewayKinds, kind) {
+		return w.namedGateway(q, kind, rest)
+	}
+	scheme, _, isURL := strings.Cut(strings.ToLower(q.To), "://")
+	protocol := strings.ToLower(q.Protocol)
+	if isURL && (scheme == "tcp" || scheme == "udp" || scheme == "sctp") {
+		if protocol != "" && protocol != scheme {
+			return d, explain.InvalidQueryf("the URL %q and --protocol %s contradict each other; give only one",
+				q.To, q.Protocol)
+		}
+		protocol = scheme
+	}
+	switch protocol {
+	case "", "tcp":
+	case "udp":
+		d.Protocol = model.UDP
+	case "sctp":
+		d.Protocol = model.SCTP
+	default:
+		return d, explain.InvalidQueryf("--protocol must be tcp, udp or sctp, not %q", q.Protocol)
+	}
+	to, err := readURL(&d, q.To)
+	if err != nil {
+		return d, err
+	}
+	switch kind, rest := kindOf(to); {
+	case kind == "Service":
+		return d, readService(&d, rest, q.Namespace)
+	case kind == "Ingress":
+		if q.To, err = w.urlOf(inNamespace(rest, q.Namespace)); err != nil {
+			return d, err
+		}
+		d, err = w.destination(q)
+		d.Ingress = w.Snapshot.Ingress(inNamespace(rest, q.Namespace))
+		return d, err
+	case kind == "Pod" || isWorkload(kind):
+		rest, port, _ := strings.Cut(rest, ":")
+		p, err := w.podOf(kind, inNamespace(rest, q.Namespace))
+		return d, cmp.Or(err, readPod(&d, p, port))
+	}
+	if strings.Contains(to, "/") || to == "" {
+		return d, explain.InvalidQueryf("cannot read the destination %q: write NAME:PORT, ADDRESS:PORT, a URL, or svc/NAME",
+			q.To)
+	}
+	return d, readHost(&d, to)
+}
+
+// readURL reduces a URL to host and port. It returns any other destination unchanged.
+func readURL(d *explain.Destination, s string) (string, error) {
+	if !strings.Contains(s, "://") {
+		return s, nil
+	}
+	u, err := url.Parse(s)
+	if err != nil || u.Host == "" {
+		return "", explain.InvalidQueryf("cannot read the URL %q", s)
+	}
+	if u.Path == "" { // as HTTP clients do
+		u.Path = "/"
+	}
+	u.RawPath = table.EscapedPath(u) // as the proxy reads it
+	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
+	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
+	d.ProtocolGuessed = false
+	switch u.Scheme = strings.ToLower(u.Scheme); u.Scheme {
+	case "http", "https", "ws", "wss":
+		d.URL = u
+	}
+	if u.Port() != "" {
+		return u.Host, nil
+	}
+	port := model.DefaultPort(u.Scheme)
+	if port == 0 {
+		return "", explain.InvalidQueryf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
+	}
+	return fmt.Sprint(u.Host, ":", port), nil
+}
+
+func readService(d *explain.Destination, s, namespace string) error {
+	s, d.Port, _ = strings.Cut(s, ":")
+	if ns, name, ok := strings.Cut(s, "/"); ok {
+		namespace, s = ns, name
+	}
+	if s == "" || strings.Contains(s, "/") {
+		return explain.InvalidQueryf("cannot read the Service: write svc/NAME or svc/NAMESPACE/NAME, with :PORT if it has " +
+			"several")
+	}
+	d.Service = model.ServiceName{Namespace: namespace, Name: s}
+	return nil
+}
+
+// readPod takes the address of a pod. Without a number, the port is one that the pod declares.
+func readPod(d *explain.Destination, p model.Pod, port string) error {
+	if d.Addr, d.Port = p.Addr, port; explain.ParsePort(port) != 0 {
+		return nil
+	}
+	for _, c := range p.Ports {
+		if port == "" || port == c.Name {
+			if d.Port = strconv.Itoa(int(c.Port)); d.ProtocolGuessed {
+				d.Protocol = c.Protocol
+			}
+			return nil
+		}
+	}
+	return explain.InvalidQueryf("give the number of a port: pod %s/%s declares %s", p.Namespace, p.Name,
+		explain.FormatContainerPorts(p.Ports))
+}
+
+// readHost parses an address or a name, with or without a port.
+func readHost(d *explain.Destination, s string) error {
+	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
+		d.Addr = a.Unmap()
+		return nil
+	}
+	if i := strings.LastIndexByte(s, ':'); i >= 0 {
+		s, d.Port = s[:i], s[i+1:]
+		if n, err := strconv.Atoi(d.Port); d.Port == "" || err == nil && (n < 1 || n > 65535) {
+			return explain.InvalidQueryf(
+				"cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port",
+				d.Port)
+		}
+	}
+	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
+		d.Addr = a.Unmap()
+		return nil
+	}
+	if strings.ContainsAny(s, ":[] ") || strings.Trim(s, ".") == "" {
+		return explain.InvalidQueryf("cannot read the name %q", s)
+	}
+	d.Name = strings.ToLower(s)
+	return nil
+}

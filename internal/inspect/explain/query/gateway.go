@@ -1,0 +1,165 @@
+package query
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/explain/cause"
+	"minato/internal/model"
+	"minato/internal/route"
+	"minato/internal/text/redact"
+)
+
+// gatewayKinds are the kinds of the Gateway API that a destination may name.
+var gatewayKinds = []string{model.KindGateway, model.KindHTTPRoute, model.KindGRPCRoute, model.KindTLSRoute,
+	model.KindTCPRoute, model.KindUDPRoute}
+
+// anyHost stands for the name of a Gateway whose routes are for every host.
+const anyHost = "any.invalid"
+
+// namedGateway reads gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, and the name of a route, which
+// may end with :INDEX of a rule.
+func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Destination, err error) {
+	a := w.Conditions()
+	var r *model.Route
+	if kind != model.KindGateway {
+		name, index, hasIndex := strings.Cut(rest, ":")
+		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(name, q.Namespace)}
+		if r = a.All.Route(ref); r == nil {
+			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
+				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
+		}
+		example := w.routeExample(r)
+		if hasIndex {
+			rule, err := strconv.Atoi(index)
+			if err != nil || rule < 0 || rule >= len(r.Rules) {
+				return d, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
+			}
+			example = ruleExample(w.Snapshot, r, rule)
+		}
+		if _, rest = kindOf(example); !strings.HasPrefix(example, "gateway/") {
+			for _, p := range r.Parents {
+				if g := a.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
+					return d, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
+				}
+			}
+			return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
+		}
+	}
+	name, to, hasURL := strings.Cut(rest, "=")
+	name, port, _ := strings.Cut(name, ":")
+	n := inNamespace(name, q.Namespace)
+	g := a.All.Gateway(n)
+	switch {
+	case g == nil:
+		return d, w.missing(model.KindGateway, n, "there is no Gateway %s%s", n,
+			w.lookWith("`kubectl get gateways -A` lists all Gateways"))
+	case !g.Served:
+		why, _ := a.DiagnoseMissingClass(g)
+		return d, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref, cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
+	case hasURL && (port != "" || !strings.Contains(to, "://")):
+		return d, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL", q.To)
+	case !hasURL:
+		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
+			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
+				(q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
+		})
+		if to = anyHost + ":" + cmp.Or(port, "80"); i >= 0 {
+			to = w.listenerExample(g, g.AllListeners()[i])
+		} else if port != "" && explain.ParsePort(port) == 0 {
+			return d, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
+		}
+	}
+	q.To = to
+	d, err = w.destination(q)
+	if d.Gateway, d.Route = g, r; d.Name == anyHost {
+		d.Name = ""
+	}
+	return d, err
+}
+
+// ExampleDestination returns a destination that a rule of a route is meant for, and that people may see. If its URL
+// would contain a credential, it names the rule instead.
+func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
+	example := ruleExample(s, r, rule)
+	if redact.URL(example) != example {
+		return fmt.Sprintf("%s/%s:%d", strings.ToLower(r.Ref.Kind), r.Ref.ObjectName, rule)
+	}
+	return example
+}
+
+// ruleExample returns a URL at a Gateway that a rule is meant for. If no listener has taken the route, it returns the
+// name of the route.
+func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
+	for _, p := range r.Parents {
+		g := s.GatewayAPI.Gateway(p.Gateway)
+		if g == nil || len(p.Attachments) == 0 {
+			continue
+		}
+		all := slices.DeleteFunc(slices.Clone(g.AllListeners()),
+			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
+		slices.SortStableFunc(all, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })
+		return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(all[0], r.Hostnames, examplePath(r, rule)))
+	}
+	return strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()
+}
+
+// listenerExample returns a URL for the first route of a listener, if it has one.
+func (w reader) listenerExample(g *model.Gateway, l *model.Listener) string {
+	for _, r := range w.Gateways().ChildRoutes(g.Ref.ObjectName) {
+		if route.IsAttached(r, l.Ref) {
+			return exampleURL(l, r.Hostnames, examplePath(r, 0))
+		}
+	}
+	return exampleURL(l, nil, "/")
+}
+
+// examplePath returns a path with a query for the first match of a rule. Of an expression, it takes the literal start.
+func examplePath(r *model.Route, rule int) string {
+	if rule >= len(r.Rules) || len(r.Rules[rule].Matches) == 0 {
+		return "/"
+	}
+	m, query := r.Rules[rule].Matches[0], url.Values{}
+	if m.Regexp != nil {
+		m.Path = literalStart(m.Path)
+	}
+	for _, argument := range m.Query {
+		query.Set(argument.Name, argument.Value)
+	}
+	return "/" + strings.TrimPrefix(m.Path, "/") + model.PrefixIfNotEmpty("?", query.Encode())
+}
+
+// exampleURL returns a URL for a listener and the hostnames of a route.
+func exampleURL(l *model.Listener, hostnames []string, path string) string {
+	host := l.Hostname
+	if i := slices.IndexFunc(hostnames, func(h string) bool { return model.HostnameCovers(host, h) }); i >= 0 {
+		host = hostnames[i]
+	}
+	host = cmp.Or(strings.Replace(host, "*", "any", 1), anyHost)
+	switch scheme := strings.ToLower(string(l.Protocol)); {
+	case scheme == "http" && l.Port == 80, scheme == "https" && l.Port == 443:
+		return scheme + "://" + host + path
+	case scheme == "http" || scheme == "https":
+		return fmt.Sprintf("%s://%s:%d%s", scheme, host, l.Port, path)
+	}
+	return fmt.Sprintf("%s://%s:%d", l.Protocol.Transport(), host, l.Port)
+}
+
+// routeExample is ruleExample for the first rule, but it prefers a listener that no older route has taken.
+func (w reader) routeExample(r *model.Route) string {
+	for _, p := range r.Parents {
+		if g := w.Snapshot.GatewayAPI.Gateway(p.Gateway); g != nil {
+			for _, l := range g.AllListeners() {
+				if g.ForwardingRoute(l) == r.Ref {
+					return fmt.Sprintf("gateway/%s=%s", p.Gateway, exampleURL(l, nil, ""))
+				}
+			}
+		}
+	}
+	return ruleExample(w.Snapshot, r, 0)
+}

@@ -1,0 +1,45 @@
+package liveprobe
+
+import (
+	"net"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// surprise returns the calculation for the address that the name really has, if that is another Service's.
+func (j *judge) surprise(explainer Explainer) (explain.Result, bool) {
+	if !j.elsewhere() {
+		return explain.Result{}, false
+	}
+	to := j.seen.Addr.String()
+	if port := j.r.Target.Port; port != "" {
+		to = net.JoinHostPort(to, port)
+	}
+	next, err := explainer(to)
+	return next, err == nil && next.Service != "" && len(next.Backends) > 0 && j.r.HTTP == nil &&
+		(j.r.Protocol == "tcp" || next.Protocol == j.r.Protocol)
+}
+
+// continueWith replaces the result by the probed one for the real address. It keeps the steps that need the name.
+func (j *judge) continueWith(next explain.Result) {
+	r, own := j.r, j.record()
+	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, own[0])
+	if last := own[len(own)-1]; last.Step == "http" {
+		next.Probe.Steps = append(next.Probe.Steps, last)
+		if next.Verdict == explain.Delivered && j.gatewayError() {
+			f := j.gatewayFailure(nil)
+			next.Verdict, next.Reason, next.Advice = f.verdict, f.reason, f.advice
+			next.SetDiagnosis(model.Finding{Code: f.code(), Text: f.cause})
+		} else if next.Verdict == explain.Delivered && last.Status == 0 {
+			next.NotChecked.Add(model.Unchecked.Findingf("the HTTP status: the request got no answer"))
+		}
+	}
+	next.Probe.Steps[0].Differs = true
+	next.Probe.CalculatedVerdict, next.Probe.CalculatedReason = r.Verdict, r.Reason
+	next.Reason = strings.TrimSuffix(j.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")
+	next.To, next.Target = r.To, r.Target
+	*r = next
+}

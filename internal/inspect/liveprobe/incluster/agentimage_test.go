@@ -1,0 +1,44 @@
+package incluster
+
+import (
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"net/url"
+	"strings"
+	"testing"
+
+	"minato/internal/inspect/liveprobe"
+)
+
+func TestMinatosImageCarriesOutTheSteps(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	at := server.Listener.Addr().(*net.TCPAddr).AddrPort()
+	s := liveprobe.Steps{Addr: at.Addr(), Port: at.Port(), Protocol: "tcp", Tries: 2, Backends: []netip.AddrPort{at},
+		URL: &url.URL{Scheme: "http", Host: "shop.test", Path: "/a b"}}
+	var output strings.Builder
+	_, text, _ := strings.Cut(ownCommand(s, 0)[1], "=")
+	if err := liveprobe.HandleRequest(t.Context(), text, &output); err != nil {
+		t.Fatal(err)
+	}
+	seen, err := parseReply(s, output.String())
+	if err != nil || seen.Status != http.StatusNotFound || len(seen.Tries) != 2 ||
+		seen.Backends[0].Outcome != liveprobe.Connected {
+		t.Errorf("got %+v, %v", seen, err)
+	}
+	if _, err := parseReply(s, "{}"); err == nil {
+		t.Error("a reply without the backend is accepted")
+	}
+}
+
+func TestBusyboxFollowsOnlyAFailureOfMinatosImage(t *testing.T) {
+	p := prober{Config: Config{Image: DefaultImage, AgentImage: "minato-agent:old", Notify: func(string) {}}}
+	if p.fallsBack(nil) || p.fallsBack(net.ErrClosed) || p.image() != "minato-agent:old" {
+		t.Error("it gives up an image that has not failed")
+	}
+	if !p.fallsBack(imageError("exit code 2")) || p.image() != DefaultImage || p.fallsBack(imageError("no such image")) {
+		t.Error("it does not try busybox exactly once")
+	}
+}

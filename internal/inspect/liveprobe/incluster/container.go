@@ -1,0 +1,217 @@
+package incluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"minato/internal/inspect/liveprobe"
+	"minato/internal/sys/wake"
+)
+
+const (
+	requestLimit = 20 * time.Second
+	runLimit     = 2 * time.Minute // for pulling the image and running the command
+	pollEvery    = 300 * time.Millisecond
+	maxOutput    = 1 << 20
+	imageAdvice  = "use --probe-image to name an image with busybox that the cluster can pull"
+)
+
+// container returns a container that the Pod Security level "restricted" allows.
+func (p *prober) container(argv []string) corev1.Container {
+	argv = slices.Clone(argv)
+	for i := range argv { // the kubelet expands $(NAME), and turns $$ into $
+		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
+	}
+	return corev1.Container{
+		Name: "minato-probe-" + rand.String(5), Image: p.image(), ImagePullPolicy: corev1.PullIfNotPresent, Command: argv,
+		SecurityContext: &corev1.SecurityContext{
+			RunAsNonRoot: new(true), RunAsUser: new(int64(65532)), RunAsGroup: new(int64(65532)),
+			AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
+			Capabilities:   &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+		},
+	}
+}
+
+// temporaryPod returns a pod that stands for any pod of a namespace, or for a node.
+func (p *prober) temporaryPod(argv []string) *corev1.Pod {
+	c := p.container(argv)
+	small := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("200m"),
+		corev1.ResourceMemory: resource.MustParse("64Mi")}
+	// A ResourceQuota demands both. Requests of zero fit on a full node.
+	c.Resources = corev1.ResourceRequirements{Limits: small,
+		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}}}
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: c.Name, Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
+			// With a sidecar, the pod would never end.
+			Labels:      map[string]string{"minato.io/probe": "true", "sidecar.istio.io/inject": "false"},
+			Annotations: map[string]string{"linkerd.io/inject": "disabled"}},
+		Spec: corev1.PodSpec{
+			NodeName: p.from.Node, Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{c},
+			AutomountServiceAccountToken: new(false), EnableServiceLinks: new(false),
+			TerminationGracePeriodSeconds: new(int64(1)), ActiveDeadlineSeconds: new(int64(runLimit.Seconds())),
+		},
+	}
+	if p.from.Kind == "node" {
+		pod.Spec.HostNetwork, pod.Spec.DNSPolicy = true, corev1.DNSDefault
+	}
+	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 { // an account that sees no node has only a placeholder
+		pod.Spec.NodeName, pod.Spec.Tolerations = "", nil
+		pod.Spec.NodeSelector = map[string]string{corev1.LabelOSStable: "linux"}
+	}
+	return pod
+}
+
+// inTemporary creates a pod, and returns its output. It deletes the pod also if ctx ends.
+func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose string) (output string, err error) {
+	if err := p.allowed(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
+		return "", err
+	}
+	where, pods := "on ", p.api.CoreV1().Pods(pod.Namespace)
+	if pod.Spec.HostNetwork {
+		where = "in the network of "
+	}
+	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
+		pod.Name, p.image(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
+	// A cancelled request might create the pod after the request that deletes it.
+	creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
+	defer cancel()
+	_, err = pods.Create(creating, pod, metav1.CreateOptions{})
+	if apierrors.IsForbidden(err) && pod.Spec.HostNetwork {
+		return "", fmt.Errorf("create a pod in the node's network: %w; choose a namespace that allows it with -n", err)
+	} else if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsNotFound(err) ||
+		apierrors.IsAlreadyExists(err) {
+		return "", fmt.Errorf("create a pod: %w", err)
+	}
+	defer func() {
+		deleting, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestLimit)
+		defer cancel()
+		if err := pods.Delete(deleting, pod.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+			p.Notify(fmt.Sprintf("could not delete the pod (%v); run `kubectl -n %s delete pod %s`",
+				err, pod.Namespace, pod.Name))
+		}
+	}()
+	if err != nil {
+		return "", fmt.Errorf("create a pod: %w", err)
+	}
+	return p.output(ctx, pod, pod.Name)
+}
+
+// inEphemeral adds an ephemeral container to a pod, and returns its output.
+func (p *prober) inEphemeral(ctx context.Context, pod *corev1.Pod, purpose string, argv []string) (string, error) {
+	if err := p.allowed(ctx, pod, "patch pods/ephemeralcontainers", "get pods/log"); err != nil {
+		return "", err
+	}
+	c := p.container(argv)
+	p.Notify(fmt.Sprintf("will add the ephemeral container %s (image %s) to pod %s/%s; it will %s. It ends by itself, but "+
+		"stays listed in the pod", c.Name, c.Image, pod.Namespace, pod.Name, purpose))
+	patch, err := json.Marshal(map[string]map[string][]corev1.Container{"spec": {"ephemeralContainers": {c}}})
+	if err != nil {
+		return "", err
+	}
+	patching, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	if _, err := p.api.CoreV1().Pods(pod.Namespace).Patch(patching, pod.Name, types.StrategicMergePatchType, patch,
+		metav1.PatchOptions{}, "ephemeralcontainers"); err != nil {
+		return "", fmt.Errorf("add an ephemeral container to pod %s/%s: %w", pod.Namespace, pod.Name, err)
+	}
+	return p.output(ctx, pod, c.Name)
+}
+
+// allowed checks rights such as "get pods/log" before anything is created. If the API does not answer the question, the
+// later requests decide.
+func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	var missing []string
+	for _, right := range rights {
+		verb, path, _ := strings.Cut(right, " ")
+		kind, subresource, _ := strings.Cut(path, "/")
+		review, err := p.api.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
+			&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
+				ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: pod.Namespace, Name: pod.Name, Verb: verb,
+					Resource: kind, Subresource: subresource}}}, metav1.CreateOptions{})
+		if err == nil && !review.Status.Allowed {
+			missing = append(missing, right)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("your account needs these rights in namespace %s: %s", pod.Namespace, strings.Join(missing, ", "))
+	}
+	return ctx.Err()
+}
+
+// output waits until a container has ended, and returns its log.
+func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, runLimit)
+	defer cancel()
+	pods, state := p.api.CoreV1().Pods(pod.Namespace), "its node has not started it"
+	for hint := time.Now().Add(requestLimit); ; {
+		if !hint.IsZero() && time.Now().After(hint) {
+			p.Notify("waiting for container " + container + ": " + state)
+			hint = time.Time{}
+		}
+		now, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+		if err != nil && ctx.Err() == nil {
+			return "", fmt.Errorf("wait for the probe: %w", err)
+		} else if err == nil {
+			ended, err := progress(now, container, &state)
+			if err != nil {
+				return "", err
+			} else if ended {
+				break
+			}
+		}
+		if wake.Sleep(ctx, pollEvery) != nil {
+			return "", fmt.Errorf("container %s has not ended after %s: %s", container, runLimit, state)
+		}
+	}
+	log, err := pods.GetLogs(pod.Name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(maxOutput))}).
+		DoRaw(ctx)
+	if err != nil {
+		return "", fmt.Errorf("read the log of container %s: %w", container, err)
+	}
+	return string(log), nil
+}
+
+// progress reports whether a container has ended well, or why waiting is useless. It describes other states in state.
+func progress(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
+	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
+		switch t, w := c.State.Terminated, c.State.Waiting; {
+		case c.Name != container:
+		case t != nil && t.ExitCode == 0:
+			return true, nil
+		case t != nil:
+			return false, imageError(fmt.Sprintf("the image %s ended with exit code %d: %s", c.Image, t.ExitCode,
+				liveprobe.StripControlChars(cmp.Or(t.Message, t.Reason))))
+		case w == nil:
+			*state = "it still runs"
+		case w.Reason == "" || w.Reason == "ContainerCreating" || w.Reason == "PodInitializing":
+			*state = "it is still being created; `kubectl describe pod` shows why"
+		default:
+			return false, imageError(fmt.Sprintf("the image %s does not start: %s: %s", c.Image, w.Reason,
+				liveprobe.StripControlChars(w.Message)))
+		}
+	}
+	if pod.Status.Phase == corev1.PodFailed {
+		return false, errors.New("the pod has failed: " +
+			liveprobe.StripControlChars(pod.Status.Reason+": "+pod.Status.Message))
+	}
+	return false, nil
+}

@@ -1,0 +1,193 @@
+// Package incluster carries out the steps of package liveprobe in any cluster, with the user's own account. It uses
+// minato's image where that is installed, and otherwise busybox.
+//
+// In a client pod it adds an ephemeral container, which has the pod's address, labels and resolv.conf. For "any pod"
+// and for nodes it creates a pod, and deletes it again. Each container runs one command, and ends by itself. From
+// "lan", the steps run on the user's machine.
+package incluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/inspect/liveprobe"
+	"minato/internal/inspect/podexec"
+	"minato/internal/source/kube"
+)
+
+// DefaultImage is the image of the probe unless the user names another one.
+const DefaultImage = "busybox:1.37"
+
+// Config says where and how to probe.
+type Config struct {
+	Kubeconfig, Context string       // empty: as kubectl without a flag
+	Namespace           string       // of the pod for a node; empty: default
+	Image               string       // must contain busybox
+	AgentImage          string       // that of minato-agent, which is tried first; may be empty
+	Notify              func(string) // tells the user what will be run or created
+}
+
+// Probe makes the connection that r explains, and corrects r. After an error, r keeps its verdict.
+func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer liveprobe.Explainer) error {
+	config, err := kube.UserConfig(cfg.Kubeconfig, cfg.Context)
+	if err != nil {
+		return liveprobe.RecordFailure(r, err)
+	}
+	api, err := kube.NewCommandClient(config)
+	if err != nil {
+		return liveprobe.RecordFailure(r, err)
+	}
+	p := &prober{Config: cfg, rest: config, api: api, from: r.From}
+	if r.From.Kind == "lan" {
+		return liveprobe.Probe(ctx, r, liveprobe.LocalProber{
+			From:             "this machine",
+			Notify:           cfg.Notify,
+			Dial:             new(net.Dialer).DialContext,
+			ReadSocketTables: p.Sockets,
+		}, explainer)
+	}
+	return liveprobe.Probe(ctx, r, p, explainer)
+}
+
+type prober struct {
+	Config
+	rest *rest.Config
+	api  kubernetes.Interface
+	from explain.Origin
+}
+
+// Run carries out the steps where the client is.
+func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
+	for {
+		seen, err := p.run(ctx, s)
+		if !p.fallsBack(err) {
+			return seen, err
+		}
+	}
+}
+
+func (p *prober) run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
+	command, parse := command, parse
+	if p.AgentImage != "" {
+		command, parse = ownCommand, parseReply
+	}
+	var output, from, sidecar string
+	var err error
+	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
+		var pod *corev1.Pod
+		if pod, err = p.running(ctx, namespace, name); err == nil {
+			from, sidecar = "an ephemeral container in pod "+p.from.Name, sidecarOf(pod)
+			output, err = p.inEphemeral(ctx, pod, s.String(), command(s, 0))
+		}
+	} else {
+		// The engines for NetworkPolicies need a moment to learn of a new pod.
+		pod := p.temporaryPod(command(s, 2*time.Second))
+		from = "a temporary pod in namespace " + pod.Namespace + ", on " + p.from.Node
+		if pod.Spec.HostNetwork {
+			from = "a temporary pod in the network of " + p.from.Node
+		}
+		output, err = p.inTemporary(ctx, pod, s.String())
+	}
+	if err != nil {
+		return liveprobe.Observations{}, err
+	}
+	seen, err := parse(s, output)
+	if err != nil {
+		return seen, fmt.Errorf("%w; %s", err, imageAdvice)
+	}
+	seen.From, seen.Sidecar = from, sidecar
+	return seen, nil
+}
+
+func (p *prober) running(ctx context.Context, namespace, name string) (*corev1.Pod, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	pod, err := p.api.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("read pod %s/%s: %w", namespace, name, err)
+	case pod.DeletionTimestamp != nil || kube.IsPodFinished(pod):
+		return nil, fmt.Errorf("pod %s/%s has ended or is terminating", namespace, name)
+	}
+	return pod, nil
+}
+
+// sidecarOf returns the container of a service mesh that intercepts a pod's connections.
+func sidecarOf(pod *corev1.Pod) string {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if slices.Contains([]string{"istio-proxy", "linkerd-proxy", "kuma-sidecar", "consul-dataplane"}, c.Name) {
+			return c.Name
+		}
+	}
+	return ""
+}
+
+// Sockets reads the socket tables of a pod with its own cat. If that fails, it adds an ephemeral container.
+func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, error) {
+	namespace, short, _ := strings.Cut(name, "/")
+	pod, err := p.running(ctx, namespace, short)
+	if err != nil {
+		return "", err
+	}
+	// Only listening sockets are needed. TCP lists them first, so the limit on the output cuts off none of them.
+	var tables string
+	files := []string{"/proc/net/" + protocol, "/proc/net/" + protocol + "6"}
+	p.Notify(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
+	for _, file := range files {
+		table, err := p.exec(ctx, pod, "cat", file)
+		if tables += table + "\n"; table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
+			tables = ""
+			break
+		}
+	}
+	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
+		for tables, err = p.readTables(ctx, pod, protocol, files); p.fallsBack(err); {
+			tables, err = p.readTables(ctx, pod, protocol, files)
+		}
+	}
+	if err == nil && !strings.Contains(tables, "local_address") {
+		err = errors.New("the pod shows no table of sockets")
+	}
+	return tables, err
+}
+
+// readTables reads the files with the sockets of a protocol in an ephemeral container.
+func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
+	const purpose = "read these files, because cat could not be run there"
+	if p.AgentImage == "" {
+		return p.inEphemeral(ctx, pod, purpose, append(
+			[]string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"},
+			files...))
+	}
+	var r liveprobe.ProbeResponse
+	output, err := p.inEphemeral(ctx, pod, purpose, order(liveprobe.ProbeRequest{Protocol: protocol}))
+	if err == nil {
+		err = json.Unmarshal([]byte(output), &r)
+	}
+	return r.Tables, err
+}
+
+// exec runs a program in the first running container of a pod, and returns the beginning of its output.
+func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+	defer cancel()
+	i := slices.IndexFunc(pod.Status.ContainerStatuses,
+		func(c corev1.ContainerStatus) bool { return c.State.Running != nil })
+	if i < 0 {
+		return "", errors.New("no container runs")
+	}
+	return podexec.Command{API: p.api, REST: p.rest, Namespace: pod.Namespace, Pod: pod.Name,
+		Container: pod.Status.ContainerStatuses[i].Name, Argv: argv}.Output(ctx, nil, maxOutput)
+}

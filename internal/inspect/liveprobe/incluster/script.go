@@ -1,0 +1,130 @@
+package incluster
+
+import (
+	_ "embed"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/inspect/liveprobe"
+)
+
+//go:embed probe.sh
+var script string
+
+// command returns the command line for the steps. All values are arguments, so the shell never reads them as code.
+func command(s liveprobe.Steps, delay time.Duration) []string {
+	var addr, request, sni string
+	if s.Addr.IsValid() {
+		addr = s.Addr.String()
+	}
+	if s.URL != nil {
+		if request = s.HTTPRequest(); s.UsesTLS() {
+			sni = s.URL.Hostname()
+		}
+	}
+	seconds := func(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }
+	argv := []string{"busybox", "sh", "-c", script, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
+		strconv.Itoa(int(s.Port)), s.Protocol, strconv.Itoa(s.Tries), request, sni, seconds(delay),
+		seconds(liveprobe.ConnectTimeout), seconds(liveprobe.HTTPTimeout)}
+	for _, b := range s.Backends {
+		argv = append(argv, b.String())
+	}
+	return argv
+}
+
+// parse reads the output of the script. Anything unexpected is an error, so that a wrong image gives no wrong verdict.
+func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err error) {
+	seen.Backends = make([]liveprobe.Observation, len(s.Backends))
+	if s.Name != "" {
+		seen.Name.Outcome = liveprobe.NotFound
+	}
+	ended := false
+	for line := range strings.Lines(output) {
+		label, text, _ := strings.Cut(liveprobe.StripControlChars(line), " ")
+		backend := slices.IndexFunc(s.Backends, func(b netip.AddrPort) bool { return b.String() == label })
+		switch {
+		case label == "hosts":
+			seen.Name.Detail = "by /etc/hosts"
+		case label == "rcode":
+			seen.Name.Detail = text
+		case label == "silent":
+			seen.Name = liveprobe.DNSTimeoutObservation(strings.Fields(text))
+		case label == "resolved":
+			var a netip.Addr
+			a, err = netip.ParseAddr(text)
+			seen.Addrs, seen.Name.Outcome = append(seen.Addrs, a), liveprobe.Resolved
+		case label == "try":
+			seen.Tries = append(seen.Tries, liveprobe.Observation{})
+			seen.Tries[len(seen.Tries)-1], err = connection(s.Protocol, text)
+		case backend >= 0:
+			o, e := connection(s.Protocol, text)
+			for i, b := range s.Backends { // two EndpointSlices may have the same address
+				if b == s.Backends[backend] {
+					seen.Backends[i], err = o, e
+				}
+			}
+		case label == "http":
+			if seen.Status, seen.HTTP = liveprobe.ParseStatus(text); text == "" && s.UsesTLS() {
+				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox supports only some kinds of TLS"}
+			} else if seen.Status == 0 && s.H2C {
+				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox does not speak HTTP/2"}
+			}
+		case label == "header":
+			seen.ParseHeader(text)
+		case label == "body":
+			seen.ParseErrorBody(text)
+		case label == "end":
+			ended = true
+		case label == "Terminated": // the shell reports that timeout has ended a program
+		default:
+			err = fmt.Errorf("the probe printed %q", liveprobe.StripControlChars(line))
+		}
+		if err != nil {
+			return seen, err
+		}
+	}
+	if !ended || slices.Contains(seen.Backends, liveprobe.Observation{}) {
+		return seen, fmt.Errorf("the probe ended early, after %q",
+			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
+	}
+	if seen.Name.Outcome == liveprobe.Resolved && seen.Name.Detail != "by /etc/hosts" {
+		seen.Name.Detail = "" // an error for an earlier name of the search path
+	}
+	// nslookup does not ask again over TCP if the answer for a headless Service is too large for UDP.
+	if seen.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
+		seen.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
+	}
+	seen.Addr = s.ChooseAddr(seen.Addrs)
+	return seen, nil
+}
+
+// connection reads the exit code and the messages of nc, or of nslookup for UDP.
+func connection(protocol, text string) (liveprobe.Observation, error) {
+	code, said, _ := strings.Cut(text, " ")
+	has := func(part string) bool { return strings.Contains(said, part) }
+	switch {
+	case protocol == "udp" && has("Server:"):
+		return liveprobe.Observation{Outcome: liveprobe.Answered}, nil
+	case protocol == "tcp" && (code == "0" || code == "143"): // 143: the server has kept the connection open
+		return liveprobe.Observation{Outcome: liveprobe.Connected}, nil
+	case has("Connection refused"):
+		return liveprobe.Observation{Outcome: liveprobe.Refused}, nil
+	}
+	for _, why := range []string{"No route to host", "Host is unreachable", "Network is unreachable",
+		"Network unreachable", "Operation not permitted", "Permission denied"} {
+		if has(why) {
+			return liveprobe.Observation{Outcome: liveprobe.Unreachable, Detail: strings.ToLower(why)}, nil
+		}
+	}
+	switch {
+	case protocol == "udp" && has("timed out"):
+		return liveprobe.Observation{Outcome: liveprobe.NoAnswer}, nil
+	case has("timed out"):
+		return liveprobe.Observation{Outcome: liveprobe.TimedOut}, nil
+	}
+	return liveprobe.Observation{}, fmt.Errorf("a connection ended with exit code %s and %q", code, said)
+}

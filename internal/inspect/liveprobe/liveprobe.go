@@ -1,0 +1,335 @@
+// Package liveprobe makes the real connection for `minato explain --probe`, and corrects the calculated result.
+//
+// A Prober carries out the steps where the client is: Direct from this process, package incluster in a container of any
+// cluster. The package itself creates nothing in a cluster, and builds for every operating system.
+//
+//	liveprobe.go  chooses the steps
+//	local.go   carries them out with the sockets of this process, with resolve.go (the resolver of a pod) and http.go
+//	agent.go    does so in a container with minato's image
+//	compare.go    compares the observations with the calculation, with unchecked.go (what is still open)
+//	dnsmismatch.go follows a name that leads to another Service than calculated
+//	request.go  judges the protocols and the certificate, and follows the client's HTTP proxy
+//	redirect.go follows redirects, with confine.go (where the probe may connect then)
+//	cause.go    names the likely cause of a failure, with sockets.go (where a pod listens)
+package liveprobe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/plural"
+)
+
+// The limits of one probe. All connections are made at the same time.
+const (
+	ConnectTimeout = 4 * time.Second // long enough for the second retransmission of a SYN
+	HTTPTimeout    = 10 * time.Second
+	maxBackends    = 16
+	balancedTries  = 4 // connections to an address with several backends
+	maxInspected   = 2 // pods whose sockets are read
+)
+
+// Prober acts where the client is. It tells the user beforehand what it runs or creates.
+type Prober interface {
+	Run(ctx context.Context, s Steps) (Observations, error)
+	// Sockets returns the content of /proc/net/PROTOCOL and /proc/net/PROTOCOL6 of a pod, which is NAMESPACE/NAME.
+	Sockets(ctx context.Context, pod, protocol string) (string, error)
+}
+
+// Steps says what to try.
+type Steps struct {
+	Name     string           `json:"Name"`     // to resolve first; may be empty
+	Addr     netip.Addr       `json:"Addr"`     // as calculated; may be invalid
+	IPv6     bool             `json:"IPv6"`     // the client prefers this family
+	Port     uint16           `json:"Port"`     // 0: only the name and the backends are tried
+	Protocol string           `json:"Protocol"` // tcp or udp
+	Tries    int              `json:"Tries"`    // number of connections to the address
+	Backends []netip.AddrPort `json:"Backends"`
+	URL      *url.URL         `json:"URL"`     // to request once at the address; may be nil
+	Cookies  []string         `json:"Cookies"` // NAME=VALUE, as earlier redirects have set them
+	// the port is declared for HTTP/2 without TLS, so it need not answer the request
+	H2C      bool `json:"H2C"`
+	ViaProxy bool `json:"ViaProxy"` // the address is that of an HTTP proxy, which is asked for the URL
+	// Behind is a backend of the proxy that gets the request. It is asked for its protocol if the request fails.
+	Behind    netip.AddrPort `json:"Behind"`
+	BehindPod string         `json:"BehindPod"`
+}
+
+// Outcome is how a step ended.
+type Outcome string
+
+// The outcomes.
+const (
+	Resolved    Outcome = "resolved"
+	NotFound    Outcome = "not found"
+	Connected   Outcome = "connected"
+	Answered    Outcome = "answered" // UDP and HTTP
+	Refused     Outcome = "refused"
+	Unreachable Outcome = "unreachable"
+	TimedOut    Outcome = "timed out"
+	NoAnswer    Outcome = "no answer" // UDP, HTTP and DNS
+	Unknown     Outcome = "unknown"   // the prober cannot do this step
+)
+
+func (o Outcome) works() bool { return o == Resolved || o == Connected || o == Answered }
+
+// verdict returns the verdict for the outcome of a connection. It is empty if the outcome proves nothing.
+func (o Outcome) verdict() explain.Verdict {
+	return map[Outcome]explain.Verdict{Connected: explain.Delivered, Answered: explain.Delivered,
+		Refused: explain.Refused, Unreachable: explain.Refused, TimedOut: explain.Dropped}[o]
+}
+
+func (o Outcome) fails() bool { return o.verdict() != "" && !o.works() }
+
+// Observation is the outcome of a step, with the words of the system if they say more.
+type Observation struct {
+	Outcome Outcome    `json:"Outcome"`
+	Detail  string     `json:"Detail"`
+	server  netip.Addr // see Unanswered
+}
+
+// DNSTimeoutObservation returns the Observation for a DNS query that got no reply.
+func DNSTimeoutObservation(servers []string) Observation {
+	all := strings.Join(servers, ", ")
+	only, _ := netip.ParseAddr(all) // invalid for several ones
+	return Observation{Outcome: NoAnswer, Detail: "asked " + all, server: only}
+}
+
+// Observations holds the observations for Steps.
+type Observations struct {
+	From     string        `json:"From"`    // where the connections started, in words
+	Sidecar  string        `json:"Sidecar"` // the container of a service mesh that intercepts them, if there is one
+	Name     Observation   `json:"Name"`
+	Addrs    []netip.Addr  `json:"Addrs"` // of the name
+	Addr     netip.Addr    `json:"Addr"`  // that was tried; see Steps.ChooseAddr
+	Tries    []Observation `json:"Tries"`
+	Backends []Observation `json:"Backends"` // in the order of Steps.Backends
+	HTTP     Observation   `json:"HTTP"`
+	Status   int           `json:"Status"`
+	HTTPResponse
+}
+
+// Explainer calculates the answer for another destination, with the same client.
+type Explainer func(to string) (explain.Result, error)
+
+// Probe makes the connection that r explains, and corrects r by what happened. After an error, r keeps its verdict.
+func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
+	defer r.Finalize()
+	calculated := *r
+	reopen(r)
+	seen, err := connect(ctx, r, p, explainer)
+	settled := false
+	if err == nil && seen != nil {
+		if settled, err = (follower{p, explainer}).finish(ctx, r, *seen, calculated.Fault); err != nil {
+			err = RecordFailure(r, err)
+		}
+	}
+	if calculated.Fault != "" {
+		reconcile(r, calculated, settled)
+	}
+	return err
+}
+
+// connect makes the first connection. It returns nil if there was nothing to try.
+func connect(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) (*Observations, error) {
+	j, err := observe(ctx, r, p, nil)
+	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
+		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
+		return nil, nil
+	} else if err != nil {
+		return nil, RecordFailure(r, err)
+	}
+	// The name may lead to a Service that the calculation has not reached. Only its backends give the whole answer.
+	if next, ok := j.surprise(explainer); ok {
+		rest, err := observe(ctx, &next, p, nil)
+		if err != nil {
+			return nil, RecordFailure(r, err)
+		}
+		rest.conclude()
+		j.continueWith(next)
+		return &j.seen, nil
+	}
+	j.conclude()
+	return &j.seen, nil
+}
+
+// observe carries out the steps for a result.
+func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string) (*judge, error) {
+	steps, backends, untried, err := stepsFor(r)
+	if err != nil {
+		return nil, err
+	}
+	steps.Cookies = cookies
+	seen, err := p.Run(ctx, steps)
+	if err = cmp.Or(ctx.Err(), err); err != nil { // a cancelled connection looks like a failed one
+		return nil, err
+	}
+	if seen.HTTP.Outcome.fails() { // the request has a connection of its own, perhaps to another backend
+		seen.Tries = append(seen.Tries, seen.HTTP)
+	}
+	if steps.H2C && seen.HTTP.Outcome == NoAnswer && seen.Expects == explain.H2C {
+		seen.HTTP, seen.Expects = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}, ""
+	}
+	j := &judge{r: r, steps: steps, seen: seen, untried: untried}
+	for i, c := range backends {
+		j.backends = append(j.backends, backend{Backend: c})
+		if i < len(seen.Backends) {
+			j.backends[i].Observation = seen.Backends[i]
+		}
+	}
+	if first, _ := j.failedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
+		at := r.Target.AlternateNodePort
+		other, err := p.Run(ctx, Steps{Addr: at.Addr(), Port: at.Port(), Protocol: steps.Protocol, Tries: 1})
+		if err == nil {
+			j.shortcut = other.Tries[0]
+		} else if !errors.Is(err, errOutside) {
+			return nil, err
+		}
+	}
+	j.inspect(ctx, p)
+	return j, ctx.Err()
+}
+
+// RecordFailure records in r that the probe could not run, and returns the error for the user.
+func RecordFailure(r *explain.Result, err error) error {
+	r.Probe = &explain.Probe{Error: err.Error()}
+	r.NotChecked.Add(model.Unchecked.Findingf("the real connection: the probe could not run, so this answer is only " +
+		"calculated"))
+	return fmt.Errorf("probe the connection: %w", err)
+}
+
+var errNothingToTry = errors.New("the destination has no name and no address to try")
+
+var hostName = regexp.MustCompile(`^(\w[\w.-]*)?$`)
+
+// stepsFor returns the steps for a result, the backends among which the cause may be, and the number of other backends.
+func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
+	switch {
+	case r.Protocol != "tcp" && r.Protocol != "udp":
+		return s, nil, 0, fmt.Errorf("only tcp and udp can be probed, not %s", r.Protocol)
+	case r.From.Kind == "lan" && r.From.Name == "", r.From.Kind == "pod" && r.From.Name == "" && !r.From.Assumed:
+		return s, nil, 0, fmt.Errorf("no pod or node has the address %s; use --from pod/NAMESPACE/NAME, node/NAME or lan",
+			r.From.Addr)
+	}
+	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
+	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for the name of a port
+	s.Name, s.Port, s.URL, s.H2C = r.Target.Name, uint16(port), r.Target.URL, r.Target.H2C
+	if !hostName.MatchString(s.Name) { // a program could take it for an option
+		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
+	}
+	if a := r.Target.GatewayAddr; a.IsValid() {
+		s.Name, s.Addr = "", cmp.Or(s.Addr, a)
+	}
+	all := r.Backends
+	if r.HTTP != nil {
+		all = r.HTTP.Backends
+	}
+	if len(r.Backends) > 1 || r.HasMultipleEntryNodes() {
+		s.Tries = balancedTries
+	}
+	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
+	if s.Port = cmp.Or(r.Addr.Port(), s.Port); s.Port == 0 && len(all) > 0 {
+		s.Port = all[0].Addr.Port() // of a headless Service
+	}
+	if s.URL != nil && !s.Addr.IsValid() { // the calculation does not need the address of another Ingress controller
+		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
+	}
+	if backends = sample(all, r.From.Node); r.HTTP != nil && len(backends) > 0 {
+		s.Behind, s.BehindPod = backends[0].Addr, backends[0].Pod
+	}
+	// Outside the cluster, the addresses of pods may belong to other machines. A headless Service has no other ones.
+	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
+		return s, backends, len(all), nil
+	}
+	for _, c := range backends {
+		s.Backends = append(s.Backends, c.Addr)
+	}
+	if s.Name == "" && !s.Addr.IsValid() && len(s.Backends) == 0 {
+		err = errNothingToTry
+	}
+	return s, backends, len(all) - len(backends), err
+}
+
+// sample returns up to maxBackends backends from as many nodes as possible, among them the client's own.
+func sample(all []explain.Backend, own string) []explain.Backend {
+	if len(all) <= maxBackends {
+		return all
+	}
+	rank, onNode := map[netip.AddrPort]int{}, map[string]int{own: -1}
+	for _, c := range all {
+		rank[c.Addr] = onNode[c.Node]
+		onNode[c.Node]++
+	}
+	slices.SortStableFunc(all, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
+	return all[:maxBackends]
+}
+
+// ChooseAddr returns the address to try. That is the calculated one, unless the name resolves to other addresses.
+func (s Steps) ChooseAddr(resolved []netip.Addr) netip.Addr {
+	if len(resolved) == 0 || slices.Contains(resolved, s.Addr) {
+		return s.Addr
+	}
+	return resolved[max(0, slices.IndexFunc(resolved, func(a netip.Addr) bool { return a.Is6() == s.IPv6 }))]
+}
+
+// String says what the steps will do, for the announcement.
+func (s Steps) String() string {
+	var parts []string
+	verb := map[string]string{"tcp": "connect to ", "udp": "send a DNS query over UDP to "}[s.Protocol]
+	if s.Name != "" {
+		parts = append(parts, "resolve "+s.Name)
+	}
+	if s.Port != 0 && s.Addr.IsValid() {
+		parts = append(parts, verb+netip.AddrPortFrom(s.Addr, s.Port).String())
+	} else if s.Port != 0 && s.Name != "" {
+		parts = append(parts, fmt.Sprintf("%sits port %d", verb, s.Port))
+	}
+	if len(s.Backends) > 0 {
+		if s.Port != 0 && len(parts) > 0 {
+			verb = "to "
+		}
+		parts = append(parts, verb+plural.Count(len(s.Backends), "backend"))
+	}
+	if s.ViaProxy {
+		parts = append(parts, "ask this HTTP proxy for "+s.URL.Host)
+	} else if s.URL != nil {
+		parts = append(parts, "send GET "+explain.ShortenURL(s.URL.RequestURI()))
+	}
+	return list(parts)
+}
+
+// UsesTLS reports whether the request needs TLS.
+func (s Steps) UsesTLS() bool { return explain.UsesTLS(s.URL) && !s.ViaProxy }
+
+// HTTPRequest returns the HTTP request for the URL. It has no credentials, even if the URL has some.
+func (s Steps) HTTPRequest() string {
+	line := "GET " + strings.ReplaceAll(s.URL.RequestURI(), " ", "%20")
+	if s.ViaProxy && explain.UsesTLS(s.URL) {
+		line = "CONNECT " + net.JoinHostPort(s.URL.Hostname(), cmp.Or(s.URL.Port(), "443"))
+	} else if s.ViaProxy {
+		line = "GET http://" + s.URL.Host + strings.TrimPrefix(line, "GET ")
+	}
+	return line + " HTTP/1.1\r\nHost: " + s.URL.Host + model.PrefixIfNotEmpty("\r\nCookie: ",
+		strings.Join(s.Cookies, "; ")) +
+		"\r\nUser-Agent: minato-probe\r\nConnection: close\r\n\r\n"
+}
+
+// list joins items as in "a, b and c".
+func list(items []string) string {
+	if len(items) < 2 {
+		return strings.Join(items, "")
+	}
+	return strings.Join(items[:len(items)-1], ", ") + " and " + items[len(items)-1]
+}

@@ -1,0 +1,182 @@
+package liveprobe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/cookiejar"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+	"minato/internal/text/redact"
+)
+
+// redirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
+// way.
+func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observations) (ended bool, err error) {
+	last, asked := *r, r.Target
+	p := confined{
+		follower: f,
+		host:     strings.ToLower(asked.URL.Hostname()),
+		resolved: map[string]Observations{asked.Name: seen},
+		first:    netip.AddrPortFrom(seen.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(asked.Port))),
+	}
+	p.resolved[""] = Observations{}
+	jar, _ := cookiejar.New(nil) // it has no errors
+	chain := []string{cmp.Or(explain.ResolveRedirect(asked.URL, asked.URL.String()), asked.URL).String()}
+	visited, blind := map[string]bool{chain[0] + " ": true}, false
+	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, seen.Status) {
+		from := last.Target.URL
+		to := explain.ResolveRedirect(from, seen.Location)
+		if to == nil {
+			r.Uncheckedf("where the redirect of %s leads", explain.ShortenURL(from.String()))
+			return false, nil
+		}
+		cookies, short := exchange(jar, from, seen.Cookies, to), explain.ShortenURL(to.String())
+		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
+		chain = append(chain, to.String())
+		r.Redirects = redact.Texts(chain[1:])
+		if visited[visit] || explain.TooManyRedirects(chain) {
+			r.Advice, r.Probe.CalculatedVerdict = nil, explain.Delivered
+			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), loopCause(last, seen, to, chain))
+			return true, nil
+		}
+		visited[visit] = true
+		var next explain.Result
+		err := errOutside
+		// Even the calculation would send a query for an unknown name to the upstream servers.
+		if host := to.Hostname(); host == p.host || asked.IsKnownHost != nil && asked.IsKnownHost(host) {
+			if calculated, unclear := f.explainer(last.Target.RedirectDestination(to)); unclear == nil {
+				next, p.next = calculated, &calculated
+				seen, err = again(ctx, p, &next, cookies)
+			}
+		}
+		if errors.Is(err, errOutside) {
+			r.Uncheckedf("whether %s answers, to which the client is redirected: %v", short, err)
+			return false, nil
+		} else if err != nil {
+			return false, err
+		}
+		for _, s := range next.Probe.Steps {
+			if s.Step == "http" {
+				s.Target = "GET " + short
+				r.Probe.Steps = append(r.Probe.Steps, s)
+			}
+		}
+		if next.Fails() {
+			blameOwnPort(last, &next)
+			r.FailAfterRedirect(to, next)
+			r.Probe.CalculatedVerdict = explain.Delivered
+		} else if next.Reason != "" {
+			r.Reason = fmt.Sprintf("after the redirect to %s: %s", short, next.Reason)
+			r.Doubt, r.Advice = next.Doubt, next.Advice
+			r.SetDiagnosis(next.Diagnosis())
+		}
+		last, blind = next, blind || explain.UsesTLS(to) && seen.Certificate == nil
+		r.NotChecked.Add(next.NotChecked...)
+	}
+	return seen.Status != 0 && !blind, nil
+}
+
+// exchange stores the cookies that one URL has set, and returns those for the next one as NAME=VALUE.
+func exchange(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (send []string) {
+	jar.SetCookies(from, parseCookies(set))
+	for _, c := range jar.Cookies(to) {
+		send = append(send, c.String())
+	}
+	return send[:min(len(send), maxCookies)]
+}
+
+// again probes the request after a redirect. It leaves further redirects to the caller.
+func again(ctx context.Context, p confined, r *explain.Result, cookies []string) (Observations, error) {
+	defer r.Finalize()
+	calculated := *r
+	reopen(r)
+	j, err := observe(ctx, r, p, cookies)
+	if errors.Is(err, errOutside) && r.Verdict == explain.Refused && r.Service != "" && len(r.Backends) == 0 {
+		r.Probe = new(explain.Probe) // the Service has no such port or no backend, which needs no connection to tell
+		return Observations{}, nil
+	} else if errors.Is(err, errNothingToTry) {
+		return Observations{}, errOutside
+	} else if err != nil {
+		return Observations{}, err
+	}
+	j.conclude()
+	judgeCertificate(r, j.seen.Certificate)
+	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
+		reconcile(r, calculated, true)
+	}
+	return j.seen, nil
+}
+
+// blameOwnPort corrects the diagnosis of next if the backend of r has redirected to the port at which it listens.
+func blameOwnPort(r explain.Result, next *explain.Result) {
+	from, to, backends := r.Target.URL, next.Target.URL, r.Backends
+	if r.HTTP != nil {
+		backends = r.HTTP.Backends
+	}
+	own := func(c explain.Backend) bool { return c.Addr.Port() == explain.ParsePort(to.Port()) }
+	if r.Target.RedirectURL == nil && to.Hostname() == from.Hostname() && to.Port() != from.Port() &&
+		!next.Probe.HasHTTPStatus() && slices.ContainsFunc(backends, own) {
+		next.Cause = fmt.Sprintf("the backend puts its own port %s into the redirect, but clients reach it at %s://%s",
+			to.Port(), from.Scheme, from.Host)
+		next.Fix = "let the program send relative redirects (nginx: `absolute_redirect off`), or give it the URL that " +
+			"its clients use"
+		next.Advice = []string{next.Fix}
+	}
+}
+
+// loopCause says why redirects do not end. The request of r has got the last one, which ends the chain.
+func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string) model.Finding {
+	from, h, short := r.Target.URL, r.Target.LastHop, explain.ShortenURL(to.String())
+	page := from.Hostname() == to.Hostname() && from.Path == to.Path
+	secure := func(c *http.Cookie) bool { return c.Secure }
+	toHTTPS, forcedBy := page && explain.UsesTLS(from) && explain.UsesTLS(to), ""
+	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
+		forcedBy = r.Target.TLSRedirectIngress()
+	}
+	switch {
+	case page && r.Target.SignInLoop.Text != "":
+		return r.Target.SignInLoop
+	case r.Target.RedirectURL != nil && r.Target.RedirectURL.String() == to.String():
+		return model.Finding{Text: fmt.Sprintf("%s redirects to %s, and the backend or another rule redirects back",
+			r.ProxyName(), short), Fix: "remove one of the redirects, or give the program the URL that its clients use"}
+	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(seen.Cookies), secure):
+		return model.Finding{Text: "the backend sets a cookie with the attribute Secure, which clients do not send " +
+			"back over plain HTTP", Fix: "serve the host over HTTPS, or turn off secure cookies in the program"}
+	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && h.Sender != explain.SenderPassthrough &&
+		h.Protocol != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
+		cure := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
+		if h.Protocol != "" {
+			cure += "; if it has a port for TLS, use that and " + h.ProtocolAdvice(explain.TLS)
+		}
+		return model.Finding{Text: "the backend redirects to HTTPS again and again, because " + r.ProxyName() +
+			" terminates TLS and sends it plain HTTP", Fix: cure}
+	case forcedBy != "":
+		return model.Finding{Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
+			"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
+			Fix: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
+				"and the proxy trust it"}
+	case r.HTTP != nil && r.HTTP.RewrittenPath != "":
+		return model.Finding{Text: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
+			explain.ShortenURL(to.EscapedPath()), r.ProxyName(), explain.ShortenURL(r.HTTP.RewrittenPath)),
+			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path"}
+	}
+	d := model.Finding{Text: "the backend redirects to a new URL each time, at last to " + short,
+		Fix: "give the program the URL that its clients use: its scheme, its host and its base path"}
+	if slices.Contains(chain[:len(chain)-1], to.String()) {
+		d.Text = fmt.Sprintf("the backend redirects %s to %s, which was asked for before", explain.ShortenURL(from.String()),
+			short)
+	}
+	return d
+}
+
+func parseCookies(set []string) []*http.Cookie {
+	return (&http.Response{Header: http.Header{"Set-Cookie": set}}).Cookies()
+}

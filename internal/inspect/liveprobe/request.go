@@ -1,0 +1,179 @@
+package liveprobe
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"time"
+
+	"minato/internal/inspect/explain"
+	"minato/internal/model"
+)
+
+// reopen takes back a calculated failure above TCP, so that the probe can judge the connection below it.
+func reopen(r *explain.Result) {
+	if r.Fault != "" {
+		r.Verdict, r.Reason, r.Doubt, r.Advice, r.Redirects = explain.Delivered, "", "", nil, nil
+		r.SetDiagnosis(model.Finding{})
+	}
+}
+
+// reconcile compares a calculated failure above TCP with the probe. settled says that the probe would have seen it.
+func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
+	switch {
+	case r.Fails() && r.Fault != calculated.Fault && !(r.Fault == "" && calculated.Fault == explain.FaultProtocol &&
+		r.Verdict == explain.Refused && r.Probe.HasHTTPStatus()):
+		r.Notef("the calculation also says: %s", calculated.Reason)
+	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
+	case r.Fails() || !settled: // the calculation knows which object to change
+		r.Verdict, r.Reason, r.Doubt, r.Fault = calculated.Verdict, calculated.Reason, "", calculated.Fault
+		r.Advice, r.Redirects = calculated.Advice, calculated.Redirects
+		r.SetDiagnosis(calculated.Diagnosis())
+	default:
+		r.Fault, r.Reason = "", r.Reason+", although the calculation says "+string(calculated.Verdict)
+	}
+	if p := r.Probe; p != nil {
+		if p.CalculatedVerdict, p.CalculatedReason = "", ""; r.Verdict != calculated.Verdict {
+			p.CalculatedVerdict, p.CalculatedReason = calculated.Verdict, calculated.Reason
+		}
+	}
+}
+
+// mismatch returns the failure if a program expects another protocol than it gets. Its verdict is empty otherwise.
+func (j *judge) mismatch() (f finding) {
+	h, expects, place := j.r.Target.LastHop, j.seen.Expects, j.addr().String()
+	switch {
+	case expects == "" || j.steps.URL == nil:
+		return f
+	case j.r.HTTP == nil || j.seen.Status == 0 && h.Sender != explain.SenderPassthrough:
+		h = explain.Hop{Protocol: explain.URLProtocol(j.steps.URL)}
+	case !j.steps.Behind.IsValid():
+	default:
+		place = "the backend " + j.steps.Behind.String()
+	}
+	if h.Protocol == "" && expects == explain.TLS && j.seen.Status == http.StatusBadRequest {
+		return finding{verdict: explain.Refused, fault: explain.FaultProtocol, certain: true,
+			reason: j.r.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
+			advice: []string{"tell the controller that the backend speaks HTTPS"}}
+	}
+	// Behind a sidecar, the probe does not talk to the backend itself.
+	if h.Protocol == "" || h.Protocol == expects || j.seen.Sidecar != "" && j.r.HTTP != nil {
+		return f
+	}
+	d := h.MismatchFinding(place, expects, true, "")
+	if b := j.backends; j.r.HTTP == nil && j.r.Kind != "" && j.steps.Port == 443 && expects == explain.PlainHTTP &&
+		len(b) > 0 && b[0].Addr.Port() != 443 {
+		d.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
+		d.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
+	}
+	return finding{verdict: explain.Refused, fault: explain.FaultProtocol, certain: true,
+		reason: explain.ProtocolReason(d), cause: d.Text, advice: []string{d.Fix}}
+}
+
+// rejection says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
+func (c *Certificate) rejection(host string) (d model.Finding) {
+	switch {
+	case c == nil:
+	case !c.Covers && !c.ByCommonName:
+		return model.Finding{
+			Text: fmt.Sprintf("the server shows a certificate for %s, not for %s",
+				explain.SummarizeList(c.Names), host),
+			Fix: "give the server a certificate for " + host + ", or use one of its names",
+		}
+	case c.Seen.After(c.NotAfter):
+		return explain.ExpiredCertificateFinding("the server's certificate", c.NotAfter)
+	case c.Seen.Before(c.NotBefore):
+		return model.Finding{Text: "the server's certificate is valid only from " +
+			c.NotBefore.UTC().Format(time.DateTime) + " UTC", Fix: "check the clocks of the client and the issuer"}
+	}
+	return d
+}
+
+// follower goes on after the first request as a client does.
+type follower struct {
+	Prober
+	explainer Explainer
+}
+
+// finish judges what is left above TCP. It reports whether the probe has seen enough to rule out a calculated fault.
+func (f follower) finish(ctx context.Context, r *explain.Result, seen Observations, fault explain.Fault) (bool, error) {
+	if r.Target.URL == nil {
+		return false, nil
+	}
+	ended, err := f.redirects(ctx, r, seen)
+	if err != nil {
+		return false, err
+	}
+	judgeCertificate(r, seen.Certificate)
+	if r.Target.HTTPProxy != nil && !r.Fails() {
+		err = f.detour(ctx, r, seen)
+	}
+	return map[explain.Fault]bool{explain.FaultCertificate: seen.Certificate != nil, explain.FaultRedirect: ended,
+		explain.FaultProtocol: seen.Status != 0 && seen.Status != http.StatusBadRequest}[fault], err
+}
+
+// judgeCertificate fails a request whose certificate is wrong. A failure behind it comes first, because that also hits
+// the clients that do not verify.
+func judgeCertificate(r *explain.Result, c *Certificate) {
+	host := r.Target.URL.Hostname()
+	if _, notAddr := netip.ParseAddr(host); notAddr != nil && r.Target.Name == "" {
+		return // the question names a Gateway for all hosts, so the host is made up
+	}
+	switch d := c.rejection(host); {
+	case d.Text != "" && !r.Fails():
+		if r.Doubt != "" {
+			r.Notef("%s", r.Doubt)
+		}
+		r.FailRequest(explain.FaultCertificate, explain.CertificateReason(host, d), d)
+		r.Probe.CalculatedVerdict = explain.Delivered
+	case c != nil && c.ByCommonName && !r.Fails():
+		r.AddDoubt(model.CertificateInvalid.Finding(
+			"the certificate has "+host+" only as its common name, which browsers and Go ignore",
+			"issue the certificate with a subjectAltName"))
+	}
+}
+
+// detour sends the request once more, to the proxy that the client's environment names. direct is what it got without.
+func (f follower) detour(ctx context.Context, r *explain.Result, direct Observations) error {
+	proxy, d := r.Target.HTTPProxy, r.Target.HTTPProxyFinding()
+	s := Steps{Name: proxy.Hostname(), IPv6: r.From.Addr.Is6(), Port: explain.ParsePort(cmp.Or(proxy.Port(), "80")),
+		Protocol: "tcp", Tries: 1, URL: r.Target.URL, ViaProxy: true}
+	if a, err := netip.ParseAddr(s.Name); err == nil {
+		s.Name, s.Addr = "", a
+	}
+	if proxy.Scheme != "http" || !hostName.MatchString(s.Name) {
+		r.AddDoubt(d)
+		return nil
+	}
+	seen, err := f.Run(ctx, s)
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return err
+	}
+	o := cmp.Or(seen.HTTP, seen.Name)
+	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{Step: "proxy", Target: proxy.Host, Outcome: string(o.Outcome),
+		Detail: o.Detail, Status: seen.Status})
+	verdict, what := explain.Refused, ""
+	switch status := seen.Status; {
+	case status != 0 && (status == direct.Status || status < 400):
+		r.Notef("the request also works through %s, the client's HTTP proxy", proxy.Host)
+		return nil
+	case status >= 500 || status == http.StatusForbidden || status == http.StatusNotFound:
+		what = fmt.Sprintf("answers with status %d", status)
+	case o.Outcome.fails():
+		verdict, what = o.Outcome.verdict(), happened(o, 1)
+	case o.Outcome == NotFound:
+		verdict, what = explain.NoSuchName, "has no address"
+	default: // it may want the password, which the probe does not send
+		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether %s passes the client's request on", proxy.Host))
+		r.AddDoubt(d)
+		return nil
+	}
+	r.Advice, r.Probe.CalculatedVerdict = nil, explain.Delivered
+	r.FailRequest(explain.FaultHTTPProxy,
+		fmt.Sprintf("the client's HTTP proxy %s %s; without it, the request arrives", proxy.Host, what), d)
+	r.Verdict = verdict
+	return nil
+}

@@ -1,0 +1,112 @@
+package liveprobe
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+// ResolverFiles holds the content of a pod's /etc/resolv.conf and /etc/hosts.
+type ResolverFiles struct{ ResolvConf, Hosts string }
+
+// resolve looks a name up as the C library does: in the hosts file, then along the search path. It stops at the first
+// name for which no server answers.
+func (d LocalProber) resolve(ctx context.Context, name string) ([]netip.Addr, Observation) {
+	if d.ResolverFiles == nil {
+		return resolveHere(ctx, name)
+	}
+	if addrs := inHosts(d.ResolverFiles.Hosts, name); len(addrs) > 0 {
+		return addrs, Observation{Outcome: Resolved, Detail: "by /etc/hosts"}
+	}
+	conf, err := dns.ClientConfigFromReader(strings.NewReader(d.ResolverFiles.ResolvConf))
+	if err != nil || len(conf.Servers) == 0 {
+		return nil, Observation{Outcome: NoAnswer, Detail: "/etc/resolv.conf names no server"}
+	}
+	missing := Observation{Outcome: NotFound}
+	for _, full := range conf.NameList(name) {
+		var addrs []netip.Addr
+		for _, kind := range []uint16{dns.TypeA, dns.TypeAAAA} {
+			answer := d.query(ctx, conf.Servers, new(dns.Msg).SetQuestion(full, kind))
+			if answer == nil && len(addrs) == 0 {
+				return nil, DNSTimeoutObservation(conf.Servers)
+			} else if answer == nil {
+				break
+			}
+			if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
+				missing.Detail = dns.RcodeToString[answer.Rcode] + " for " + strings.TrimSuffix(full, ".")
+			}
+			for _, record := range answer.Answer {
+				if record.Header().Rrtype != kind {
+					continue
+				}
+				if a, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {
+					addrs = append(addrs, a.Unmap())
+				}
+			}
+		}
+		if len(addrs) > 0 {
+			return addrs, Observation{Outcome: Resolved}
+		}
+	}
+	return nil, missing
+}
+
+// query returns the answer of the first server that gives one, or nil.
+func (d LocalProber) query(ctx context.Context, servers []string, q *dns.Msg) *dns.Msg {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	const maxServers = 3 // the C library ignores further ones
+	for _, server := range servers[:min(len(servers), maxServers)] {
+		a, err := netip.ParseAddr(server)
+		if err != nil {
+			continue
+		}
+		for _, protocol := range []string{"udp", "tcp"} {
+			c, err := d.open(ctx, protocol, netip.AddrPortFrom(a, 53))
+			if err != nil {
+				break
+			}
+			answer, _, err := (&dns.Client{Timeout: ConnectTimeout}).ExchangeWithConn(q, &dns.Conn{Conn: c})
+			if err != nil {
+				break
+			} else if !answer.Truncated {
+				return answer
+			}
+		}
+	}
+	return nil
+}
+
+func inHosts(hosts, name string) (addrs []netip.Addr) {
+	for line := range strings.Lines(strings.ToLower(hosts)) {
+		line, _, _ = strings.Cut(line, "#")
+		if f := strings.Fields(line); len(f) > 1 && slices.Contains(f[1:], name) {
+			if a, err := netip.ParseAddr(f[0]); err == nil {
+				addrs = append(addrs, a.Unmap())
+			}
+		}
+	}
+	return addrs
+}
+
+// resolveHere asks the resolver of this machine.
+func resolveHere(ctx context.Context, name string) ([]netip.Addr, Observation) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.IsNotFound {
+		return nil, Observation{Outcome: NotFound}
+	} else if err != nil {
+		return nil, Observation{Outcome: NoAnswer, Detail: err.Error()}
+	}
+	for i, a := range addrs {
+		addrs[i] = a.Unmap()
+	}
+	return addrs, Observation{Outcome: Resolved}
+}

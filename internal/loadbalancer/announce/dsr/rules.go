@@ -1,0 +1,190 @@
+//go:build linux
+
+package dsr
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/loadbalancer/announce/pass"
+	"minato/internal/sys/netns"
+	"minato/internal/sys/nfnl"
+)
+
+const (
+	tableName = "minato-direct"
+
+	setPorts     = "ports"     // address . port
+	setUnsettled = "unsettled" // address . port whose orders have changed within announce.ConvergencePeriod
+	setFirst     = "first"     // address . port . bucket -> the first node of the order, unless that is this one
+	setNext      = "next"      // address . port . bucket -> the node after this one
+)
+
+// A packet that was passed on has a TTL of the form 101D HHHH; see pass.TTLMark. Agents of all releases must agree on
+// this form.
+const (
+	doubted   = 0b0001_0000 // some node may have the connection although none was found, so it is not reset
+	hopsMask  = 0b0000_1111
+	entering  = hopsMask                   // H at the node that got the packet from the client
+	walking   = announce.MaxNodesPerBucket // the bit of H that is set while further nodes may be asked
+	returning = 0b0000_0100                // H for the hop back to the first node; it arrives without this bit
+)
+
+// rules describes the table of one IP family.
+type rules struct {
+	family nfnl.Family
+	link   string // only its packets are passed on, and not those of pods
+}
+
+// kind says how the packets of a protocol name their connection.
+type kind struct {
+	chain        string
+	match        []nfnl.Expr
+	port         uint32 // the offsets in the transport header of the Service's port,
+	clientPort   uint32 // and of the client's
+	client       func(nfnl.Reg) nfnl.Expr
+	opensWithSYN bool
+}
+
+// kinds are TCP, and ICMP's errors about a reply of TCP, such as "packet too big".
+func (r rules) kinds() []kind {
+	const quoted = 8 // where an error has the headers of the reply
+	h, reg := r.family.Header(), nfnl.R(0)
+	icmp, tooBig, protocol, ports := uint8(unix.IPPROTO_ICMP), byte(3), uint32(quoted+9), uint32(quoted+20)
+	if r.family == nfnl.IPv6 {
+		icmp, tooBig, protocol, ports = unix.IPPROTO_ICMPV6, 2, quoted+6, quoted+40
+	}
+	return []kind{
+		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
+		{chain: "errors", port: ports, clientPort: ports + 2, match: append(nfnl.MatchProtocol(icmp),
+			nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
+			nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
+			client: func(dst nfnl.Reg) nfnl.Expr {
+				return nfnl.Payload(nfnl.TransportHeader, quoted+h.Destination, h.AddrLen, dst)
+			}},
+	}
+}
+
+// nodeRegister comes after the registers of a key.
+var nodeRegister = nfnl.R(10)
+
+func (r rules) frontend(k kind) []nfnl.Expr {
+	h := r.family.Header()
+	return []nfnl.Expr{h.LoadDestination(nfnl.R(0)), nfnl.Payload(nfnl.TransportHeader, k.port, 2, nfnl.R(h.Words))}
+}
+
+// pass sends the packet to the node that a map has for its bucket, after an edit. The rule ends if there is no node.
+func (r rules) pass(k kind, set string, edit ...nfnl.Expr) []nfnl.Expr {
+	h := r.family.Header()
+	bucket := nfnl.R(h.Words + 1)
+	return slices.Concat(r.frontend(k), []nfnl.Expr{
+		k.client(bucket), nfnl.Payload(nfnl.TransportHeader, k.clientPort, 2, bucket+nfnl.Reg(h.Words)),
+		nfnl.Hash(bucket, h.AddrLen+4, announce.NumBuckets), nfnl.LookupMap(set, nfnl.R(0), nodeRegister),
+	}, edit, []nfnl.Expr{nfnl.Duplicate(nodeRegister)}, decide(nfnl.Drop))
+}
+
+func decide(code nfnl.VerdictCode) []nfnl.Expr {
+	return []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code})}
+}
+
+// all returns the rules. A packet that they accept is translated as for policy Local.
+func (r rules) all() (all []nfnl.Rule) {
+	h, reg := r.family.Header(), nfnl.R(0)
+	state := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
+	ttl, mark := pass.TTL{Header: h}, pass.DSRMark()
+	fromClient, syn := ttl.MatchWithoutMark(mark), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
+	doubt := ttl.SetBits(doubted, doubted)
+	for _, k := range r.kinds() {
+		chain := "prerouting"
+		add := func(comment string, parts ...[]nfnl.Expr) {
+			all = append(all, nfnl.Rule{Family: r.family, Table: tableName, Chain: chain, Comment: comment,
+				Exprs: slices.Concat(parts...)})
+		}
+		in := func(set string) []nfnl.Expr { return append(r.frontend(k), nfnl.Lookup(set, reg)) }
+		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
+			nfnl.Meta(nfnl.MetaIIFName, reg), nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.link)),
+			nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: k.chain})})
+		chain = k.chain
+		if k.opensWithSYN {
+			add("new, to the first node", syn, fromClient, r.pass(k, setFirst, ttl.Set(mark.Bits|entering)...))
+			add("new, for this node", syn, decide(nfnl.Accept))
+		}
+		add("returned to be reset", ttl.Compare(mark.Mask|walking|returning, nfnl.Equal, mark.Bits), decide(nfnl.Accept))
+		add("from the client", fromClient, ttl.Set(mark.Bits|entering))
+		add("maybe only outside the window", state(nfnl.CtStateInvalid), doubt)
+		add("nodes may disagree", in(setUnsettled), doubt)
+		add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, entering), r.pass(k, setFirst))
+		add("to the next node", ttl.Compare(walking, nfnl.NotEqual, 0), r.pass(k, setNext))
+		add("not found, in doubt", ttl.Compare(doubted, nfnl.NotEqual, 0), decide(nfnl.Drop))
+		// The first node has an endpoint that resets the connection, and it applies the source ranges.
+		add("not found", r.pass(k, setFirst, ttl.Set(mark.Bits|returning)...))
+	}
+	return all
+}
+
+// stamp is the comment of the table. It changes with the rules.
+func (r rules) stamp() string {
+	sum := fnv.New64a()
+	for _, rule := range r.all() {
+		for _, e := range rule.Exprs {
+			sum.Write(e.Data)
+		}
+	}
+	return fmt.Sprintf("direct server return, rules %016x", sum.Sum64())
+}
+
+// remove deletes the table, whether it exists or not.
+func (r rules) remove(b *nfnl.Batch) {
+	b.AddTable(nfnl.Table{Family: r.family, Name: tableName})
+	b.DeleteTable(r.family, tableName)
+}
+
+// install writes a table without elements.
+func (r rules) install(b *nfnl.Batch) {
+	f, h := r.family, r.family.Header()
+	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: r.stamp()})
+	set := nfnl.Set{Family: f, Table: tableName, Name: setPorts, KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
+		KeyLen: h.AddrLen + 4}
+	b.AddSet(set)
+	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout,
+		uint64(announce.ConvergencePeriod.Milliseconds())
+	b.AddSet(set)
+	for _, name := range hopSets {
+		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: name, Flags: nfnl.Map, KeyLen: h.AddrLen + 8,
+			KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort, nfnl.TypeMark), DataType: h.AddrType, DataLen: h.AddrLen})
+	}
+	const beforeRelay = nfnl.PriorityMangle - 10
+	b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: "prerouting", Type: "filter", Hook: nfnl.Prerouting,
+		Priority: beforeRelay})
+	for _, k := range r.kinds() {
+		b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: k.chain})
+	}
+	for _, rule := range r.all() {
+		b.AddRule(rule)
+	}
+}
+
+// CheckKernelSupport returns an error if a kernel cannot run the rules of an IP family.
+func CheckKernelSupport(kernel *nfnl.Conn, f nfnl.Family) error {
+	h, reg := f.Header(), nfnl.R(0)
+	for _, needed := range []struct {
+		name string
+		expr nfnl.Expr
+	}{{"nft_dup", nfnl.Duplicate(reg)}, {"nft_hash", nfnl.Hash(reg, h.AddrLen, 2)}, {"a new TTL", h.SetTTL(reg)}} {
+		if err := kernel.ProbeRule(f, h.LoadSource(reg), needed.expr); nfnl.IsUnsupported(err) {
+			return fmt.Errorf("its kernel lacks %s for %s", needed.name, f.MetricLabel())
+		} else if err != nil {
+			return fmt.Errorf("its kernel refuses a rule with %s: %w", needed.name, err)
+		}
+	}
+	return nil
+}
+
+// RemoveRules deletes the rules that any Applier has left.
+func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
+	return nfnl.RemoveTables(ns, tableName, commit)
+}

@@ -1,0 +1,135 @@
+package cutover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/preflight"
+	"minato/internal/source/kube"
+)
+
+// exitUsage is the exit code of minato-agent after an unknown flag.
+const exitUsage = 2
+
+// xtablesLock is shared by all programs that change iptables-legacy, which replace whole tables.
+const xtablesLock = "/run/xtables.lock"
+
+var errOldImage = errors.New("the image does not know this flag; update minato, or name a newer image with --image")
+
+var errNoImage = errors.New("the node cannot pull the image; name another one with --image")
+
+// cleaner runs the pods that remove a proxy's rules from nodes, or wait for them.
+type cleaner struct {
+	*env
+	mu   sync.Mutex
+	left []string // the nodes on which a revert could not remove the agents' rules
+}
+
+// pod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
+// account of the agents, because the cluster admits such pods there.
+func (c *cleaner) pod(node, flag string) *corev1.Pod {
+	namespace, like := preflight.SystemNamespace, &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
+	if agents := c.cluster.Agents(); len(agents) > 0 {
+		namespace, like = agents[0].Namespace, &agents[0].Spec.Template.Spec
+	}
+	seLinux := ptr.Deref(like.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: namespace, Name: "minato-cleanup-" + rand.String(8),
+			Labels: map[string]string{preflight.NameLabel: ownName},
+		},
+		Spec: corev1.PodSpec{
+			NodeName: node, HostNetwork: true, DNSPolicy: corev1.DNSDefault, RestartPolicy: corev1.RestartPolicyNever,
+			Tolerations:       []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			PriorityClassName: like.PriorityClassName, ImagePullSecrets: like.ImagePullSecrets,
+			ServiceAccountName: like.ServiceAccountName, AutomountServiceAccountToken: ptr.To(false),
+			EnableServiceLinks: ptr.To(false), TerminationGracePeriodSeconds: ptr.To[int64](5),
+			Volumes: []corev1.Volume{{Name: "lock", VolumeSource: corev1.VolumeSource{
+				HostPath: &corev1.HostPathVolumeSource{Path: xtablesLock, Type: ptr.To(corev1.HostPathFileOrCreate)},
+			}}},
+			Containers: []corev1.Container{{
+				VolumeMounts: []corev1.VolumeMount{{Name: "lock", MountPath: xtablesLock}},
+				Name:         "cleanup", Image: c.image(), Command: []string{agentProgram, flag},
+				ImagePullPolicy:          cmp.Or(like.Containers[0].ImagePullPolicy, corev1.PullIfNotPresent),
+				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+				SecurityContext: &corev1.SecurityContext{
+					RunAsUser: ptr.To[int64](0), AllowPrivilegeEscalation: ptr.To(false),
+					ReadOnlyRootFilesystem: ptr.To(true), SELinuxOptions: seLinux,
+					SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+					Capabilities: &corev1.Capabilities{
+						Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"NET_ADMIN", "NET_RAW"},
+					},
+				},
+			}},
+		},
+	}
+}
+
+// runOn runs minato-agent with a flag on a node, and waits until it has succeeded.
+func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
+	pod := c.pod(node, flag)
+	api := c.Client.CoreV1().Pods(pod.Namespace)
+	action := "run minato-agent " + flag + " on " + node
+	defer func() { _ = c.deletePod(context.WithoutCancel(ctx), pod) }() // or the next run deletes it
+	return c.retry(ctx, action, func() error {
+		now, err := api.Get(ctx, pod.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			now, err = api.Create(ctx, pod, metav1.CreateOptions{})
+		}
+		switch {
+		case err != nil || now.Status.Phase == corev1.PodSucceeded:
+			return err
+		case c.Direction == Revert && kube.DiagnosePod(now).IsImagePullError():
+			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !c.cluster.MinatoPods.HasRunningAgent(node) {
+				return finalError{err} // the revert goes on without this pod
+			}
+			return err
+		case now.Status.Phase != corev1.PodFailed:
+			return notReady(now)
+		}
+		reason := now.Status.Message
+		for _, status := range now.Status.ContainerStatuses {
+			if t := status.State.Terminated; t != nil {
+				if t.ExitCode == exitUsage {
+					return finalError{errOldImage}
+				}
+				reason = cmp.Or(strings.TrimSpace(t.Message), t.Reason)
+			}
+		}
+		return finalError{fmt.Errorf("the pod failed: %s", reason)}
+	})
+}
+
+// skip records a node on which the agents' rules cannot be removed, unless it has none.
+func (c *cleaner) skip(node string, cause error) {
+	if c.cluster.AgentNeverStarted(node) {
+		c.say("proxy: the agent on %s has never started, so it has left no rules", node)
+		return
+	}
+	c.say("warning: %v", cause)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.left = append(c.left, node)
+}
+
+// sweep deletes the pods that a killed run has left. One that starts late would remove rules that are in use.
+func (c *cleaner) sweep(ctx context.Context) error {
+	api := c.Client.CoreV1().Pods(c.pod("", "").Namespace)
+	return c.retry(ctx, "delete the pods of an earlier run", func() error {
+		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: preflight.NameLabel + "=" + ownName})
+		for i := 0; err == nil && i < len(list.Items); i++ {
+			err = c.deletePod(ctx, &list.Items[i])
+		}
+		return err
+	})
+}

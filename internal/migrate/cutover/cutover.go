@@ -1,0 +1,281 @@
+// Package cutover switches the components of a cluster from kube-proxy, CoreDNS, MetalLB and ingress-nginx to minato,
+// and back. See docs/migrate/README.md.
+//
+// A move starts the new program before it stops the old one, so every state on the way has one that works. Only a BGP
+// session has to end first, while other nodes keep the routes. Each step describes a state and can be repeated. An
+// interrupted move is therefore continued by running all steps again, or turned around by a move in the other
+// direction.
+package cutover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+
+	"minato/internal/migrate/preflight"
+)
+
+// Direction says which way a move goes. Its values are the names of the flags.
+type Direction string
+
+// The directions.
+const (
+	Switch Direction = "switch" // to minato
+	Revert Direction = "revert" // back
+)
+
+// Config describes a move.
+type Config struct {
+	Client     kubernetes.Interface
+	Direction  Direction
+	Components []preflight.Component // in any order
+	Classes    []string              // of Ingresses; by default all that minato's pods take over
+	FirstNode  string                // moves first; by default a worker
+	Image      string                // of the temporary pods; by default that of the installation
+	Force      bool                  // go on in spite of findings that block
+	Timeout    time.Duration         // of each wait
+	// StartProbes starts the pods that verify a move. If it is nil, nothing is verified.
+	StartProbes func(ctx context.Context, image string, nodes []string) (Prober, error)
+	// ProbeHTTP sends the requests that verify a move of Ingresses. If it is nil, that is not verified.
+	ProbeHTTP HTTPProber
+	// Agents tells the state of BGP sessions. If it is nil, a move of load balancers only waits for pods.
+	Agents   AgentClient
+	Progress io.Writer
+}
+
+// mover carries out one run.
+type mover struct {
+	*env
+	journal journal
+	addons  addons
+	probes  *probes
+	cleaner *cleaner
+}
+
+// program is one side of a move.
+type program struct {
+	name        string
+	serves      bool // before this run
+	start, stop func(context.Context) error
+}
+
+// part is moved as a whole: a component, or one class of Ingresses.
+type part struct {
+	component preflight.Component
+	class     string
+}
+
+func (p part) String() string { return strings.TrimSpace(string(p.component) + " " + p.class) }
+
+// plan has the steps of one part.
+type plan struct {
+	from, to program
+	// record puts the results of the probes before the move into an entry, and verify compares new ones with them.
+	record func(context.Context, *entry) error
+	verify func(ctx context.Context, e *entry, what string) error
+	// down says that minato's pods cannot take the work back.
+	down bool
+	// try moves one node or pod, and verifies it.
+	try func(context.Context, *entry) error
+	// agents has the routes of the DNS Services that lead to the agents. route sets these, and points all other DNS
+	// Services at the pods.
+	agents []route
+	route  func(context.Context, []route) error
+	// byNode, if set, makes the whole move, and undoes only the step that fails.
+	byNode func(context.Context, *entry) error
+	// advice says what the user has to do after the move.
+	advice []string
+}
+
+// Run moves the components one after another. If one fails, it is undone, and those before it stay moved. If ctx ends,
+// nothing is undone.
+func Run(ctx context.Context, cfg Config) error {
+	e := &env{Config: cfg}
+	m := &mover{e, journal{e}, addons{e}, &probes{env: e}, &cleaner{env: e}}
+	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
+	if m.Direction == Revert {
+		slices.Reverse(order) // the agents can only go when they no longer answer queries
+	}
+	order = slices.DeleteFunc(order, func(c preflight.Component) bool { return !slices.Contains(m.Components, c) })
+	parts, err := m.preflight(ctx, order)
+	if err != nil {
+		return err
+	}
+	ctx, unlock, err := lock{e}.take(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	defer m.probes.close(ctx)
+	for _, part := range parts {
+		if err := m.move(ctx, part); err != nil {
+			return fmt.Errorf("%s %s: %w", m.Direction, part, err)
+		}
+	}
+	if m.Direction == Revert && slices.Contains(order, preflight.Proxy) && len(m.cluster.Agents()) > 0 {
+		m.say("note: LoadBalancer IPs and Ingresses that minato serves stop working when you uninstall it, although " +
+			`kubectl still shows the IPs; see "Go back" in docs/start/install.md`)
+	}
+	return nil
+}
+
+// preflight refuses a run before it has changed anything, or returns its parts.
+func (m *mover) preflight(ctx context.Context, components []preflight.Component) (parts []part, err error) {
+	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
+		return nil, err
+	}
+	report := preflight.Check(m.cluster)
+	var blockers []string
+	for _, f := range report.Findings {
+		switch {
+		case m.Direction == Revert || f.Level == preflight.Note || f.Topic == preflight.TopicUnfinished:
+		case f.Component != preflight.AllComponents && !slices.Contains(components, f.Component):
+		case f.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, f.Class):
+		case f.Topic == preflight.TopicPods, // the kubelet tries again, and the switch waits for the pods
+			f.Topic == preflight.TopicUnserved: // the switch may be the cure
+			m.say("warning: %s", f)
+		case f.Level == preflight.Blocks && !m.Force:
+			blockers = append(blockers, fmt.Sprintf("  %s: %s", f.Component, f))
+		default:
+			m.say("%s: %s", f.Level, f)
+		}
+	}
+	if len(blockers) > 0 {
+		return nil, errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
+	}
+	if _, err := m.probes.chooseNodes(nil); err != nil {
+		return nil, err
+	}
+	if components, err = m.staleRulesFirst(components); err != nil {
+		return nil, err
+	}
+	for _, component := range components {
+		classes := []string{""}
+		if component == preflight.Ingress {
+			if classes, err = chooseClasses(m); err != nil {
+				return nil, err
+			}
+		}
+		for _, class := range classes {
+			parts = append(parts, part{component, class})
+			if _, err := m.plan(part{component, class}); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return parts, nil
+}
+
+func (m *mover) plan(of part) (p plan, err error) {
+	switch of.component {
+	case preflight.Ingress:
+		return planIngress(m, of.class)
+	case preflight.LoadBalancer:
+		return planBalancer(m)
+	case preflight.Proxy:
+		p, err = m.planProxy()
+	default:
+		p, err = m.planDNS()
+	}
+	p.record, p.verify = m.probes.record, m.probes.verify
+	return p, err
+}
+
+func (m *mover) move(ctx context.Context, part part) (err error) {
+	if m.cluster, err = preflight.Read(ctx, m.Client); err != nil {
+		return err
+	}
+	p, err := m.plan(part)
+	if err != nil {
+		return err
+	}
+	e, err := m.journal.begin(ctx, part, p)
+	if err != nil {
+		return err
+	}
+	err = m.forward(ctx, part, p, e)
+	again := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
+	if err == nil && len(m.cleaner.left) > 0 {
+		slices.Sort(m.cleaner.left)
+		return errors.Join(fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
+			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
+			strings.Join(m.cleaner.left, ", "), again), m.journal.end(ctx, part, false))
+	}
+	if err == nil {
+		m.say("%s: done; %s serves", part, p.to.name)
+		for _, text := range p.advice {
+			m.say("%s: now %s", part, text)
+		}
+		return m.journal.finish(ctx, part, p, e)
+	}
+	if ctx.Err() != nil {
+		m.say("%s: the migration is unfinished; resume it with %s", part, again)
+		return context.Cause(ctx)
+	}
+	if p.byNode != nil {
+		return err
+	}
+	if m.Direction == Revert && (errors.Is(err, errNoImage) || p.down || m.minatoDown(part.component, e)) {
+		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
+			"installed; fix the cause, then run %s again", again))
+	}
+	m.say("%s: rolling back the migration, because: %v", part, err)
+	if undoErr := m.undo(ctx, part.component, p, e); undoErr != nil {
+		return fmt.Errorf("%w\nthe migration could not be rolled back either: %w\nfix the cause, then run %s again, or run "+
+			"the opposite command", err, undoErr, again)
+	}
+	reverted := m.Direction == Switch && e.FromServed
+	return errors.Join(fmt.Errorf("the migration was rolled back: %w", err), m.journal.end(ctx, part, reverted))
+}
+
+func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error {
+	if p.byNode != nil {
+		return p.byNode(ctx, e)
+	}
+	if err := p.try(ctx, e); err != nil {
+		return err
+	}
+	if err := p.to.start(ctx); err != nil {
+		return err
+	}
+	if err := p.route(ctx, nil); err != nil {
+		return err
+	}
+	if err := p.from.stop(ctx); err != nil {
+		return err
+	}
+	if err := p.verify(ctx, e, part.String()+" without "+p.from.name); err != nil {
+		return err
+	}
+	return errors.Join(m.addons.relabel(ctx, part.component), m.addons.disable(ctx, part.component, m.Direction == Switch))
+}
+
+// minatoDown reports whether undoing a revert would give the work to pods that do not run.
+func (m *mover) minatoDown(component preflight.Component, e *entry) bool {
+	return (component == preflight.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName) ||
+		component == preflight.DNS && e.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName)
+}
+
+// undo restores the state from before the move.
+func (m *mover) undo(ctx context.Context, component preflight.Component, p plan, e *entry) error {
+	if e.FromServed {
+		if err := p.from.start(ctx); err != nil {
+			return err
+		}
+	}
+	if err := p.route(ctx, e.Agents); err != nil {
+		return err
+	}
+	if !e.ToServed && (e.FromServed || e.Agents != nil) { // never stop the only program
+		if err := p.to.stop(ctx); err != nil {
+			return err
+		}
+	}
+	return errors.Join(m.addons.relabel(ctx, component), m.addons.disable(ctx, component, e.AddonDisabled))
+}

@@ -1,0 +1,104 @@
+package cutover
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/preflight"
+)
+
+// deployments starts and stops pods.
+type deployments struct{ *mover }
+
+// livePods returns the pods of a workload on nodes that are Ready; the others may never end.
+func (d deployments) livePods(ctx context.Context, namespace string, of *metav1.LabelSelector) ([]corev1.Pod, error) {
+	pods, err := d.pods(ctx, namespace, of, "")
+	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
+		return p.Labels[placeholderLabel] != "" || slices.ContainsFunc(d.cluster.Nodes, func(n corev1.Node) bool {
+			return n.Name == p.Spec.NodeName && !preflight.IsNodeReady(&n)
+		})
+	}), err
+}
+
+// podsOf returns the live pods of a Deployment. The selector of CoreDNS also matches minato's pods, so those are left
+// out.
+func (d deployments) podsOf(ctx context.Context, o *appsv1.Deployment) ([]corev1.Pod, error) {
+	pods, err := d.livePods(ctx, o.Namespace, o.Spec.Selector)
+	return slices.DeleteFunc(pods, func(p corev1.Pod) bool {
+		return (p.Labels[preflight.NameLabel] == preflight.DNSName) != (o.Name == preflight.DNSName)
+	}), err
+}
+
+func (d deployments) editDeployment(ctx context.Context, o *appsv1.Deployment,
+	change func(*appsv1.Deployment) error) error {
+	_, err := edit(ctx, d.env, d.Client.AppsV1().Deployments(o.Namespace), o.Name, change)
+	return err
+}
+
+// rollOut changes a Deployment, and waits until its pods follow.
+func (d deployments) rollOut(ctx context.Context, o *appsv1.Deployment, change func(*appsv1.Deployment) error) error {
+	if err := d.editDeployment(ctx, o, change); err != nil {
+		return err
+	}
+	_, err := d.awaitRollout(ctx, o)
+	return err
+}
+
+// current reads a Deployment again. It may stand for a DaemonSet; see preflight.AsDeployment.
+func (d deployments) current(ctx context.Context, o *appsv1.Deployment) (*appsv1.Deployment, error) {
+	if o.Kind != "DaemonSet" {
+		return d.Client.AppsV1().Deployments(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	}
+	set, err := d.Client.AppsV1().DaemonSets(o.Namespace).Get(ctx, o.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return preflight.AsDeployment(set), nil
+}
+
+// awaitRollout waits until all pods of a Deployment are new and ready, and returns one. It prefers one that already
+// gets queries.
+func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*corev1.Pod, error) {
+	return fetch(ctx, d.env, "wait for "+cmp.Or(o.Kind, "Deployment")+" "+o.Name, func() (*corev1.Pod, error) {
+		now, err := d.current(ctx, o)
+		if err != nil {
+			return nil, err
+		}
+		pods, err := d.podsOf(ctx, now)
+		if err != nil {
+			return nil, err
+		}
+		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil })
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
+			return nil, notReady(&pods[i])
+		}
+		if n, s := preflight.Replicas(now), now.Status; s.ObservedGeneration < now.Generation || len(pods) == 0 ||
+			s.Replicas != n || s.UpdatedReplicas != n || s.AvailableReplicas != n {
+			return nil, fmt.Errorf("%d of %d pods are new and available", min(s.UpdatedReplicas, s.AvailableReplicas), n)
+		}
+		return &pods[max(0, slices.IndexFunc(pods, func(p corev1.Pod) bool { return labelled(p.Labels) }))], nil
+	})
+}
+
+// scaleToZero stops a Deployment, and waits until its pods are gone.
+func (d deployments) scaleToZero(ctx context.Context, o *appsv1.Deployment) error {
+	if err := d.editDeployment(ctx, o, removeReplicas); err != nil {
+		return err
+	}
+	return d.retry(ctx, "stop Deployment "+o.Name, func() error { return allGone(d.podsOf(ctx, o)) })
+}
+
+func removeReplicas(o *appsv1.Deployment) error {
+	if n := preflight.Replicas(o); n > 0 {
+		rememberReplicas(o, n)
+		o.Spec.Replicas = ptr.To[int32](0)
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package cutover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/preflight"
+	"minato/internal/sys/wake"
+)
+
+// With policy Local, a load balancer has to notice that a node has got its first endpoint, or has lost its last one.
+// Clouds need several health checks for that.
+const (
+	balancerTime = 15 * time.Second
+	cloudTime    = time.Minute
+)
+
+// ingress moves the clients of one class between ingress-nginx and minato's pods. The Services of ingress-nginx stay,
+// with their addresses, node ports and source ranges, and only their endpoints change:
+//
+//	ingress-nginx  is found by the selector, as always (ingress_nginx.go)
+//	minato         is in EndpointSlices beside those of the selector, which its leader keeps current (ingress_minato.go)
+//
+// So if a tool starts ingress-nginx again, both serve, and no request fails.
+type ingress struct {
+	deployments
+	*preflight.TakeOver
+}
+
+// chooseClasses returns the classes that a run moves.
+func chooseClasses(m *mover) (classes []string, err error) {
+	if len(m.Classes) > 0 {
+		return m.Classes, nil
+	}
+	for _, t := range m.cluster.TakeOvers() {
+		if t.Nginx != nil && (t.Deployment != nil || m.Direction == Revert) {
+			classes = append(classes, t.Class)
+		}
+	}
+	if len(classes) == 0 {
+		return nil, errors.New("no Ingress pods of minato take over from an installation of ingress-nginx; both must be " +
+			"installed, minato with the values that `minato migrate ingress` prints")
+	}
+	return classes, nil
+}
+
+func planIngress(m *mover, class string) (plan, error) {
+	all := m.cluster.TakeOvers()
+	at := slices.IndexFunc(all, func(t *preflight.TakeOver) bool { return t.Class == class })
+	switch {
+	case at < 0 || all[at].Deployment == nil && m.Direction == Switch:
+		return plan{}, fmt.Errorf("minato has no pods of class %q that take over from ingress-nginx; install the chart "+
+			"with the values that `minato migrate ingress` prints", class)
+	case all[at].Nginx == nil:
+		return plan{}, fmt.Errorf("no installation of ingress-nginx has the ConfigMap that class %q names; install it, "+
+			"or correct take-over-configmap", class)
+	case len(all[at].Services) == 0:
+		return plan{}, fmt.Errorf(`the ingress-nginx of class %q has no Service for clients; see "Host ports" in `+
+			"docs/migrate/ingress-nginx.md", class)
+	}
+	i := ingress{deployments{m}, all[at]}
+	old, own := nginxPods{i}, minatoPods{i}
+	r := requests{ingress: i, from: old.server(), to: own.server()}
+	p := plan{route: func(context.Context, []route) error { return nil },
+		down: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0}
+	prepare := own.await
+	if m.Direction == Revert {
+		r.from, r.to, prepare = r.to, r.from, old.startFenced
+	}
+	p.record, p.verify = r.record, r.verify
+	p.from, p.to = m.orient(program{"ingress-nginx", !i.Nginx.Stopped, old.start, old.stop},
+		program{"minato", i.SwitchStarted(), own.start, own.stop})
+	p.try = func(ctx context.Context, e *entry) error {
+		if err := prepare(ctx); err != nil {
+			return err
+		}
+		return r.verify(ctx, e, "a pod of "+p.to.name)
+	}
+	return p, nil
+}
+
+// inTurn runs steps until one fails.
+func inTurn(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (i ingress) namespace() string { return i.Nginx.GetNamespace() }
+
+func (i ingress) tell(format string, args ...any) {
+	i.say("%s: %s", part{preflight.Ingress, i.Class}, fmt.Sprintf(format, args...))
+}
+
+// settle waits until proxies and load balancers have followed a change of endpoints.
+func (i ingress) settle(ctx context.Context) error {
+	wait := propagation
+	if slices.ContainsFunc(i.Services, preflight.HasLocalTrafficPolicy) {
+		if wait = balancerTime; i.cluster.MayUseCloudLB() {
+			wait = cloudTime
+		}
+		i.tell("waiting %s for the load balancer", wait)
+	}
+	return wake.Sleep(ctx, wait)
+}
+
+// editServices changes all Services for clients.
+func (i ingress) editServices(ctx context.Context, change func(*corev1.Service)) error {
+	for _, s := range i.Services {
+		if err := amend(ctx, i.env, i.Client.CoreV1().Services(s.Namespace), s.Name, change); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withSlices repeats a step for each Service, with its present EndpointSlices, until the step succeeds.
+func (i ingress) withSlices(ctx context.Context, action string,
+	step func(*corev1.Service, []discoveryv1.EndpointSlice) error) error {
+	for _, s := range i.Services {
+		if err := i.retry(ctx, action+" Service "+s.Name, func() error {
+			all, err := endpointSlices(ctx, i.env, s.Namespace, s.Name)
+			if err != nil {
+				return err
+			}
+			return step(s, all)
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteSlices deletes the EndpointSlices whose names end with one of the suffixes.
+func (i ingress) deleteSlices(ctx context.Context, suffixes ...string) error {
+	return i.withSlices(ctx, "remove endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) (err error) {
+		for _, slice := range all {
+			if ownSlice(slice) &&
+				slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(slice.Name, suffix) }) {
+				err = errors.Join(err, absentIsFine(
+					i.Client.DiscoveryV1().EndpointSlices(s.Namespace).Delete(ctx, slice.Name, metav1.DeleteOptions{})))
+			}
+		}
+		return err
+	})
+}
+
+// managedBy returns the slices of one manager.
+func managedBy(all []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
+	return slices.DeleteFunc(slices.Clone(all), func(s discoveryv1.EndpointSlice) bool {
+		return s.Labels[discoveryv1.LabelManagedBy] != manager
+	})
+}
+
+func hasReady(s discoveryv1.EndpointSlice) bool {
+	return slices.ContainsFunc(s.Endpoints,
+		func(e discoveryv1.Endpoint) bool { return ptr.Deref(e.Conditions.Ready, true) })
+}

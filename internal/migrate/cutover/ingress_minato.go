@@ -1,0 +1,202 @@
+package cutover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/preflight"
+	"minato/internal/model"
+)
+
+// minatoPods puts minato's Ingress pods into the Services of ingress-nginx, and takes them out.
+type minatoPods struct{ ingress }
+
+func (p minatoPods) server() server {
+	if p.Deployment == nil {
+		return server{}
+	}
+	return server{p.Deployment.Namespace, p.Deployment.Spec.Selector, 10080, 10443}
+}
+
+func (p minatoPods) await(ctx context.Context) error {
+	_, err := p.awaitRollout(ctx, p.Deployment)
+	return err
+}
+
+func (p minatoPods) start(ctx context.Context) error {
+	p.tell("pointing the Services of ingress-nginx at the pods of %s", p.Deployment.Name)
+	return inTurn(ctx, p.await, p.markUsed, p.grant, p.addSlices, p.settle)
+}
+
+func (p minatoPods) stop(ctx context.Context) error {
+	p.tell("removing minato's pods from the Services")
+	return inTurn(ctx, p.drain, p.revoke, p.unmarkUsed)
+}
+
+// markUsed labels the objects that must outlive ingress-nginx. The Services come first, and lose the label last,
+// because a revert finds the class by it after minato was uninstalled.
+func (p minatoPods) markUsed(ctx context.Context) error {
+	mark := func(o *metav1.ObjectMeta) { metav1.SetMetaDataLabel(o, preflight.UsedByLabelPrefix+p.Class, "true") }
+	if err := p.editServices(ctx, func(s *corev1.Service) { mark(&s.ObjectMeta) }); err != nil {
+		return err
+	}
+	return p.editSettings(ctx, mark)
+}
+
+func (p minatoPods) unmarkUsed(ctx context.Context) error {
+	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, preflight.UsedByLabelPrefix+p.Class) }
+	if err := p.editSettings(ctx, unmark); err != nil {
+		return err
+	}
+	return p.editServices(ctx, func(s *corev1.Service) { unmark(&s.ObjectMeta) })
+}
+
+// editSettings changes the namespace and the ConfigMaps of ingress-nginx.
+func (p minatoPods) editSettings(ctx context.Context, change func(*metav1.ObjectMeta)) error {
+	core := p.Client.CoreV1()
+	err := amend(ctx, p.env, core.Namespaces(), p.namespace(), func(o *corev1.Namespace) { change(&o.ObjectMeta) })
+	for _, flag := range []string{"configmap", "tcp-services-configmap", "udp-services-configmap"} {
+		if name, _ := model.ParseObjectName(p.Nginx.Flags.Value(flag)); name.Name != "" && err == nil {
+			err = absentIsFine(amend(ctx, p.env, core.ConfigMaps(name.Namespace), name.Name,
+				func(o *corev1.ConfigMap) { change(&o.ObjectMeta) }))
+		}
+	}
+	return err
+}
+
+// role names the Role and its binding.
+func (p minatoPods) role() string { return "minato-moved-" + p.Class }
+
+// sliceSuffix ends the name of the slice that has minato's pods, after that of the Service.
+func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
+
+func familiesOf(s *corev1.Service) []corev1.IPFamily {
+	if len(s.Spec.IPFamilies) == 0 {
+		return []corev1.IPFamily{corev1.IPv4Protocol}
+	}
+	return s.Spec.IPFamilies
+}
+
+// grant lets the pods change their slices, and nothing else.
+func (p minatoPods) grant(ctx context.Context) error {
+	rule := rbacv1.PolicyRule{APIGroups: []string{discoveryv1.GroupName}, Resources: []string{"endpointslices"},
+		Verbs: []string{"patch"}}
+	for _, s := range p.Services {
+		for _, family := range familiesOf(s) {
+			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
+		}
+	}
+	meta, api := metav1.ObjectMeta{Name: p.role()}, p.Client.RbacV1()
+	subjects := []rbacv1.Subject{
+		{
+			Kind:      rbacv1.ServiceAccountKind,
+			Namespace: p.Deployment.Namespace,
+			Name:      p.Deployment.Spec.Template.Spec.ServiceAccountName,
+		}}
+	if err := ensure(ctx, p.env, api.Roles(p.namespace()), &rbacv1.Role{ObjectMeta: meta},
+		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
+		return err
+	}
+	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{ObjectMeta: meta,
+		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()}},
+		func(o *rbacv1.RoleBinding) { o.Subjects = subjects })
+}
+
+func (p minatoPods) revoke(ctx context.Context) error {
+	api := p.Client.RbacV1()
+	return p.retry(ctx, "delete Role "+p.role(), func() error {
+		return errors.Join(absentIsFine(api.RoleBindings(p.namespace()).Delete(ctx, p.role(), metav1.DeleteOptions{})),
+			absentIsFine(api.Roles(p.namespace()).Delete(ctx, p.role(), metav1.DeleteOptions{})))
+	})
+}
+
+// creatable is the client of one kind of object.
+type creatable[T metav1.Object] interface {
+	editable[T]
+	Create(context.Context, T, metav1.CreateOptions) (T, error)
+}
+
+// ensure creates an object with a change, or makes that change in the object that exists.
+func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o T, change func(T)) error {
+	change(o)
+	exists := false
+	err := env.retry(ctx, "create "+o.GetName(), func() error {
+		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: ownName})
+		if exists = apierrors.IsAlreadyExists(err); exists {
+			return nil
+		}
+		return err
+	})
+	if exists {
+		return amend(ctx, env, api, o.GetName(), change)
+	}
+	return err
+}
+
+// addSlices makes the slices without endpoints, and waits for the pods' leader to write those. That shows that it will
+// also follow when pods are replaced.
+func (p minatoPods) addSlices(ctx context.Context) error {
+	for _, s := range p.Services {
+		ports, _ := p.MapPorts(s)
+		for _, family := range familiesOf(s) {
+			if err := ensure(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
+				ObjectMeta: sliceOf(s, s.Name+sliceSuffix(family), p.Deployment.Name), AddressType: discoveryv1.AddressType(family),
+			}, func(o *discoveryv1.EndpointSlice) {
+				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Deployment.Name, ports
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		for _, slice := range managedBy(all, p.Deployment.Name) {
+			if len(slice.Ports) > 0 && !hasReady(slice) {
+				return fmt.Errorf("the pods of %s have written no ready endpoint into EndpointSlice %s; their log may say why, "+
+					"and their release must match this binary's", p.Deployment.Name, slice.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// drain takes the slices away from the pods' leader, and deletes them after their endpoints were terminating for a
+// while.
+func (p minatoPods) drain(ctx context.Context) error {
+	var suffixes []string
+	for _, s := range p.Services {
+		for _, family := range familiesOf(s) {
+			err := amend(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), s.Name+sliceSuffix(family),
+				func(o *discoveryv1.EndpointSlice) {
+					metav1.SetMetaDataLabel(&o.ObjectMeta, discoveryv1.LabelManagedBy, ownName)
+					o.Endpoints = slices.DeleteFunc(o.Endpoints, func(e discoveryv1.Endpoint) bool {
+						return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
+					})
+					for i := range o.Endpoints {
+						o.Endpoints[i].Conditions = terminating()
+					}
+				})
+			if err == nil {
+				suffixes = append(suffixes, sliceSuffix(family))
+			} else if !apierrors.IsNotFound(err) {
+				return err
+			}
+		}
+	}
+	if len(suffixes) == 0 {
+		return nil
+	}
+	if err := p.settle(ctx); err != nil {
+		return err
+	}
+	return p.deleteSlices(ctx, suffixes...)
+}

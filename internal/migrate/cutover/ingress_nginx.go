@@ -1,0 +1,188 @@
+package cutover
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/migrate/preflight"
+	"minato/internal/model"
+	"minato/internal/sys/wake"
+)
+
+// nginxPods starts and stops ingress-nginx.
+type nginxPods struct{ ingress }
+
+func (p nginxPods) server() server {
+	return server{p.namespace(), p.Nginx.Selector, p.Nginx.Flags.Port("http-port", 80),
+		p.Nginx.Flags.Port("https-port", 443)}
+}
+
+// startFenced starts pods that get no connections yet.
+func (p nginxPods) startFenced(ctx context.Context) error {
+	if p.Nginx.Stopped {
+		if err := p.fence(ctx); err != nil {
+			return err
+		}
+	}
+	return p.run(ctx)
+}
+
+func (p nginxPods) start(ctx context.Context) error {
+	p.tell("pointing the Services at ingress-nginx")
+	return inTurn(ctx, p.run, p.unfence, p.awaitEndpoints, p.deleteLeaving, p.deletePlaceholders,
+		func(ctx context.Context) error {
+			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, enforce)
+		}, p.settle)
+}
+
+// stop takes the pods out of the Services before it ends them: nginx stops listening at once, while the proxies of the
+// nodes would still send it connections.
+func (p nginxPods) stop(ctx context.Context) error {
+	p.tell("stopping ingress-nginx")
+	return inTurn(ctx,
+		func(ctx context.Context) error {
+			return webhooks{p.env}.editAdmission(ctx, p.Nginx.IsSelectedBy, tolerate)
+		},
+		p.drain, p.addPlaceholders, p.halt, p.deletePlaceholders, p.unfence)
+}
+
+func (p nginxPods) fence(ctx context.Context) error {
+	return p.editServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
+}
+
+func (p nginxPods) unfence(ctx context.Context) error {
+	return p.editServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
+}
+
+func (p nginxPods) deleteLeaving(ctx context.Context) error {
+	return p.deleteSlices(ctx, leavingSuffix)
+}
+
+func (p nginxPods) awaitEndpoints(ctx context.Context) error {
+	return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		if !slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+			return errors.New("no pod of ingress-nginx is a ready endpoint")
+		}
+		return nil
+	})
+}
+
+// drain keeps the endpoints as terminating ones for a while. With policy Local, a node without a pod of minato goes on
+// using them until the load balancer has left it.
+func (p nginxPods) drain(ctx context.Context) error {
+	used := false
+	err := p.withSlices(ctx, "keep the endpoints of", func(s *corev1.Service, all []discoveryv1.EndpointSlice) error {
+		selected := managedBy(all, model.SelectorController)
+		used = used || slices.ContainsFunc(slices.Concat(selected, managedBy(all, ownName)),
+			func(s discoveryv1.EndpointSlice) bool { return len(s.Endpoints) > 0 })
+		return copyLeaving(ctx, p.env, s, selected, func(discoveryv1.Endpoint) bool { return false })
+	})
+	if err != nil || !used {
+		return err
+	}
+	released := func(ctx context.Context) error {
+		return p.withSlices(ctx, "wait for", func(_ *corev1.Service, all []discoveryv1.EndpointSlice) error {
+			if slices.ContainsFunc(managedBy(all, model.SelectorController), hasReady) {
+				return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
+			}
+			return nil
+		})
+	}
+	return inTurn(ctx, p.fence, released, p.settle, p.deleteLeaving,
+		func(ctx context.Context) error { return wake.Sleep(ctx, propagation) })
+}
+
+// run starts the pods, and waits until they are ready.
+func (p nginxPods) run(ctx context.Context) error {
+	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
+		if err := p.rollOut(ctx, d, restoreOr(1)); err != nil {
+			return err
+		}
+		return p.editDeployment(ctx, d, disown)
+	}
+	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName()
+	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
+		return err
+	}
+	return p.retry(ctx, "wait for DaemonSet "+name, func() error {
+		d, getErr := api.Get(ctx, name, metav1.GetOptions{})
+		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
+		if err := errors.Join(getErr, err); err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
+			return notReady(&pods[i])
+		}
+		if s := d.Status; len(pods) == 0 || s.ObservedGeneration < d.Generation ||
+			s.CurrentNumberScheduled < s.DesiredNumberScheduled {
+			return errors.New("not all nodes have a pod")
+		}
+		return nil
+	})
+}
+
+// halt ends the pods, and waits until they are gone. They may use their whole grace period for open connections.
+func (p nginxPods) halt(ctx context.Context) (err error) {
+	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
+		err = p.editDeployment(ctx, d, removeReplicas)
+	} else {
+		err = amend(ctx, p.env, p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName(),
+			func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName })
+	}
+	if err != nil {
+		return err
+	}
+	grace := time.Duration(ptr.Deref(p.Nginx.Template.Spec.TerminationGracePeriodSeconds, 0)) * time.Second
+	return retryFor(ctx, p.env, p.Timeout+grace, "stop ingress-nginx", func() error {
+		return allGone(p.livePods(ctx, p.namespace(), p.Nginx.Selector))
+	})
+}
+
+// placeholderLabel marks a pod that is never scheduled. Its value is the class.
+const placeholderLabel = "minato.io/placeholder"
+
+// addPlaceholders keeps the address in the status of the Ingresses. A pod of ingress-nginx removes it when it ends,
+// unless another pod has the same labels, and external-dns would then delete the records.
+func (p nginxPods) addPlaceholders(ctx context.Context) error {
+	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
+		return nil
+	}
+	return p.retry(ctx, "create a placeholder for ingress-nginx", func() error {
+		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
+		for _, of := range pods {
+			// With an owner, the pod is not adopted by the workload whose labels it has.
+			pod := &corev1.Pod{Spec: *p.Nginx.Template.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
+				Name: of.Name + "-placeholder", Labels: maps.Clone(of.Labels), OwnerReferences: []metav1.OwnerReference{
+					{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
+			}}
+			pod.Labels[placeholderLabel] = p.Class
+			pod.Spec.NodeName, pod.Spec.SchedulingGates = "", []corev1.PodSchedulingGate{{Name: placeholderLabel}}
+			_, err := p.Client.CoreV1().Pods(of.Namespace).Create(ctx, pod, metav1.CreateOptions{})
+			if err != nil && !apierrors.IsAlreadyExists(err) {
+				return err
+			}
+		}
+		return err
+	})
+}
+
+func (p nginxPods) deletePlaceholders(ctx context.Context) error {
+	return p.retry(ctx, "delete the placeholders", func() error {
+		pods, err := p.pods(ctx, p.namespace(),
+			&metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}, "")
+		for i := range pods {
+			err = errors.Join(err, p.deletePod(ctx, &pods[i]))
+		}
+		return err
+	})
+}

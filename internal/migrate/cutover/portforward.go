@@ -1,0 +1,88 @@
+package cutover
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/portforward"
+	"k8s.io/client-go/transport/spdy"
+)
+
+// answerTime is how long a pod may take for the head of a response.
+const answerTime = 15 * time.Second
+
+// NewPortForwardProber returns an Asker that reaches pods as `kubectl port-forward` does. It sends HEAD, which changes
+// nothing in an application, and follows no redirect.
+func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPProber {
+	return func(ctx context.Context, pod *corev1.Pod, port int32, url string) (int, error) {
+		conn, end, err := forwardPort(ctx, cfg, client, pod, port)
+		if err != nil {
+			return 0, fmt.Errorf("forward port %d of pod %s/%s: %w", port, pod.Namespace, pod.Name, err)
+		}
+		defer end()
+		asking, cancel := context.WithTimeout(ctx, answerTime)
+		defer cancel()
+		request, err := http.NewRequestWithContext(asking, http.MethodHead, url, nil)
+		if err != nil {
+			return 0, nil // no client can ask for this path
+		}
+		request.Header.Set("User-Agent", ownName)
+		answer, err := (&http.Transport{DisableKeepAlives: true,
+			DialContext:     func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+			TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the API has vouched for the pod
+		}).RoundTrip(request)
+		if err != nil {
+			return 0, ctx.Err()
+		}
+		return answer.StatusCode, answer.Body.Close()
+	}
+}
+
+// forwardPort connects to a port of a pod, until end is called.
+func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interface, pod *corev1.Pod,
+	port int32) (conn net.Conn, end func(), err error) {
+	transport, upgrader, err := spdy.RoundTripperFor(cfg)
+	if err != nil {
+		return nil, nil, err
+	}
+	url := client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
+		SubResource("portforward").URL()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url.String(), nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	tunnel, _, err := spdy.Negotiate(upgrader, &http.Client{Transport: transport}, request,
+		portforward.PortForwardProtocolV1Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	var stream io.ReadWriter
+	for _, kind := range []string{corev1.StreamTypeError, corev1.StreamTypeData} { // the kubelet waits for both
+		header := http.Header{}
+		header.Set(corev1.StreamType, kind)
+		header.Set(corev1.PortHeader, fmt.Sprint(port))
+		header.Set(corev1.PortForwardRequestIDHeader, "0")
+		if stream, err = tunnel.CreateStream(header); err != nil {
+			tunnel.Close()
+			return nil, nil, err
+		}
+		if kind == corev1.StreamTypeError {
+			go io.Copy(io.Discard, stream) // an unread stream would hold up the other one
+		}
+	}
+	near, far := net.Pipe()
+	go io.Copy(stream, far)
+	go func() {
+		defer far.Close()
+		_, _ = io.Copy(far, stream) // the request fails if this does
+	}()
+	return near, func() { near.Close(); tunnel.Close() }, nil
+}

@@ -1,0 +1,57 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+)
+
+// enforceLabel sets the level of Pod Security in a namespace.
+const enforceLabel = "pod-security.kubernetes.io/enforce"
+
+// tryAgentPod returns the error with which the API would refuse a pod in the host's network. Talos and RKE2 set a
+// default level of Pod Security in a file, so only a dry run shows it. Until minato's namespace exists, another one
+// without a level stands for it.
+func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
+	for _, name := range []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic,
+		metav1.NamespaceDefault} {
+		namespace, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || err == nil && name != InstallNamespace && namespace.Labels[enforceLabel] != "" {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "minato-dry-run"}, Spec: corev1.PodSpec{HostNetwork: true,
+			Containers: []corev1.Container{{Name: "agent", Image: "localhost/" + AgentName}}}}
+		_, err = client.CoreV1().Pods(name).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		return err
+	}
+	return errors.New("no namespace has the default level")
+}
+
+func labelCommand(namespace string) string {
+	return "kubectl label --overwrite namespace " + namespace + " " + enforceLabel + "=privileged"
+}
+
+func checkAdmission(c *checker) {
+	components := c.report.Values.Agent.Components
+	if c.AdmissionErr == nil || len(components) == 0 {
+		return
+	}
+	// The status of this refusal differs from that of RBAC only in its text.
+	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
+	if level, _, _ := strings.Cut(violation, ": "); refused {
+		c.block(bySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
+			"they need hostNetwork", "label only minato's namespace, as in the steps")
+	} else {
+		c.add(Note, AllComponents, "pod-security",
+			"a dry run did not show whether the API admits the agents: "+c.AdmissionErr.Error(),
+			"exempt namespace "+InstallNamespace+" from policies that forbid hostNetwork")
+	}
+}

@@ -1,0 +1,125 @@
+package preflight
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+
+	"minato/internal/model"
+)
+
+// ciliumConfig is the ConfigMap with the settings of Cilium, in its namespace.
+const ciliumConfig = "cilium-config"
+
+const ciliumPools = "ciliumloadbalancerippools.cilium.io"
+
+// ciliumClasses is the prefix of the load balancer classes that Cilium serves.
+const ciliumClasses = "io.cilium/"
+
+// liberal is the setting with which the agents accept the packets that Cilium accepts.
+const liberal = "conntrack-tcp-be-liberal"
+
+func (w *Workloads) ciliums() []*appsv1.DaemonSet {
+	return w.ofAdministrators(w.running("cilium-agent"))
+}
+
+func (c *Cluster) ciliumSetting(d *appsv1.DaemonSet, key string) string {
+	return strings.ToLower(strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, ciliumConfig)[key]))
+}
+
+func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
+	return slices.Contains([]string{"true", "strict", "probe"}, c.ciliumSetting(d, "kube-proxy-replacement"))
+}
+
+// ciliumAllocates reports whether Cilium's LB IPAM owns the load balancers without a class. With its first pool, it
+// removes all other addresses from them.
+func (c *Cluster) ciliumAllocates(d *appsv1.DaemonSet) bool {
+	return len(c.CustomObjects[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
+		cmp.Or(c.ciliumSetting(d, "default-lb-service-ipam"), "lbipam") == "lbipam"
+}
+
+// ciliumAnnouncesAnywhere reports whether Cilium answers ARP for its addresses, which it does on any node, even for a
+// Service with policy Local.
+func (c *Cluster) ciliumAnnouncesAnywhere(d *appsv1.DaemonSet) bool {
+	return c.ciliumAllocates(d) && c.ciliumSetting(d, "enable-l2-announcements") == "true"
+}
+
+func (c *Cluster) ciliumHoldsHealthPort(d *appsv1.DaemonSet) bool {
+	return c.ciliumReplacesProxy(d) &&
+		strings.HasSuffix(c.ciliumSetting(d, "kube-proxy-replacement-healthz-bind-address"), ":10256")
+}
+
+func checkCilium(c *checker) {
+	for _, d := range c.ciliums() {
+		if c.ciliumAllocates(d) {
+			checkCiliumPools(c, d)
+		}
+		if c.ciliumReplacesProxy(d) {
+			continue
+		}
+		c.add(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
+			"so minato gets only the other ones", "")
+		if c.balancerSetting(liberal) != "true" {
+			c.add(Differs, Proxy, "cilium-invalid", "Cilium accepts TCP packets that conntrack calls invalid, but minato "+
+				"drops them. With native routing, that can cut connections between pods as soon as minato is installed",
+				"install it with --set agent.config."+liberal+"=true")
+		}
+	}
+}
+
+func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
+	const advice = "agent.config.load-balancer-class=" + model.LoadBalancerClass +
+		" and ingress.service.loadBalancerClass=none in the chart's values"
+	c.program(LoadBalancer, "Cilium", "DaemonSet "+nameOf(d), readiness(d))
+	if own := c.ownIngress(); c.ciliumAnnouncesAnywhere(d) && (own == nil || own.Kind != "DaemonSet") {
+		c.add(Differs, Ingress, "cilium-l2", "Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
+			"and Gateways fail while a node without an Ingress pod has their address",
+			"set ingress.kind=DaemonSet in the chart's values, with tolerations for all announcing nodes")
+	}
+	if !c.ciliumServesFront() {
+		c.add(Differs, Ingress, "cilium-pools", "no enabled pool of Cilium has a serviceSelector that matches Service "+
+			ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
+			"pool selects. A Gateway takes them in spec.infrastructure.labels")
+	}
+	switch {
+	case c.balancerSetting("load-balancer-class") != "":
+	case c.AgentsServeLoadBalancers() && c.hasPools():
+		c.add(Blocks, LoadBalancer, "other-balancer", "Cilium and minato both have pools, so they replace each other's "+
+			"addresses in the Services without a class", "delete the pools of one of them, or set "+advice)
+	default:
+		c.add(Note, LoadBalancer, "other-balancer", "Cilium's pools serve the load balancers without a class, also those "+
+			"of minato's Ingresses and Gateways if a pool's serviceSelector admits them",
+			"to use minato's pools too, add loadbalancer to agent.components, and set "+advice)
+	}
+}
+
+// ciliumServesFront reports whether one of Cilium's pools selects the Service of minato's Ingress pods, or need not.
+func (c *Cluster) ciliumServesFront() bool {
+	front := c.front()
+	if front == nil && !c.installed() {
+		front = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
+	} else if front == nil || front.Spec.Type != corev1.ServiceTypeLoadBalancer ||
+		!strings.HasPrefix(ptr.Deref(front.Spec.LoadBalancerClass, ciliumClasses), ciliumClasses) {
+		return true
+	}
+	set := labels.Merge(front.Labels,
+		labels.Set{"io.kubernetes.service.namespace": front.Namespace, "io.kubernetes.service.name": front.Name})
+	return slices.ContainsFunc(c.CustomObjects[ciliumPools], func(o unstructured.Unstructured) bool {
+		var pool struct {
+			Spec struct {
+				ServiceSelector metav1.LabelSelector `json:"serviceSelector"`
+				Disabled        bool                 `json:"disabled"`
+			} `json:"spec"`
+		}
+		return runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pool) == nil &&
+			!pool.Spec.Disabled && selects(&pool.Spec.ServiceSelector, set)
+	})
+}

@@ -1,0 +1,124 @@
+package preflight
+
+import (
+	"cmp"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/dns/corefile"
+	"minato/internal/dns/forward"
+	"minato/internal/model"
+	"minato/internal/source"
+	"minato/internal/source/kube"
+)
+
+// dnsConfig returns the files that minato's DNS would read.
+func (m ConfigMaps) dnsConfig() *model.DNSConfig {
+	main := m.Data(SystemNamespace, source.DNSConfigName)
+	if main == nil { // the user will copy this one
+		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
+	}
+	config := &model.DNSConfig{Corefile: main["Corefile"], Custom: map[string]string{}}
+	maps.Copy(config.Custom, main)
+	maps.Copy(config.Custom, m.Data(SystemNamespace, source.DNSConfigCustomName))
+	delete(config.Custom, "Corefile")
+	return config
+}
+
+// checkCorefile reports the lines that minato does not carry out. Unless they are harmless, clients would get other
+// answers, so these lines block until minato has replaced CoreDNS.
+func checkCorefile(c *checker) {
+	config := c.ConfigMaps.dnsConfig()
+	if config.Corefile == "" && len(config.Custom) == 0 {
+		return
+	}
+	level, advice := Blocks, "remove it, with its block if it has one, or switch with --force if you can do without it"
+	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
+		level, advice = Differs, "if you need it, roll back with `minato migrate cluster --revert dns`"
+	}
+	parsed, err := c.parseCorefile(c.dnsWatchesPods())
+	if err != nil {
+		c.add(level, DNS, "corefile", "minato cannot use the Corefile: "+err.Error(), "correct it in its ConfigMap")
+		return
+	}
+	withPods, _ := c.parseCorefile(true)
+	for _, p := range parsed.Warnings {
+		f := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
+		if !corefile.IsHarmless(p) {
+			f.Level, f.Advice = level, cmp.Or(p.Advice, advice)
+		}
+		if !c.installed() && !slices.Contains(withPods.Warnings, p) {
+			f.remedy = bySteps
+		}
+		c.report.Findings = append(c.report.Findings, f)
+	}
+	for _, p := range parsed.Notes {
+		c.add(Differs, DNS, "corefile", p.Text, "")
+	}
+}
+
+func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
+	config := c.ConfigMaps.dnsConfig()
+	return corefile.Parse(config.Corefile, config.Custom, corefile.Environment{
+		Domain: kube.CorefileDomain(config.Corefile, config.Custom), PodsUnavailable: !withPods, InPod: true,
+		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}, CoreDNSHasFile: c.coreDNSHas,
+	})
+}
+
+// corefileNeedsPods reports whether a line of the Corefile works only if the DNS pods watch all pods.
+func (c *Cluster) corefileNeedsPods() bool {
+	with, err := c.parseCorefile(true)
+	without, _ := c.parseCorefile(false)
+	return err == nil && len(with.Warnings) < len(without.Warnings)
+}
+
+func (c *Cluster) dnsWatchesPods() bool {
+	const flag = "dns-watch-pods"
+	d := c.MinatoDNS()
+	if d == nil {
+		return false
+	}
+	pod := &d.Spec.Template.Spec
+	if value, found := ContainerFlag(&pod.Containers[0], flag); found {
+		return value != "false"
+	}
+	return slices.Contains(c.ConfigMaps.setting(d.Namespace, pod, flag), "true")
+}
+
+// coreDNSHas is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
+func (w *Workloads) coreDNSHas(file string) bool {
+	all := w.CoreDNS()
+	return len(all) == 0 && file != corefile.DefaultHostsFile && !getsQueries(w.MinatoDNS()) ||
+		slices.ContainsFunc(all, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
+}
+
+// mayHaveFile reports whether a pod may have a file that is no key of the ConfigMaps which minato reads.
+func mayHaveFile(pod *corev1.PodSpec, file string) bool {
+	container := cmp.Or(containerOf(pod, "coredns"), &pod.Containers[0])
+	if !path.IsAbs(file) {
+		file = path.Join("/", container.WorkingDir, file)
+	}
+	file = path.Clean(file)
+	if file == corefile.DefaultHostsFile && (pod.HostNetwork || len(pod.HostAliases) > 0) {
+		return true
+	}
+	return slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool {
+		below, mounted := strings.CutPrefix(file+"/", strings.TrimSuffix(path.Clean(m.MountPath), "/")+"/")
+		if !mounted {
+			return false
+		}
+		v := first(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
+		if v == nil || v.ConfigMap == nil || below == "" ||
+			v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName {
+			return true
+		}
+		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {
+			return path.Clean(renamed.Path) == path.Join(m.SubPath, below)
+		})
+	})
+}

@@ -1,0 +1,206 @@
+package preflight
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"minato/internal/inspect/report"
+	"minato/internal/model"
+	"minato/internal/sys/version"
+)
+
+// From Talos 1.13, `talosctl upgrade-k8s` deletes the objects that are in this inventory but no longer in the machine
+// configuration. No annotation protects an object from that.
+const (
+	talosInventory                 = "talos-bootstrap-manifests-inventory"
+	talosDNSService, talosCorefile = "kube-system_kube-dns__Service", "kube-system_coredns__ConfigMap"
+
+	keepTalosDNS = "kubectl -n kube-system patch configmap " + talosInventory + " --type merge " +
+		`-p '{"data":{"` + talosDNSService + `":null,"` + talosCorefile + `":null}}'`
+)
+
+// talosDistro creates missing manifests at each boot, and applies all of them at `talosctl upgrade-k8s`.
+func talosDistro() distro {
+	return distro{name: Talos, made: runsTalos, network: talosNetwork, countsPods: true, configMap: talosInventory,
+		undone: undoneOnTalos, addSteps: addTalosSteps, unexclude: unexcludeOnTalos,
+		startProxy: "enable kube-proxy in the machine configuration, with the patch that `minato migrate cluster` prints",
+		checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
+			c.add(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
+				"after the switch, disable it with the patch in the steps of `minato migrate cluster`")
+		},
+		checkDNS: func(c *checker, d *appsv1.Deployment) {
+			if !fromCoreDNSChart(d) {
+				c.add(Differs, DNS, "managed", "`talosctl upgrade-k8s` starts CoreDNS again. If CoreDNS is disabled, it "+
+					"deletes the DNS Service and the Corefile instead, from Talos 1.13",
+					"after the switch, follow the steps of `minato migrate cluster`, which prevent both")
+			}
+		}}
+}
+
+func runsTalos(n *corev1.Node) bool { return strings.HasPrefix(n.Status.NodeInfo.OSImage, "Talos") }
+
+func talosNetwork(c *Cluster) network {
+	n := network{dns: c.usualDNS()}
+	for _, p := range c.SystemPods {
+		if manager := containerOf(&p.Spec, "kube-controller-manager"); manager != nil {
+			n.pods, _ = ContainerFlag(manager, "cluster-cidr")
+		}
+	}
+	return n
+}
+
+func talosControlPlanes(c *Cluster) []*corev1.Node {
+	return where(c.Nodes, func(n *corev1.Node) bool {
+		_, control := n.Labels["node-role.kubernetes.io/control-plane"]
+		return control
+	})
+}
+
+// mayHaveDocuments reports whether the machine configuration can have the documents of Talos 1.14. A cluster that was
+// upgraded keeps the older fields, and Talos refuses a configuration with both.
+func mayHaveDocuments(c *Cluster) bool {
+	return slices.ContainsFunc(where(c.Nodes, runsTalos), func(n *corev1.Node) bool {
+		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
+		return !version.IsOlder(release, "1.14")
+	})
+}
+
+// talosPatch returns the command that applies the first of the patches that Talos accepts.
+func talosPatch(nodes []*corev1.Node, patches ...string) string {
+	var addrs, commands []string
+	for _, n := range nodes {
+		addrs = append(addrs, append(model.Strings(internalIPs(n)), n.Name)[0])
+	}
+	if len(addrs) == 0 { // with skipNodeRegistration
+		addrs = []string{`"${CONTROL_PLANES:?set it to their addresses}"`}
+	}
+	for _, patch := range patches {
+		commands = append(commands, "talosctl patch machineconfig --nodes "+strings.Join(addrs, ",")+
+			" --patch '"+patch+"' --mode no-reboot")
+	}
+	return strings.Join(commands, " ||\n  ")
+}
+
+func internalIPs(n *corev1.Node) (all []netip.Addr) {
+	for _, a := range n.Status.Addresses {
+		if addr, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {
+			all = append(all, addr.WithZone(""))
+		}
+	}
+	return all
+}
+
+// setOnTalos returns the command that enables or disables kube-proxy or CoreDNS.
+func setOnTalos(c *Cluster, job Component, on bool) string {
+	kind, field := "KubeCoreDNSConfig", "coreDNS"
+	if job == Proxy {
+		kind, field = "KubeProxyConfig", "proxy"
+	}
+	patches := []string{fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, on),
+		fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !on)}
+	if sets := c.ofAdministrators(c.KubeProxies()); job == Proxy && len(sets) > 0 && mayHaveDocuments(c) {
+		// Only the document gives kube-proxy a file. A DaemonSet without one may be older than the configuration.
+		if _, hasFile := ContainerFlag(containerOf(&sets[0].Spec.Template.Spec, "kube-proxy"), "config"); hasFile {
+			patches = patches[:1]
+		} else {
+			slices.Reverse(patches)
+		}
+	} else if !mayHaveDocuments(c) {
+		patches = patches[1:]
+	}
+	return talosPatch(talosControlPlanes(c), patches...)
+}
+
+func unexcludeOnTalos(c *Cluster) string {
+	place := "machine.nodeLabels"
+	if mayHaveDocuments(c) {
+		place = "the labels of KubeNodeConfig, or from " + place
+	}
+	return "Talos restores it unless you delete it from " + place + " in the machine configuration"
+}
+
+func inventoryHasDNS(c *Cluster) bool {
+	_, service := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosDNSService]
+	_, corefile := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosCorefile]
+	return service || corefile
+}
+
+func undoneOnTalos(c *Cluster) (all []report.Fault) {
+	if c.MinatoServesDNS() && inventoryHasDNS(c) {
+		all = append(all, report.Fault{Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
+			"disabled, and starts CoreDNS otherwise",
+			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`"})
+	}
+	var counted []Component
+	if slices.ContainsFunc(c.KubeProxies(), func(d *appsv1.DaemonSet) bool {
+		return IsStopped(d) && d.Labels[AppLabel] == "kube-proxy"
+	}) {
+		counted = append(counted, Proxy)
+	}
+	if c.MinatoServesDNS() && slices.ContainsFunc(c.CoreDNS(), func(d *appsv1.Deployment) bool {
+		return d.Labels[AppLabel] == model.DNSLabelValue
+	}) {
+		counted = append(counted, DNS)
+	}
+	if len(counted) > 0 {
+		all = append(all, report.Fault{Text: "`talosctl health` fails, because it counts the pods of a workload that " +
+			"minato has replaced", Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again"})
+	}
+	return all
+}
+
+func addTalosSteps(c *Cluster, g *guide) {
+	forms := ""
+	if mayHaveDocuments(c) {
+		forms = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
+	}
+	var off, on, waits []string
+	add := func(job Component, exists bool, workload string) {
+		if exists {
+			off = append(off, setOnTalos(c, job, false))
+		}
+		on = append(on, setOnTalos(c, job, true))
+		waits = append(waits, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
+	}
+	if g.serves(Proxy) {
+		add(Proxy, len(c.ofAdministrators(c.KubeProxies())) > 0, "daemonset/kube-proxy")
+	}
+	if g.serves(DNS) && len(c.CoreDNSCharts()) == 0 {
+		add(DNS, len(c.CoreDNS()) > 0, "deployment/coredns")
+	}
+	if len(off) > 0 {
+		g.afterSwitch = append(g.afterSwitch, step("Keep Talos from starting the replaced components again. This needs no "+
+			"reboot. Add the patches to the files from which you generate the machine configuration too."+forms, off...))
+	}
+	if g.serves(DNS) && inventoryHasDNS(c) {
+		g.afterSwitch = append(g.afterSwitch, step("Take the DNS Service and the Corefile out of Talos's inventory. "+
+			"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
+			"inventory just after a patch, so wait first.", "sleep 10", keepTalosDNS))
+	}
+	if g.hasAgents && len(c.Nodes) > 1 {
+		g.optional = append(g.optional, step("Only if Talos's ingress firewall blocks by default, allow the agents' "+
+			"heartbeats. Widen the subnets if other nodes will join.", talosPatch(where(c.Nodes, runsTalos), heartbeatRule(c))))
+	}
+	if len(on) > 0 {
+		g.beforeRevert = append(g.beforeRevert, step("Enable the replaced components again, also in your own files. Leave "+
+			"one disabled if you deploy it yourself."+forms, on...),
+			step("Wait until Talos has recreated the components that an upgrade has deleted. If you have deleted one yourself, "+
+				"run talosctl upgrade-k8s with the current version.", waits...))
+	}
+}
+
+func heartbeatRule(c *Cluster) string {
+	var subnets []string
+	for i := range c.Nodes {
+		for _, addr := range internalIPs(&c.Nodes[i]) {
+			subnets = append(subnets, fmt.Sprintf("{subnet: %q}", netip.PrefixFrom(addr, addr.BitLen())))
+		}
+	}
+	return fmt.Sprintf("{apiVersion: v1alpha1, kind: NetworkRuleConfig, name: minato-heartbeats, "+
+		"portSelector: {ports: [%d], protocol: udp}, ingress: [%s]}", model.HeartbeatPort, strings.Join(subnets, ", "))
+}

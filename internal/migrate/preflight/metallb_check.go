@@ -1,0 +1,171 @@
+package preflight
+
+import (
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"minato/internal/loadbalancer/announce"
+	"minato/internal/model"
+)
+
+// frrExtras is the ConfigMap whose text MetalLB appends to the configuration of FRR.
+const frrExtras = "bgpextras"
+
+// checkBalancerSwitch reports what the switch from a running MetalLB changes.
+func checkBalancerSwitch(c *checker) {
+	speakers := slices.DeleteFunc(c.ownSpeakers(), IsStopped)
+	if len(speakers) == 0 {
+		return
+	}
+	for _, d := range speakers {
+		checkSpeaker(c, d)
+	}
+	checkFRRConfigurations(c)
+	if c.LoadBalancers == nil || c.LoadBalancers.LoadBalancing == nil {
+		return
+	}
+	l := c.LoadBalancers.LoadBalancing
+	for _, n := range l.Notes {
+		switch n.Reason {
+		case model.InvalidConfig:
+			c.add(Blocks, LoadBalancer, "config", n.String(), "correct the object; minato would ignore it")
+		case model.NotServed:
+			c.add(Differs, LoadBalancer, "config", n.String(), "")
+		}
+	}
+	plan := announce.New(c.LoadBalancers)
+	addresses := plan.Announcements()
+	var lost []string
+	for _, a := range addresses {
+		if a.Reason == announce.NoPool &&
+			c.LoadBalancers.Service(a.Services[0]).LoadBalancer.StatusAuthor == model.AuthorMetalLB {
+			lost = append(lost, describe(a))
+		}
+	}
+	c.addFor(lost, Blocks, LoadBalancer, "config", "these addresses are in no pool that minato reads: %s",
+		"create an IPAddressPool and an advertisement for them")
+	speaks := map[string]bool{}
+	for _, n := range c.Nodes {
+		speaks[n.Name] = slices.ContainsFunc(speakers, func(d *appsv1.DaemonSet) bool { return SchedulesOnNode(d, &n) })
+	}
+	compareWithMetalLB(c, speakers[0], plan, speaks)
+	if len(l.Peers) > 0 {
+		checkPeers(c, speakers, speaks)
+		checkRoutes(c, speakers, speaks, addresses)
+	}
+}
+
+func describe(a *announce.Announcement) string {
+	return a.Addr.String() + " (" + a.Services[0].String() + ")"
+}
+
+func checkSpeaker(c *checker, d *appsv1.DaemonSet) {
+	if owner := metav1.GetControllerOf(d); owner != nil {
+		c.add(Blocks, LoadBalancer, "managed",
+			"the operator of "+owner.Kind+" "+owner.Name+" would start "+nameOf(d)+" again",
+			"scale the operator to 0, and switch with --force")
+	}
+	if bgpMode(d) == frrMode && strings.TrimSpace(c.ConfigMaps.Data(d.Namespace, frrExtras)["extras"]) != "" {
+		c.add(Blocks, LoadBalancer, "frr", "minato has no FRR, so the configuration in ConfigMap "+d.Namespace+"/"+frrExtras+
+			" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
+	}
+	excluded := where(c.Nodes, func(n *corev1.Node) bool {
+		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
+		return found
+	})
+	if ignoresExclusion(d) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
+		c.add(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
+			", and minato does not", c.howToUnexclude())
+	}
+}
+
+// checkFRRConfigurations finds those that no speaker has written. frr-k8s stops with the speakers.
+func checkFRRConfigurations(c *checker) {
+	var own []string
+	for _, o := range c.CustomObjects[frrConfigurations] {
+		node, _, _ := unstructured.NestedString(o.Object, "spec", "nodeSelector", "matchLabels", corev1.LabelHostname)
+		if node == "" || !strings.HasPrefix(o.GetName(), "metallb-") {
+			own = append(own, nameOf(&o))
+		}
+	}
+	if len(own) > 0 && len(c.frrDaemons()) > 0 {
+		c.add(Blocks, LoadBalancer, "frr", "frr-k8s stops with MetalLB, so the sessions and routes of these "+
+			"FRRConfigurations would be lost: "+AbbreviateList(own), "do without them and delete them, or keep MetalLB")
+	}
+}
+
+func checkPeers(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool) {
+	l := c.LoadBalancers.LoadBalancing
+	var internal, restarting, added []string
+	for _, p := range l.Peers {
+		unset := func(ad model.BGPAdvertisement) bool { return ad.AppliesToPeer(p.Name) && ad.LocalPref == 0 }
+		if p.Session.IsIBGP() &&
+			slices.ContainsFunc(l.Pools, func(pool model.Pool) bool { return slices.ContainsFunc(pool.BGP, unset) }) {
+			internal = append(internal, p.Name)
+		}
+		if p.Session.GracefulRestart {
+			restarting = append(restarting, p.Name)
+		}
+	}
+	for _, n := range c.Nodes {
+		if NeedsProxy(&n) && len(announce.NodeBGPPeers(c.LoadBalancers, n.Name)) > 0 && !speaks[n.Name] {
+			added = append(added, n.Name)
+		}
+	}
+	if len(internal) > 0 && bgpMode(speakers[0]) == nativeMode {
+		c.add(Differs, LoadBalancer, "local-pref", "without localPref, MetalLB's native speaker sends the local preference "+
+			"0, and minato 100, to the iBGP peers "+AbbreviateList(internal)+
+			". During the migration, they prefer the nodes that have "+
+			"been migrated",
+			"set localPref in the BGPAdvertisements first")
+	}
+	c.addFor(restarting, Note, LoadBalancer, "graceful-restart", "with graceful restart, the peers %s may keep the "+
+		"routes of a node while its session is handed over. The node keeps forwarding, but a route in the router's table "+
+		"does not show that the new session works", "")
+	c.addFor(added, Differs, LoadBalancer, "nodes", "these nodes have no speaker, but their agents will open BGP "+
+		"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
+}
+
+func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]bool, addresses []*announce.Announcement) {
+	var single, layer2 []string
+	for _, a := range addresses {
+		paths := 0
+		for _, n := range c.Nodes {
+			if speaks[n.Name] && len(a.Routes(n.Name)) > 0 {
+				if paths++; paths > 1 {
+					break
+				}
+			}
+		}
+		if paths == 1 {
+			single = append(single, describe(a))
+		}
+		if a.UsesLayer2() {
+			layer2 = append(layer2, describe(a))
+		}
+	}
+	c.add(Differs, LoadBalancer, "ecmp", "the routers lose the path through each node for some seconds. They then send "+
+		"open connections to other nodes, which breaks them",
+		"migrate when traffic is low; resilient hashing in the routers preserves the connections of the other nodes")
+	c.addFor(single, Differs, LoadBalancer, "single-path",
+		"only one node advertises these addresses, so they have no route for some seconds while that node is migrated: %s",
+		"with externalTrafficPolicy Local, run their pods on two nodes")
+	switch {
+	case len(layer2) == 0:
+	case slices.ContainsFunc(speakers, lacksMemberlist):
+		c.add(Blocks, LoadBalancer, "layer2", "MetalLB runs without memberlist, so it would not notice that a speaker has "+
+			"left, and these addresses could stay unannounced: "+AbbreviateList(layer2), "turn memberlist on in MetalLB")
+	default:
+		c.add(Differs, LoadBalancer, "layer2", "these layer 2 addresses stay announced, but can move to another node during "+
+			"the migration, which breaks open connections: "+AbbreviateList(layer2), "")
+	}
+}
+
+func lacksMemberlist(d *appsv1.DaemonSet) bool {
+	return speakerSetting(d, "ml-labels", "METALLB_ML_LABELS") == ""
+}

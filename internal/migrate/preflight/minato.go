@@ -1,0 +1,132 @@
+package preflight
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+)
+
+// TopicUnfinished is the topic of findings about a move that is under way, or was interrupted.
+const TopicUnfinished = "unfinished"
+
+// NonProxyComponents returns the components, apart from the proxy, on which the cluster depends in the agents.
+func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
+	return slices.DeleteFunc(c.AgentComponents(agents), func(job Component) bool {
+		switch job {
+		case DNS:
+			return !slices.ContainsFunc(c.DNSServices(), SelectsAgents)
+		case LoadBalancer:
+			return c.knowsAll() && len(where(c.Nodes, IsNodeTakenOver)) == 0 &&
+				(!c.hasPools() || slices.ContainsFunc(c.speakers(), c.yieldsTo))
+		case Ingress:
+			return c.knowsAll() && len(c.Ingresses) == 0
+		}
+		return true
+	})
+}
+
+func (c *Cluster) knowsAll() bool { return len(c.ReadErrors) == 0 }
+
+// AgentsServeProxy reports whether the agents are set up to forward Services now.
+func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
+	_, overridden := ContainerFlag(&corev1.Container{Command: agents.Spec.Template.Spec.Containers[0].Command},
+		"components")
+	return !IsStopped(agents) && !overridden && slices.Contains(c.AgentComponents(agents), Proxy)
+}
+
+func checkMinato(c *checker) {
+	agents := c.Agents()
+	for _, d := range agents {
+		for _, job := range c.AgentComponents(d) {
+			if job == Proxy && (c.AgentsServeProxy(d) || IsStopped(d)) || slices.Contains(c.NonProxyComponents(d), job) {
+				c.program(job, AgentName, "DaemonSet "+nameOf(d), daemonSetState(d))
+			}
+		}
+	}
+	if len(agents) > 1 {
+		c.add(Blocks, Proxy, "installations", "minato is installed twice: "+nameOf(agents[0])+" and "+nameOf(agents[1]),
+			"remove one of them")
+	}
+	if d := c.MinatoDNS(); d != nil {
+		state := deploymentState(d)
+		if !c.MinatoServesDNS() {
+			state += ", gets no queries"
+		}
+		c.program(DNS, DNSName, "Deployment "+nameOf(d), state)
+	}
+	for _, component := range []Component{Proxy, DNS, LoadBalancer, Ingress} {
+		checkPods(c, component)
+		if command := c.ConfigMaps.unfinished(component); command != "" {
+			c.add(Differs, component, TopicUnfinished, "a migration is in progress, or was interrupted",
+				"finish it with `"+command+"`")
+		}
+	}
+}
+
+// JournalKey returns the key of the journal for the move of a component. Each class of Ingresses has its own.
+func JournalKey(component Component, class string) string {
+	return strings.TrimSuffix(string(component)+"."+class, ".")
+}
+
+// MigrateCommand returns the command line of a move.
+func MigrateCommand(direction string, components []Component, classes []string) string {
+	command := "minato migrate cluster --" + direction + " " + JoinComponents(components, ",")
+	if len(classes) > 0 {
+		command += " --class " + strings.Join(classes, ",")
+	}
+	return command
+}
+
+// unfinished returns the command that continues an interrupted move of a component, or "".
+func (m ConfigMaps) unfinished(component Component) string {
+	journal := m.Data(SystemNamespace, JournalName)
+	for _, key := range slices.Sorted(maps.Keys(journal)) {
+		entry := struct {
+			Direction  string      `json:"direction"`
+			Components []Component `json:"components"` // of the whole run
+			Classes    []string    `json:"classes"`
+		}{Components: []Component{component}}
+		if of, _, _ := strings.Cut(key, "."); of == string(component) && json.Unmarshal([]byte(journal[key]), &entry) == nil {
+			return MigrateCommand(entry.Direction, entry.Components, entry.Classes)
+		}
+	}
+	return ""
+}
+
+// next returns the command that takes the cluster a step further.
+func (c *checker) next(g *guide) string {
+	var open []Component
+	if AnyRunning(c.KubeProxies()) || g.switches(Proxy) {
+		open = append(open, Proxy)
+	}
+	if c.dnsIsOpen() {
+		open = append(open, DNS)
+	}
+	if slices.ContainsFunc(c.TakeOvers(), (*TakeOver).pending) {
+		open = append(open, Ingress)
+	}
+	open = slices.DeleteFunc(open, func(job Component) bool { return slices.Contains(c.report.Blocked, job) })
+	for _, job := range []Component{Ingress, LoadBalancer, DNS, Proxy} {
+		command := c.ConfigMaps.unfinished(job)
+		named := func(blocked Component) bool { return strings.Contains(command, string(blocked)) }
+		switch {
+		case strings.Contains(command, "--switch") && slices.ContainsFunc(c.report.Blocked, named):
+			return "fix what blocks it, then run " + command
+		case command != "":
+			return command
+		}
+	}
+	switch {
+	case !c.installed():
+		return "install minato with the steps of this report"
+	case len(g.beforeSwitch) > 0:
+		return "continue with the steps of this report"
+	case len(open) == 0:
+		return ""
+	}
+	return "minato migrate cluster --switch " + JoinComponents(open, ",")
+}

@@ -1,0 +1,45 @@
+package preflight
+
+import "minato/internal/sys/version"
+
+// version returns that of the first kubelet, or "".
+func (c *Cluster) version() string {
+	if len(c.Nodes) == 0 {
+		return ""
+	}
+	return c.Nodes[0].Status.NodeInfo.KubeletVersion
+}
+
+func checkNodes(c *checker) {
+	var old, down, foreign []string
+	for _, n := range c.Nodes {
+		if !NeedsProxy(&n) {
+			foreign = append(foreign, n.Name)
+			continue
+		}
+		kernel := n.Status.NodeInfo.KernelVersion
+		if version.IsOlder(kernel, version.MinimumKernel) {
+			old = append(old, n.Name+" ("+kernel+")")
+		}
+		if !IsNodeReady(&n) {
+			down = append(down, n.Name)
+		}
+	}
+	c.addFor(old, Blocks, Proxy, "kernel",
+		"minato needs Linux "+version.MinimumKernel+" or later, but these nodes have an older one: %s",
+		"upgrade their kernels")
+	c.addFor(down, Blocks, Proxy, "not-ready", "kube-proxy's rules cannot be removed from nodes that are not Ready: %s",
+		"repair or delete these nodes")
+	c.addFor(foreign, Differs, Proxy, "other-nodes",
+		"Windows and virtual nodes get no agent, and keep their own proxy: %s", "")
+}
+
+func checkFirewall(c *checker) {
+	if len(c.report.Values.Agent.Components) == 0 {
+		return
+	}
+	c.add(Note, AllComponents, "firewall",
+		"firewalls cannot be seen from here. Agents send heartbeats to UDP port 10262 of the "+
+			"other nodes; the proxy and DNS need no other new port",
+		"open it between the nodes, or a dead node is avoided only when it becomes NotReady")
+}

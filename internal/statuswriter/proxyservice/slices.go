@@ -1,0 +1,115 @@
+package proxyservice
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"minato/internal/model"
+	"minato/internal/source"
+)
+
+// NewSlice returns an EndpointSlice of a front, without ports and endpoints.
+func (w Writer) NewSlice(of model.ServiceName, name string, family discoveryv1.AddressType) *discoveryv1.EndpointSlice {
+	return &discoveryv1.EndpointSlice{
+		AddressType: family,
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: of.Namespace,
+			Name:      name,
+			Labels:    map[string]string{discoveryv1.LabelServiceName: of.Name, discoveryv1.LabelManagedBy: w.FieldManager},
+		},
+	}
+}
+
+// ManagedSlices returns the EndpointSlices that a Service has from this Writer, by name. svc may be nil.
+func (w Writer) ManagedSlices(svc *model.Service) map[string]*model.BackendSlice {
+	if svc == nil {
+		return nil
+	}
+	own := map[string]*model.BackendSlice{}
+	for _, slice := range svc.Slices {
+		if slice.ManagedBy == w.FieldManager {
+			own[slice.Name] = slice
+		}
+	}
+	return own
+}
+
+// WriteSlices writes the wanted slices of a Service, and then deletes the others that it has from this Writer. have
+// may be nil.
+func (w Writer) WriteSlices(ctx context.Context, have *model.Service, want []*discoveryv1.EndpointSlice) (err error) {
+	stale := w.ManagedSlices(have)
+	for _, slice := range want {
+		if !IsSliceUpToDate(stale[slice.Name], slice) {
+			if failure := w.writeSlice(ctx, slice); failure != nil {
+				err = errors.Join(err, fmt.Errorf("write EndpointSlice %s: %w", slice.Name, failure))
+			}
+		}
+		delete(stale, slice.Name)
+	}
+	if len(stale) == 0 {
+		return err
+	}
+	return errors.Join(err, w.deleteSlices(ctx, have.Name.Namespace, slices.Collect(maps.Keys(stale))))
+}
+
+// IsSliceUpToDate reports whether a slice, which may be nil, sends connections where the wanted one does.
+func IsSliceUpToDate(have *model.BackendSlice, want *discoveryv1.EndpointSlice) bool {
+	o, _ := source.ConvertEndpointSlice(want) // NewSlice has named its Service
+	return have != nil && have.Shares == o.Slice.Shares && have.ManagedBy == o.Slice.ManagedBy &&
+		slices.EqualFunc(have.Backends, o.Slice.Backends, backendCurrent)
+}
+
+// backendCurrent reports whether a backend is as wanted, as far as the API can store it. An API server that does not
+// know hints for nodes leaves the hints empty, and writing them again would change nothing.
+func backendCurrent(have, want model.Backend) bool {
+	hintsDropped := have.Hints != nil && len(have.ForNodes()) == 0 && len(have.ForZones()) == 0
+	if hintsDropped && want.Hints != nil {
+		have.Hints = want.Hints
+	}
+	return reflect.DeepEqual(have, want)
+}
+
+func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice) error {
+	if err := w.RateLimiter.Wait(ctx); err != nil {
+		return err
+	}
+	client := w.Client.DiscoveryV1().EndpointSlices(slice.Namespace)
+	live, err := client.Get(ctx, slice.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		_, err = client.Create(ctx, slice, metav1.CreateOptions{FieldManager: w.FieldManager})
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	if has, ok := source.ConvertEndpointSlice(live); ok &&
+		has.Service.Name == slice.Labels[discoveryv1.LabelServiceName] &&
+		!has.Headless && IsSliceUpToDate(has.Slice, slice) {
+		return nil // the snapshot is older than the last write
+	}
+	slice.ResourceVersion = live.ResourceVersion
+	_, err = client.Update(ctx, slice, metav1.UpdateOptions{FieldManager: w.FieldManager})
+	return err
+}
+
+func (w Writer) deleteSlices(ctx context.Context, namespace string, names []string) error {
+	var errs []error
+	for _, name := range names {
+		err := w.RateLimiter.Wait(ctx)
+		if err == nil {
+			err = w.Client.DiscoveryV1().EndpointSlices(namespace).Delete(ctx, name, metav1.DeleteOptions{})
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			errs = append(errs, fmt.Errorf("delete EndpointSlice %s: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}

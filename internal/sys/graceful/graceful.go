@@ -1,0 +1,165 @@
+// Package graceful shuts down HTTP servers without losing a request. http.Server.Shutdown alone drops every request
+// that it has not read yet. Clients that have just connected then see their connection closed.
+//
+//	s := graceful.New(&http.Server{Handler: h})
+//	go s.Serve(l)
+//	...
+//	err := s.Shutdown(ctx, 0)
+//
+// Hijacked connections, such as WebSockets, are not waited for, because http.Server no longer tracks them.
+package graceful
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// newConn is the time that a new connection has for its first request, as in http.Server.Shutdown.
+const newConn = 5 * time.Second
+
+// Silent clients must not keep their connections forever. http.Server has no such limits by default.
+const (
+	idle   = 2 * time.Minute
+	header = 10 * time.Second
+)
+
+// Server wraps an http.Server to serve and shut it down. It is safe for concurrent use.
+type Server struct {
+	http     *http.Server
+	silent   sync.Map // keys are net.Conn; connections without a request so far
+	draining atomic.Bool
+	serving  sync.WaitGroup
+
+	mu        sync.Mutex
+	listeners []net.Listener
+}
+
+// New wraps an http.Server that does not serve yet. It wraps the Handler and ConnState, and sets timeouts where
+// there are none.
+func New(s *http.Server) *Server {
+	if s.IdleTimeout == 0 {
+		s.IdleTimeout = idle
+	}
+	if s.ReadHeaderTimeout == 0 {
+		s.ReadHeaderTimeout = header
+	}
+	d := &Server{http: s}
+	next, observe := s.Handler, s.ConnState
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if d.draining.Load() && r.Header.Get("Upgrade") == "" {
+			w.Header().Set("Connection", "close") // in HTTP/2, this sends GOAWAY
+		}
+		next.ServeHTTP(w, r)
+	})
+	s.ConnState = func(c net.Conn, state http.ConnState) {
+		if observe != nil {
+			observe(c, state)
+		}
+		switch state {
+		case http.StateNew:
+			d.silent.Store(c, nil)
+		case http.StateActive, http.StateClosed, http.StateHijacked:
+			d.silent.Delete(c)
+		}
+	}
+	return d
+}
+
+// Serve accepts connections until Shutdown or Close. It returns http.ErrServerClosed, or the error that stopped it.
+func (d *Server) Serve(l net.Listener) error { return d.serve(l, d.http.Serve) }
+
+// ServeTLS is like Serve, with the certificates of the http.Server's TLSConfig.
+func (d *Server) ServeTLS(l net.Listener) error {
+	return d.serve(l, func(l net.Listener) error { return d.http.ServeTLS(l, "", "") })
+}
+
+func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
+	d.mu.Lock()
+	if d.draining.Load() {
+		d.mu.Unlock()
+		l.Close()
+		return http.ErrServerClosed
+	}
+	d.serving.Add(1)
+	d.listeners = append(d.listeners, l)
+	d.mu.Unlock()
+	defer d.serving.Done()
+	err := serve(l)
+	if d.draining.Load() && errors.Is(err, net.ErrClosed) {
+		err = http.ErrServerClosed
+	}
+	return err
+}
+
+// Shutdown stops accepting connections, and returns when all requests on accepted connections have been answered. It
+// returns an error if ctx ends earlier; call Close then. During linger, clients with open connections learn from each
+// response that the connection will close. Afterwards, idle connections are closed.
+func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
+	d.mu.Lock()
+	d.draining.Store(true)
+	for _, l := range d.listeners {
+		l.Close()
+	}
+	d.mu.Unlock()
+	d.serving.Wait() // from here on, all accepted connections are known
+	d.wait(ctx, linger)
+	return d.http.Shutdown(ctx)
+}
+
+// wait returns after linger, once every new connection has sent a request or had enough time for one.
+func (d *Server) wait(ctx context.Context, linger time.Duration) {
+	const step = time.Millisecond
+	begin := time.Now()
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	for {
+		if t := time.Since(begin); t >= linger && (d.asked() || t >= newConn) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// asked reports whether every connection has sent a request.
+func (d *Server) asked() bool {
+	none := true
+	d.silent.Range(func(any, any) bool { none = false; return false })
+	return none
+}
+
+// Close closes all connections at once.
+func (d *Server) Close() error { return d.http.Close() }
+
+// ServeUntilDone serves until ctx ends, with TLS if the server has a TLSConfig. It then gives requests in progress the
+// time grace to finish. It returns nil after that, or the error that stopped it earlier.
+func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace time.Duration) error {
+	d := New(s)
+	ended := make(chan error, 1)
+	stop := context.AfterFunc(ctx, func() {
+		c, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace)
+		defer cancel()
+		err := d.Shutdown(c, 0)
+		if errors.Is(err, context.DeadlineExceeded) {
+			err = d.Close()
+		}
+		ended <- err
+	})
+	serve := d.Serve
+	if s.TLSConfig != nil {
+		serve = d.ServeTLS
+	}
+	err := serve(l)
+	if !stop() {
+		return <-ended
+	}
+	return err
+}

@@ -1,0 +1,43 @@
+//go:build linux
+
+package testenv
+
+import (
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// RequirePrivileges is for tests that create namespaces, mounts or cgroups.
+func RequirePrivileges(t testing.TB) {
+	t.Helper()
+	RequireRoot(t)
+	if !IsPrivileged() {
+		SkipUnsupported(t, "root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run `make test` on the host, or with docker --privileged")
+	}
+}
+
+// RequireContainers is for tests that start containerd, or a command that checks for it.
+func RequireContainers(t testing.TB) {
+	t.Helper()
+	RequirePrivileges(t)
+	RequireBinary(t, "containerd")
+	RequireBinary(t, "runc")
+}
+
+// IsPrivileged reports whether [Privileges] lets a test run.
+func IsPrivileged() bool { return os.Geteuid() == 0 && tryCapabilities() == nil }
+
+// tryCapabilities uses the capabilities, because seccomp or AppArmor may refuse what they allow.
+var tryCapabilities = sync.OnceValue(func() error {
+	cmd := exec.Command("/bin/sh", "-c", ":")
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, // with the latter, Go also calls mount
+		AmbientCaps:  []uintptr{unix.CAP_NET_ADMIN},
+	}
+	return cmd.Run()
+})

@@ -1,0 +1,84 @@
+// Package testenv lets a test state what it needs: privileges, a program, or time. A test that cannot have it is
+// skipped, with the reason and the command that runs it. Where $CI is set, the machine must lack nothing, so the test
+// fails.
+package testenv
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"testing"
+)
+
+// SkipPrefix begins the message of every skip of this package. test/tally lists what follows it.
+const SkipPrefix = "left out: "
+
+// SkipUnsupported ends a test that this machine cannot run. The reason ends with the cure.
+func SkipUnsupported(t testing.TB, reason string) {
+	t.Helper()
+	if os.Getenv("CI") != "" {
+		t.Fatal("CI is set, so no test may be skipped: " + reason)
+	}
+	t.Skip(SkipPrefix + reason)
+}
+
+// RequireRoot is for tests that own files as root. Namespaces and mounts need [Privileges].
+func RequireRoot(t testing.TB) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		SkipUnsupported(t, "root is needed; run `sudo -v && make test`, or `make ci`")
+	}
+}
+
+// RequireBinary returns the path of an installed program.
+func RequireBinary(t testing.TB, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		SkipUnsupported(t, name+" is not on the PATH; install it, or run `make ci`")
+	}
+	return path
+}
+
+// RequireEnv returns an environment variable that a target of make sets. A plain `go test` skips the test, also in CI.
+func RequireEnv(t testing.TB, name, target string) string {
+	t.Helper()
+	value := os.Getenv(name)
+	if value == "" {
+		t.Skip(SkipPrefix + name + " is not set; run `make " + target + "`")
+	}
+	return value
+}
+
+// SkipUnlessSelected keeps a test out of a plain `go test ./...`. It runs only if -run or -bench selects it, as the
+// target of make does.
+func SkipUnlessSelected(t testing.TB, target string) {
+	t.Helper()
+	if flag.Lookup("test.run").Value.String() == "" && flag.Lookup("test.bench").Value.String() == "" {
+		t.Skip(SkipPrefix + "too heavy for a plain `go test`; select it with -run, or run `make " + target + "`")
+	}
+}
+
+// SkipIfShort skips a slow test under -short.
+func SkipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip(SkipPrefix + "too slow for -short; run `make ci`")
+	}
+}
+
+// Stride returns the distance between the points at which a test interrupts something: 1, or 7 under -short.
+func Stride() int {
+	if testing.Short() {
+		return 7
+	}
+	return 1
+}
+
+// Rounds returns how many of its rounds a property runs: all, or a tenth under -short.
+func Rounds[N int | uint64](all N) N {
+	if testing.Short() {
+		return (all + 9) / 10
+	}
+	return all
+}
