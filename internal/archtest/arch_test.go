@@ -99,6 +99,11 @@ func planOf(pkg string) string {
 
 func isPlan(pkg string) bool { return planOf(pkg) != "" }
 
+// isModel reports whether a package is the model, or has the same limits.
+func isModel(pkg string) bool {
+	return within(pkg, "internal/model", "internal/apply/drain", "internal/gather/facts")
+}
+
 // rules forbid imports. Each one says why.
 var rules = []struct {
 	name   string
@@ -109,14 +114,14 @@ var rules = []struct {
 		"model imports the standard library only",
 		"every package imports the model, and so also everything that the model imports",
 		func(s source, imp string) bool {
-			return within(s.pkg, "internal/model") && !std(imp) && imp != module+"internal/model"
+			return isModel(s.pkg) && !std(imp) && imp != module+"internal/model"
 		},
 	},
 	{
 		"model and plans do no I/O",
 		"a plan depends only on the snapshot, so it can be tested, repeated and explained",
 		func(s source, imp string) bool {
-			return (within(s.pkg, "internal/model") || isPlan(s.pkg)) &&
+			return (isModel(s.pkg) || isPlan(s.pkg)) &&
 				slices.Contains([]string{"net", "os", "os/exec", "syscall", "net/http", "log/slog", "golang.org/x/sys/unix",
 					"github.com/vishvananda/netlink"}, imp)
 		},
@@ -281,7 +286,7 @@ func TestAgentLinksNoKubernetesAndNoStore(t *testing.T) {
 
 func TestPlansReadNoClock(t *testing.T) {
 	for _, s := range sources(t) {
-		if !within(s.pkg, "internal/model") && !isPlan(s.pkg) {
+		if !isModel(s.pkg) && !isPlan(s.pkg) {
 			continue
 		}
 		ast.Inspect(s.ast, func(n ast.Node) bool {

@@ -54,8 +54,8 @@ type ScheduledClose struct {
 // IsDue reports whether the time of the Ending has passed.
 func (e ScheduledClose) IsDue(now time.Time) bool { return e.Reason != "" && e.At.Before(now) }
 
-// or returns the earlier Ending.
-func (e ScheduledClose) or(o ScheduledClose) ScheduledClose {
+// Earlier returns whichever of e and o comes first.
+func (e ScheduledClose) Earlier(o ScheduledClose) ScheduledClose {
 	if e.Reason == "" || o.Reason != "" && o.At.Before(e.At) {
 		return o
 	}

@@ -105,3 +105,6 @@ func (s *Service) DeadNodeFilter(n *Node, among iter.Seq[*Backend]) func(*Backen
 	}
 	return func(b *Backend) bool { return b.Ready && silent(b) && heard[of(b)] }
 }
+
+// DeadNodes returns the nodes that WithDeadNodes has marked. The caller must not change the slice.
+func (s *Snapshot) DeadNodes() []string { return s.silent }

@@ -134,10 +134,3 @@ func (p *Pod) Workload() ObjectRef {
 	}
 	return ObjectRef{Kind: kind, ObjectName: ObjectName{Namespace: p.Namespace, Name: name}}
 }
-
-// Webhook is an admission webhook that the API server reaches through a Service.
-type Webhook struct {
-	Name     string
-	Port     uint16 // of the Service
-	Optional bool   // the API goes on without its answer
-}

@@ -69,7 +69,7 @@ type Config struct {
 	// CheckReady says why /readyz must fail although a snapshot is applied. It may be nil.
 	CheckReady func() error
 
-	KeepDeadConnections bool // see model.NewTimers
+	KeepDeadConnections bool // see drain.NewTimers
 
 	Dataplane    *DataplaneConfig
 	DNS          *DNS

@@ -21,6 +21,7 @@ import (
 	"minato/internal/cluster/localpv"
 	"minato/internal/cluster/nodes"
 	"minato/internal/cluster/scheduler"
+	"minato/internal/gather/podlookup"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/node"
@@ -84,7 +85,9 @@ func (u *up) startCluster() error {
 	u.Run("scheduler", func(ctx context.Context) error {
 		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
-	return u.startControl(func(ctx context.Context) *kube.PodLookup { return &kube.PodLookup{Ctx: ctx, Client: client} })
+	return u.startControl(func(ctx context.Context) *podlookup.Lookup {
+		return &podlookup.Lookup{Ctx: ctx, Client: client}
+	})
 }
 
 // nodeAlive reports whether a node of this process could renew its Lease, given the time.
@@ -326,7 +329,7 @@ func (u *up) reportStarts(node string, cause error) {
 }
 
 // startControl starts the socket through which commands and the dashboard ask.
-func (u *up) startControl(pods func(context.Context) *kube.PodLookup) error {
+func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 	runtime, unpacked, err := u.containerd.ConnectCRI(u.Context())
 	if err != nil {
 		return err

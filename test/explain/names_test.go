@@ -21,6 +21,7 @@ import (
 	"minato/internal/dns/directive"
 	"minato/internal/dns/forward"
 	dnsserver "minato/internal/dns/server"
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
 	"minato/internal/inspect/explain/trace"
@@ -271,4 +272,4 @@ func (c connection) ends(r explain.Result) error {
 func (client) NamespaceLabels(string) (map[string]string, bool) { return nil, false }
 func (client) SelectedPods(string, string) ([]model.Pod, bool)  { return nil, true }
 
-func (client) Webhooks(model.ServiceName) []model.Webhook { return nil }
+func (client) Webhooks(model.ServiceName) []facts.Webhook { return nil }

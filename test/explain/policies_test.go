@@ -24,6 +24,7 @@ import (
 
 	"minato/internal/dataplane/policy"
 	policykernel "minato/internal/dataplane/policy/kernel"
+	"minato/internal/gather/podlookup"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/printer"
 	"minato/internal/inspect/explain/trace"
@@ -48,7 +49,7 @@ type guarded struct {
 	*world
 	applier  *policykernel.Applier
 	snapshot *model.Snapshot
-	objects  *kube.PodLookup
+	objects  *podlookup.Lookup
 	judge    evaluator
 	policies []model.ObjectName
 	services string // as YAML
@@ -126,7 +127,7 @@ func (g *guarded) startProxy(n *node) {
 
 // redraw gives the pods other labels, and replaces all policies.
 func (g *guarded) redraw(d policies.Source) {
-	g.objects, g.judge = &kube.PodLookup{}, evaluator{pods: map[netip.Addr]*corev1.Pod{},
+	g.objects, g.judge = &podlookup.Lookup{}, evaluator{pods: map[netip.Addr]*corev1.Pod{},
 		namespaces: map[string]map[string]string{}}
 	c := policy.Changes{Policies: map[model.ObjectName]*model.NetworkPolicy{}, Members: map[netip.Addr]*policy.Member{}}
 	for _, name := range append([]string{"kube-system"}, d.Namespaces...) {

@@ -10,6 +10,7 @@ import (
 
 	"minato/internal/cluster/apiserver"
 	"minato/internal/gather/manifest"
+	"minato/internal/gather/manifest/document"
 )
 
 // candidates are documents with a gap, and what to fill it with. The API alone says which ones are valid.
@@ -73,16 +74,16 @@ func sameRejections(t *testing.T, api *apiserver.Server) {
 	rejected, accepted := 0, 0
 	for frame, fillings := range candidates {
 		for _, filling := range fillings {
-			document := fmt.Sprintf(frame, filling)
-			sets, err := manifest.ReadPerRoot(manifest.Input{Paths: []string{"-"}, Stdin: strings.NewReader(document),
+			text := fmt.Sprintf(frame, filling)
+			sets, err := manifest.ReadPerRoot(manifest.Input{Paths: []string{"-"}, Stdin: strings.NewReader(text),
 				Namespace: namespace})
 			if err != nil {
 				t.Fatal(err)
 			}
 			set := sets[0]
-			err = create(t.Context(), api, document, metav1.DryRunAll)
-			if slices.ContainsFunc(set.Problems, func(p manifest.ObjectDiagnostic) bool { return !p.Warning }) != (err != nil) {
-				t.Errorf("%s\nthe problems are %v, but the API says: %v", document, set.Problems, err)
+			err = create(t.Context(), api, text, metav1.DryRunAll)
+			if slices.ContainsFunc(set.Problems, func(p document.Diagnostic) bool { return !p.Warning }) != (err != nil) {
+				t.Errorf("%s\nthe problems are %v, but the API says: %v", text, set.Problems, err)
 			}
 			if err != nil {
 				rejected++

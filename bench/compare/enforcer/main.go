@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/dataplane/policy/kernel"
+	"minato/internal/gather/podlookup"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/run/policies"
@@ -40,7 +41,7 @@ func main() {
 		Nodes: []kernel.Node{{Name: "node1", Families: []kernel.Family{family}}},
 		API: statuswriter.API{Client: client, Source: snapshots, Board: new(status.Board), Log: slog.Default(),
 			Events: events}}
-	for _, p := range (&kube.PodLookup{Ctx: ctx, Client: client}).PodsInNamespace("") {
+	for _, p := range (&podlookup.Lookup{Ctx: ctx, Client: client}).PodsInNamespace("") {
 		cfg.Sandboxes = append(cfg.Sandboxes, model.Sandbox{ID: p.Name, Addrs: []netip.Addr{p.Addr},
 			Pod: model.ObjectName{Namespace: p.Namespace, Name: p.Name}})
 	}

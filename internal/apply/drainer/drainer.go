@@ -1,6 +1,6 @@
-// Package drainer ends the connections to backends that are gone, when model.Timers says so.
+// Package drainer ends the connections to backends that are gone, when drain.Timers says so.
 //
-//	snapshots ─► Publish ─► model.Timers ─► Run ─┬─► conntrack (dataplane/reset)
+//	snapshots ─► Publish ─► drain.Timers ─► Run ─┬─► conntrack (dataplane/reset)
 //	                                             └─► the sockets of the HTTP proxy
 //
 // A Drainer is an apply.Publisher after the proxy, so the new backends are in use before a connection ends. Run
@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"minato/internal/apply/drain"
 	"minato/internal/model"
 	"minato/internal/sys/cputime"
 	"minato/internal/sys/wake"
@@ -40,7 +41,7 @@ type InheritedConns interface {
 type Config struct {
 	Tables            []ConnTable
 	Inherited         InheritedConns // nil without conntrack
-	KeepDeadNodeConns bool           // see model.NewTimers
+	KeepDeadNodeConns bool           // see drain.NewTimers
 	Paused            func() bool    // reports whether the node's snapshots are held back, so that its timers may be wrong
 	Log               *slog.Logger
 }
@@ -53,7 +54,7 @@ type Drainer struct {
 	cpuTime func(func()) time.Duration // cputime.Measure; tests have their own clock
 
 	mu       sync.Mutex
-	drains   *model.Timers
+	drains   *drain.Timers
 	held     func(model.ServiceName) bool
 	round    chan struct{} // closed when the Loop's round has reached Publish; nil between rounds
 	budget   budget
@@ -65,7 +66,7 @@ type Drainer struct {
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
 	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Measure,
-		drains: model.NewTimers(cfg.KeepDeadNodeConns), sweeping: map[string]bool{},
+		drains: drain.NewTimers(cfg.KeepDeadNodeConns), sweeping: map[string]bool{},
 		budget: budget{namespaces: map[string]time.Time{}}}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/netns"
 	"minato/internal/sys/nfnl"
 )
@@ -23,60 +24,79 @@ const kubeletPort = 10250
 type crossing struct {
 	way     TrafficPath
 	problem string // if it cannot
-	first   packet
+	first   ruleeval.Packet
 }
 
 // crossings returns the connections of a border. Those to the outside are left out while the machine is offline.
 func (h *host) crossings(b border) (all []crossing, err error) {
-	inside, from, api := linkID{podLink(""), math.MaxInt32}, b.NodeCIDR, b.HostAddr
+	inside, from, api := ruleeval.Link{Name: podLink(""), Index: math.MaxInt32}, b.NodeCIDR, b.HostAddr
 	if b.onHost != nil {
 		from, api = b.onHost.pods, b.onHost.addr
 	} else if link, err := h.link(b.link); err != nil {
 		return nil, err
 	} else if link == nil { // before the start
-		inside.name = b.link
+		inside.Name = b.link
 	} else {
 		inside = idOf(link)
 	}
-	add := func(way TrafficPath, problem string, p packet) {
-		if p.protocol == 0 {
-			p.protocol = unix.IPPROTO_TCP
+	add := func(way TrafficPath, problem string, p ruleeval.Packet) {
+		if p.Protocol == 0 {
+			p.Protocol = unix.IPPROTO_TCP
 		}
 		all = append(all, crossing{way, problem, p})
 	}
 	if len(b.hostPorts) > 0 && b.Family == h.borders[0].Family { // the API has only the first family
-		add(PodsToHost, "pods do not reach the API", packet{hook: nfnl.Input, in: inside, src: from, dst: single(api),
-			port: b.hostPorts[0], translated: b.onHost != nil})
+		add(PodsToHost, "pods do not reach the API", ruleeval.Packet{
+			Hook:       nfnl.Input,
+			In:         inside,
+			Src:        from,
+			Dst:        single(api),
+			Port:       b.hostPorts[0],
+			Translated: b.onHost != nil,
+		})
 	}
 	if out := h.uplink(b.ipv6()); out != nil {
-		add(PodsToOutside, "pods do not reach the outside", packet{hook: nfnl.Forward, in: inside, out: idOf(out), src: from})
+		add(PodsToOutside, "pods do not reach the outside", ruleeval.Packet{
+			Hook: nfnl.Forward,
+			In:   inside,
+			Out:  idOf(out),
+			Src:  from,
+		})
 		if b.lanAccess && b.onHost == nil {
 			add(LANToServices, "other machines do not reach Services",
-				packet{hook: nfnl.Forward, in: idOf(out), out: inside, dst: from})
+				ruleeval.Packet{Hook: nfnl.Forward, In: idOf(out), Out: inside, Dst: from})
 		}
 	}
 	if b.onHost == nil {
-		add(HostToNodes, "this machine does not reach the nodes", packet{hook: nfnl.Output, out: inside, dst: from})
+		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
 		return all, nil
 	}
-	add(HostToNodes, "probes and Ingresses do not reach pods", packet{hook: nfnl.Output, out: inside, dst: from})
-	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", packet{hook: nfnl.Input,
-		in: linkID{"lo", loopbackIndex}, src: single(api), dst: single(api), port: kubeletPort})
+	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
+	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{Hook: nfnl.Input,
+		In: ruleeval.Link{Name: "lo", Index: loopbackIndex}, Src: single(api), Dst: single(api), Port: kubeletPort})
 	add(PodsToPods, "pods do not reach each other",
-		packet{hook: nfnl.Forward, in: inside, out: linkID{podLink("other"), inside.index - 1}, src: from, dst: from})
+		ruleeval.Packet{
+			Hook: nfnl.Forward,
+			In:   inside,
+			Out:  ruleeval.Link{Name: podLink("other"), Index: inside.Index - 1},
+			Src:  from,
+			Dst:  from,
+		})
 	for _, dns := range b.onHost.own {
-		add(PodsToDNS, "pods do not reach the cluster's DNS", packet{hook: nfnl.Input, in: inside, src: from,
-			dst: single(dns), protocol: unix.IPPROTO_UDP, translated: true})
+		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{Hook: nfnl.Input, In: inside, Src: from,
+			Dst: single(dns), Protocol: unix.IPPROTO_UDP, Translated: true})
 	}
 	lan, err := h.linkWith(api)
 	if lan != nil {
 		add(LANToServices, "other machines do not reach Services",
-			packet{hook: nfnl.Forward, in: idOf(lan), out: inside, dst: from, translated: true})
+			ruleeval.Packet{Hook: nfnl.Forward, In: idOf(lan), Out: inside, Dst: from, Translated: true})
 	}
 	return all, err
 }
 
-func idOf(l netlink.Link) linkID { return linkID{l.Attrs().Name, l.Attrs().Index} }
+func idOf(l netlink.Link) ruleeval.Link {
+	return ruleeval.Link{Name: l.Attrs().Name, Index: l.Attrs().Index}
+}
 
 // uplink returns the link of the default route, or nil if the machine is offline.
 func (h *host) uplink(ipv6 bool) netlink.Link {
@@ -165,15 +185,15 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProb
 	var place string
 	var problems []string
 	for _, c := range crossings {
-		packets := []packet{c.first, c.first.reply()}
-		if c.first.hook == nfnl.Output {
-			packets[1].hook = nfnl.Input
+		packets := []ruleeval.Packet{c.first, c.first.Reply()}
+		if c.first.Hook == nfnl.Output {
+			packets[1].Hook = nfnl.Input
 		}
 		for _, p := range packets {
-			if p.hook != ch.Hook || f.BlockedPaths&c.way != 0 {
+			if p.Hook != ch.Hook || f.BlockedPaths&c.way != 0 {
 				continue
 			}
-			if at, err := newEvaluator(h.nft, b, ch, p).drops(ch); err != nil {
+			if at, err := ruleeval.NewEvaluator(h.nft, b.nft(), ch, p).DropsAt(ch); err != nil {
 				return HostProblem{}, err
 			} else if at != "" {
 				place, problems, f.BlockedPaths = at, append(problems, c.problem), f.BlockedPaths|c.way

@@ -133,10 +133,10 @@ func (p passage) exprs() exprs {
 		x = append(x, throughLink(nfnl.MetaOIFName, nfnl.Equal, p.out)...)
 	}
 	if p.src.IsValid() {
-		x = append(x, within(source(p.src.Addr()), nfnl.Equal, p.src)...)
+		x = append(x, within(nfnl.SourceOffset(p.src.Addr()), nfnl.Equal, p.src)...)
 	}
 	if p.dst.IsValid() {
-		x = append(x, within(destination(p.dst.Addr()), nfnl.Equal, p.dst)...)
+		x = append(x, within(nfnl.DestinationOffset(p.dst.Addr()), nfnl.Equal, p.dst)...)
 	}
 	if p.tcpPort != 0 {
 		x = append(x, toTCPPort(p.tcpPort)...)

@@ -78,7 +78,7 @@ func (b border) filter(t table, forwarded bool, outside []string) {
 			all(underWay(), accept()),
 			all(throughLink(nfnl.MetaIIFName, nfnl.Equal, b.link), accept()),
 			all(throughLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
-			all(within(destination(b.HostAddr), nfnl.Equal, single(b.HostAddr)), drop()))
+			all(within(nfnl.DestinationOffset(b.HostAddr), nfnl.Equal, single(b.HostAddr)), drop()))
 	}
 	if !forwarded {
 		t.setOfNames(guestSet, guestKinds)
@@ -92,11 +92,11 @@ func (b border) masquerade() []exprs {
 	masquerade := exprs{nfnl.Masquerade()}
 	if b.onHost != nil {
 		pods := b.onHost.pods
-		return []exprs{all(within(source(pods.Addr()), nfnl.Equal, pods),
-			within(destination(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
+		return []exprs{all(within(nfnl.SourceOffset(pods.Addr()), nfnl.Equal, pods),
+			within(nfnl.DestinationOffset(pods.Addr()), nfnl.NotEqual, pods), masquerade)}
 	}
 	return []exprs{
-		all(within(source(b.HostAddr), nfnl.Equal, b.NodeCIDR), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
+		all(within(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, b.link),
 			masquerade),
 		// A rule of the host's owner may send connections back into the cluster. Their answers have to come through the
 		// host.

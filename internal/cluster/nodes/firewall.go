@@ -3,7 +3,6 @@
 package nodes
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -158,16 +157,11 @@ func (w firewall) deleteRules(b *nfnl.Batch) error {
 // match expression with the text in its data (struct xt_comment_info).
 func commentOf(r nfnl.Rule) string {
 	for _, e := range r.Exprs {
-		if e.Name == "match" && text(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == "comment" {
-			return text(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO))
+		if e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == "comment" {
+			return nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_INFO))
 		}
 	}
 	return r.Comment
-}
-
-func text(zeroTerminated []byte) string {
-	before, _, _ := bytes.Cut(zeroTerminated, []byte{0})
-	return string(before)
 }
 
 // notices returns a notice for each firewall whose rules only its owner may change, with the commands that open it for

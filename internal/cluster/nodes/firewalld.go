@@ -5,6 +5,8 @@ package nodes
 import (
 	"fmt"
 	"strings"
+
+	"minato/internal/cluster/nodes/ruleeval"
 )
 
 // isFirewalld also matches the table that firewalld has during a reload.
@@ -50,7 +52,7 @@ func openFirewalld(c Config) string {
 
 // zoneFlag names the zone whose chains an incoming packet has passed. If that is not certain, the flag is empty, which
 // means the default zone.
-func zoneFlag(passed map[string]outcome) (flag string) {
+func zoneFlag(passed map[string]ruleeval.Outcome) (flag string) {
 	for chain := range passed {
 		rest, incoming := strings.CutPrefix(chain, "filter_IN_")
 		if zone, allows := strings.CutSuffix(rest, "_allow"); incoming && allows && !strings.HasPrefix(zone, "policy_") {

@@ -270,7 +270,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	target := nfnl.R(words + 2)
 	// A hostIP may belong to another machine. Packets to that machine must not be translated.
 	toPod := t.own.rules(exprs{
-		nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(words)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(words+1)),
 		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*words+2)),
 	})
@@ -278,17 +278,17 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	made.chain("output", "nat", nfnl.Output, portsPriority, toPod...)
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
-		nfnl.Payload(nfnl.NetworkHeader, source(addr), length, nfnl.R(0)),
-		nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(words)), nfnl.Lookup(ownSet, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), length, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)), nfnl.Lookup(ownSet, nfnl.R(0)),
 	}
 	rules := []exprs{all(toItself, asNode)}
 	guard := t.sourceRules(made)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
-		fromLoopback := all(within(source(addr), nfnl.Equal, loopback), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
+		fromLoopback := all(within(nfnl.SourceOffset(addr), nfnl.Equal, loopback), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
 		rules = append(rules, all(fromLoopback, asNode))
 		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
-		guard = append(guard, all(within(destination(addr), nfnl.Equal, loopback),
+		guard = append(guard, all(within(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),
 			throughLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
 	}
 	made.chain("guard", "filter", nfnl.Prerouting, rawPriority, guard...)

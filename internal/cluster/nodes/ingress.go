@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/nfnl"
 )
 
@@ -69,22 +70,22 @@ func (in *ingressPorts) findBlocked(h *host) func(context.Context) ([]HostProble
 
 // blockedBy returns a finding about the ports that a chain drops, or the zero value. It is only a warning while another
 // way is open, because the user may want that.
-func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan linkID) (HostProblem, error) {
+func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, lan ruleeval.Link) (HostProblem, error) {
 	var place string
 	var names []string
 	var passages []passage
-	var passed map[string]outcome
+	var passed map[string]ruleeval.Outcome
 	broken := true
 	for _, port := range in.Ports {
-		p := packet{hook: nfnl.Input, in: lan, src: b.NodeCIDR, dst: single(b.onHost.addr),
-			protocol: unix.IPPROTO_TCP, port: port}
-		e := newEvaluator(conn, b, ch, p)
-		at, err := e.drops(ch)
+		p := ruleeval.Packet{Hook: nfnl.Input, In: lan, Src: b.NodeCIDR, Dst: single(b.onHost.addr),
+			Protocol: unix.IPPROTO_TCP, Port: port}
+		e := ruleeval.NewEvaluator(conn, b.nft(), ch, p)
+		at, err := e.DropsAt(ch)
 		if at != "" {
-			place, passed = at, e.done
+			place, passed = at, e.Visited()
 			names, passages = append(names, fmt.Sprintf("%d/tcp", port)), append(passages, passage{tcpPort: port})
-			if p.translated = in.HasLoadBalancer; p.translated {
-				at, err = newEvaluator(conn, b, ch, p).drops(ch)
+			if p.Translated = in.HasLoadBalancer; p.Translated {
+				at, err = ruleeval.NewEvaluator(conn, b.nft(), ch, p).DropsAt(ch)
 			}
 		}
 		if err != nil {
@@ -102,12 +103,12 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 
 // openPorts returns the commands that open ports of the machine, which names lists as in "80/tcp". passed has the
 // chains that a dropped packet has passed.
-func openPorts(b border, ch nfnl.Chain, passed map[string]outcome, names []string,
+func openPorts(b border, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
 	passages []passage) (advice, cure string) {
 	advice, cure = keepAdvice(ch), acceptCommands(b, ch, passages)
 	if isFirewalld(ch.Table) {
 		cure = firewallCmd(zoneFlag(passed) + "--add-port=" + strings.Join(names, " --add-port="))
-	} else if passed["ufw-user-input"] != (outcome{}) || passed["ufw6-user-input"] != (outcome{}) {
+	} else if passed["ufw-user-input"] != (ruleeval.Outcome{}) || passed["ufw6-user-input"] != (ruleeval.Outcome{}) {
 		advice, cure = "", "ufw allow "+strings.Join(names, "; ufw allow ")
 	}
 	return advice, cure

@@ -16,16 +16,6 @@ import (
 
 type exprs []nfnl.Expr
 
-// source returns the offset of the source address in the IP header of a's family.
-func source(a netip.Addr) uint32 {
-	if a.Is4() {
-		return 12
-	}
-	return 8
-}
-
-func destination(a netip.Addr) uint32 { return source(a) + uint32(a.BitLen()/8) }
-
 // within matches if the address at an offset of the network header is in p or, with NotEqual, if it is not.
 func within(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	length := p.Addr().BitLen() / 8

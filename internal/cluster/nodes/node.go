@@ -95,10 +95,10 @@ func (n *node) setEgress(nodes []Node) error {
 		t := replaced(b, nfnl.Table{Family: f.nft(), Name: EgressTable})
 		t.set(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
 		toNode := exprs{
-			nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(0)),
+			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}
-		outside := all(within(source(addr), nfnl.Equal, pods), within(destination(addr), nfnl.NotEqual, f.PodCIDR),
+		outside := all(within(nfnl.SourceOffset(addr), nfnl.Equal, pods), within(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
 		t.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
 		n.checkSources(t)

@@ -91,7 +91,7 @@ func (t portTable) sourceRules(made table) []exprs {
 	}
 	made.set(nfnl.Set{Name: sourcesSet, KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
 		KeyLen: nfnl.InterfaceNameSize + 16})
-	from := source(t.node)
+	from := nfnl.SourceOffset(t.node)
 	return []exprs{
 		all(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),
 			nfnl.Lookup(sourcesSet, nfnl.R(0))}, accept()),

@@ -48,7 +48,7 @@ func (b border) guardRanges(t table) {
 	addr := b.PodCIDR.Addr()
 	length := uint32(addr.BitLen() / 8)
 	t.set(nfnl.Set{Name: clusterIPSet, KeyType: addrType(addr), KeyLen: length}, listed...)
-	taken := []exprs{{nfnl.Payload(nfnl.NetworkHeader, destination(addr), length, nfnl.R(0)),
+	taken := []exprs{{nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Lookup(clusterIPSet, nfnl.R(0))}}
 	for _, p := range b.nodePods {
 		taken = append(taken, toRange(p))
@@ -114,7 +114,7 @@ func (b border) guardInside(t table, taken []exprs) {
 	t.chain("inside", "filter", nfnl.Prerouting, guardPriority, rules...)
 }
 
-func toRange(p netip.Prefix) exprs { return within(destination(p.Addr()), nfnl.Equal, p) }
+func toRange(p netip.Prefix) exprs { return within(nfnl.DestinationOffset(p.Addr()), nfnl.Equal, p) }
 
 // unreachable answers a packet as an unreachable route does.
 func (b border) unreachable() exprs {

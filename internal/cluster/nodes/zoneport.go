@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"minato/internal/cluster/nodes/ruleeval"
 	"minato/internal/sys/nfnl"
 )
 
@@ -19,9 +20,9 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 		if b.zonePort == 0 || b.onHost == nil && !b.lanAccess {
 			continue
 		}
-		query, lan := packet{hook: nfnl.Input, port: b.zonePort}, h.uplink(b.ipv6())
+		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.ipv6())
 		if b.onHost != nil {
-			query.src, query.dst = b.NodeCIDR, single(b.onHost.addr)
+			query.Src, query.Dst = b.NodeCIDR, single(b.onHost.addr)
 			if lan, err = h.linkWith(b.onHost.addr); err != nil {
 				return nil, err
 			}
@@ -29,7 +30,7 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 		if lan == nil {
 			continue
 		}
-		query.in = idOf(lan)
+		query.In = idOf(lan)
 		chains, err := h.foreignChains(b)
 		if err != nil {
 			return nil, err
@@ -47,15 +48,15 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 
 // zoneBlockedBy returns a finding if a chain drops queries over UDP, or the zero value. The cure opens TCP too, which
 // clients need only for long answers.
-func zoneBlockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, query packet) (HostProblem, error) {
-	query.protocol = unix.IPPROTO_UDP
-	e := newEvaluator(conn, b, ch, query)
-	place, err := e.drops(ch)
+func zoneBlockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
+	query.Protocol = unix.IPPROTO_UDP
+	e := ruleeval.NewEvaluator(conn, b.nft(), ch, query)
+	place, err := e.DropsAt(ch)
 	if place == "" || err != nil {
 		return HostProblem{}, err
 	}
-	names := []string{fmt.Sprintf("%d/udp", query.port), fmt.Sprintf("%d/tcp", query.port)}
-	advice, cure := openPorts(b, ch, e.done, names, []passage{{udpPort: query.port}, {tcpPort: query.port}})
-	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.port)
+	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
+	advice, cure := openPorts(b, ch, e.Visited(), names, []passage{{udpPort: query.Port}, {tcpPort: query.Port}})
+	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
 	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, cure)}, nil
 }

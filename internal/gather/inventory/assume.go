@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/gateway"
@@ -62,7 +63,7 @@ func (a *gatewayAPI) makeUp(o model.ObjectRef, spec map[string]any) {
 	u.SetKind(o.Kind)
 	u.SetNamespace(o.Namespace)
 	u.SetName(o.Name)
-	a.objects[o], a.assumed[o] = u, model.Assumption{Synthesized: true}
+	a.objects[o], a.assumed[o] = u, facts.Assumption{Synthesized: true}
 }
 
 // assumeClass makes up a class. Its controller is unknown, unless it has the name of minato's.
@@ -85,7 +86,7 @@ func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
 			switch why := a.unseen(parent); {
 			case why == "":
 			case parent.Kind == model.KindListenerSet:
-				a.assumed[parent] = model.Assumption{Synthesized: true}
+				a.assumed[parent] = facts.Assumption{Synthesized: true}
 				a.assumef(parent, "%s and its routes: %s", parent, why)
 			default:
 				a.makeUp(parent, map[string]any{"gatewayClassName": "", "listeners": []any{}})

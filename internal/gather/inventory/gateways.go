@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 	"minato/internal/source/gateway"
 )
@@ -78,7 +79,7 @@ func (n node) ref(kind, namespace string) model.ObjectRef {
 type gatewayAPI struct {
 	objects    map[model.ObjectRef]*unstructured.Unstructured
 	unseen     UnseenReasonFunc
-	assumed    map[model.ObjectRef]model.Assumption
+	assumed    map[model.ObjectRef]facts.Assumption
 	unreadable []string
 }
 

@@ -19,6 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"minato/internal/gather/facts"
+	"minato/internal/gather/podlookup"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 	"minato/internal/source"
@@ -34,7 +36,7 @@ type Inventory struct {
 	// Snapshot treats every Ingress as served, without certificates, and without protection that minato cannot give:
 	// the cluster's own controller may well be able to.
 	Snapshot          *model.Snapshot
-	Pods              *kube.PodLookup
+	Pods              *podlookup.Lookup
 	Domain            string
 	DNSService        model.ServiceName             // the Service of the cluster's DNS
 	ServiceCIDRs      []netip.Prefix                // unknown before Kubernetes 1.33
@@ -48,7 +50,7 @@ type Inventory struct {
 
 	ServiceLabels map[model.ServiceName]map[string]string
 	// Assumptions says what was taken for granted about Gateways and routes.
-	Assumptions map[model.ObjectRef]model.Assumption
+	Assumptions map[model.ObjectRef]facts.Assumption
 	// SkippedObjects names the objects that are missing from the snapshot, with the reasons.
 	SkippedObjects []string
 	// ForbiddenResources has the resources that the account may not read in the whole cluster, such as "nodes".
@@ -65,7 +67,7 @@ func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc)
 	if unseen == nil {
 		unseen = func(model.ObjectRef) string { return "" }
 	}
-	c := newCollection(source.NewMemoryReader(objects), &kube.PodLookup{}, unseen)
+	c := newCollection(source.NewMemoryReader(objects), &podlookup.Lookup{}, unseen)
 	c.Pods.Add(objects...)
 	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
@@ -85,10 +87,10 @@ type collection struct {
 	poolNamespace string // empty if there is no IPAddressPool
 }
 
-func newCollection(from source.Reader, pods *kube.PodLookup, unseen UnseenReasonFunc) *collection {
+func newCollection(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collection {
 	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesByExternalIP: map[netip.Addr]netip.Addr{},
 		FlannelVXLAN: map[string]bool{}, CalicoTunnels: map[string][]netip.Addr{},
-		Assumptions: map[model.ObjectRef]model.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
+		Assumptions: map[model.ObjectRef]facts.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
 	return &collection{
 		from:       from,
 		Inventory:  i,

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"minato/internal/gather/podlookup"
 	"minato/internal/model"
 	"minato/internal/source"
 	"minato/internal/source/kube"
@@ -23,7 +24,7 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
 	a := newAccount(ctx, kube.ClientReader(client), namespaces)
-	c := newCollection(a, &kube.PodLookup{Ctx: ctx, Client: client}, a.unseen)
+	c := newCollection(a, &podlookup.Lookup{Ctx: ctx, Client: client}, a.unseen)
 	c.UnseenReason = a.missingRight
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -70,7 +71,7 @@ func IsMetalLBResource(resource string) bool {
 }
 
 // guessNodes returns the nodes that endpoints and pods name, for an account that may not list nodes.
-func guessNodes(all []*source.SliceObject, pods *kube.PodLookup, namespaces []string) (nodes []*model.Node) {
+func guessNodes(all []*source.SliceObject, pods *podlookup.Lookup, namespaces []string) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {

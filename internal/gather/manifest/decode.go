@@ -83,7 +83,7 @@ func (s *Set) readObject(o *object, inFolder bool) {
 	o.apiVersion = cmp.Or(document.DecodeLenient[string](h.APIVersion), o.apiVersion)
 	o.kind = cmp.Or(document.DecodeLenient[string](h.Kind), o.kind)
 	fault := func(reason string, warning bool) {
-		s.Problems = append(s.Problems, ObjectDiagnostic{Position: o.position(""), Reason: reason, Warning: warning})
+		s.Problems = append(s.Problems, document.Diagnostic{Position: o.position(""), Reason: reason, Warning: warning})
 	}
 	switch {
 	case string(o.json) == "null":

@@ -8,13 +8,13 @@
 package manifest
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"minato/internal/gather/facts"
 	"minato/internal/gather/manifest/document"
 	"minato/internal/gather/thirdparty"
 	"minato/internal/model"
@@ -36,7 +36,7 @@ type Set struct {
 	// the Service of the API.
 	Objects []runtime.Object
 	// Problems are the faults of files and objects, in the order of reading.
-	Problems []ObjectDiagnostic
+	Problems []document.Diagnostic
 	// UnknownKinds are the kinds that were not read, as "ServiceMonitor.monitoring.coreos.com"; sorted.
 	UnknownKinds []string
 	// SkippedFiles are the files in folders that contain no manifest.
@@ -64,28 +64,12 @@ type Set struct {
 // Position is a place in a file.
 type Position = document.Position
 
-// ObjectDiagnostic is a fault of a file or of one object in it.
-type ObjectDiagnostic struct {
-	Position              Position
-	Kind, Namespace, Name string // empty if the fault is not that of an object
-	Field                 string
-	Reason                string
-	// Warning says that a cluster may accept the manifest all the same.
-	Warning bool
-	// Code and Harmless are those of document.Diagnostic.
-	Code     model.Code
-	Harmless bool
-}
-
-func (p ObjectDiagnostic) String() string {
-	if p.Kind == "" {
-		return p.Position.String() + ": " + p.Reason
-	}
-	return fmt.Sprintf("%s: %s: %s", p.Position, key{p.Kind, p.Namespace, p.Name}, p.Reason)
-}
-
 // key identifies an object. The namespace is empty for the kinds that have none.
 type key struct{ kind, namespace, name string }
+
+func (k key) ref() model.ObjectRef {
+	return model.ObjectRef{Kind: k.kind, ObjectName: model.ObjectName{Namespace: k.namespace, Name: k.name}}
+}
 
 func (k key) String() string {
 	return strings.TrimSpace(k.kind + " " + strings.TrimPrefix(k.namespace+"/"+k.name, "/"))
@@ -183,8 +167,8 @@ func (s *Set) report(o *object, field, reason string, warning bool) {
 	if !warning && (strings.Contains(at.Text, "{{") || reason == document.ReasonUnrendered) {
 		reason, warning = document.ReasonUnrendered, o.doc.Discovered
 	}
-	s.Problems = append(s.Problems, ObjectDiagnostic{
-		Position: at, Kind: o.kind, Namespace: o.namespace, Name: o.name, Field: field, Reason: redact.Text(reason),
+	s.Problems = append(s.Problems, document.Diagnostic{
+		Position: at, Object: o.key.ref(), Field: field, Reason: redact.Text(reason),
 		Warning: warning || o.chart().MissingValuesNote != "",
 	})
 }
@@ -197,7 +181,7 @@ func (s *Set) reject(o *object, field, reason string) {
 
 // LocateSetting returns the line of a setting of a pod. Only a literal block, or a file of its own, has the lines of
 // its value.
-func (s *Set) LocateSetting(pod model.ObjectName, at model.Setting) Position {
+func (s *Set) LocateSetting(pod model.ObjectName, at facts.Setting) Position {
 	p := s.Locate("Pod", pod.Namespace, pod.Name, at.Field)
 	if at.ConfigMap != "" {
 		p = s.Locate("ConfigMap", pod.Namespace, at.ConfigMap, at.Field)

@@ -292,7 +292,7 @@ func (s *Set) ownPods(namespace string) []*pod {
 func (e *UnrenderedSources) rejectedWorkload(namespace string) string {
 	kinds := []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"}
 	for _, p := range e.own.Problems {
-		k := key{p.Kind, p.Namespace, p.Name}
+		k := key{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		if o := e.own.byKey[k]; o != nil && o.rejected && k.namespace == namespace && slices.Contains(kinds, k.kind) {
 			return k.String()
 		}

@@ -70,8 +70,14 @@ func (s *Set) checkWorkloadAnnotations(o *object) {
 	check := func(kind, field string, annotations map[string]string) {
 		_, ignored := annotation.Parse(kind, annotations)
 		for _, f := range ignored {
-			s.Problems = append(s.Problems, ObjectDiagnostic{Position: o.position(field), Kind: o.kind, Namespace: o.namespace,
-				Name: o.name, Field: field, Reason: f.String(), Warning: true, Code: f.Code})
+			s.Problems = append(s.Problems, document.Diagnostic{
+				Position: o.position(field),
+				Object:   o.key.ref(),
+				Field:    field,
+				Reason:   f.String(),
+				Warning:  true,
+				Code:     f.Code,
+			})
 		}
 	}
 

@@ -142,8 +142,8 @@ func (s *Set) borrow(documents []*document.Document) {
 func (s *Set) addProblems(all ...document.Diagnostic) {
 	for _, p := range all {
 		// A root may render one kustomization several times.
-		problem := ObjectDiagnostic{Position: p.At, Reason: redact.Text(p.Reason), Warning: p.Warning, Code: p.Code,
-			Harmless: p.Harmless, Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}
+		problem := p
+		problem.Reason = redact.Text(p.Reason)
 		if !slices.Contains(s.Problems, problem) {
 			s.Problems = append(s.Problems, problem)
 		}

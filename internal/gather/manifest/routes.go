@@ -9,6 +9,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"minato/internal/gather/facts"
 	"minato/internal/gather/manifest/repository"
 	"minato/internal/model"
 )
@@ -36,7 +37,7 @@ func (r Routes) addIngress(ingress key, spec *networkingv1.IngressSpec) {
 }
 
 // AddTraefik adds the backends of Traefik's routes.
-func (r Routes) AddTraefik(all []*model.TraefikRoute) {
+func (r Routes) AddTraefik(all []*facts.TraefikRoute) {
 	for _, route := range all {
 		for _, b := range route.Backends {
 			r.byService[key{"Service", b.Service.Namespace, b.Service.Name}] = key{route.Ref.Kind, route.Ref.Namespace,

@@ -30,8 +30,8 @@ func (s *Set) UnrenderedCount() int {
 
 // IsIncomplete reports whether files or sources that may have objects were not read.
 func (s *Set) IsIncomplete() bool {
-	return slices.ContainsFunc(s.Problems, func(p ObjectDiagnostic) bool {
-		return p.Warning && (p.Kind == "" || p.Reason == document.ReasonUnrendered)
+	return slices.ContainsFunc(s.Problems, func(p document.Diagnostic) bool {
+		return p.Warning && (p.Object.Kind == "" || p.Reason == document.ReasonUnrendered)
 	})
 }
 

@@ -8,14 +8,15 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 )
 
 // CallFinder finds the calls of pods. It scans a file only once, however many pods use it. The zero value is ready.
-type CallFinder struct{ files map[file][]model.Call }
+type CallFinder struct{ files map[file][]facts.Call }
 
 type file struct {
-	model.Setting
+	facts.Setting
 	text string
 }
 
@@ -23,9 +24,9 @@ type file struct {
 var notSettings = regexp.MustCompile(`(?i)\.(html?|css|js|md|svg|txt|sql|crt|pem|key|pub)$|dashboard|htpasswd`)
 
 // Calls returns the addresses that a pod is configured to call, each one once.
-func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []model.Call) {
+func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all []facts.Call) {
 	if f.files == nil {
-		f.files = map[file][]model.Call{}
+		f.files = map[file][]facts.Call{}
 	}
 	values, ports := Values(pod, configMap), map[scope]portSetting{}
 	for _, v := range values {
@@ -49,12 +50,12 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 }
 
 // distinct keeps the first call to each address. A host without a port adds nothing to one with a port.
-func distinct(all []model.Call) []model.Call {
-	slices.SortStableFunc(all, func(a, b model.Call) int {
+func distinct(all []facts.Call) []facts.Call {
+	slices.SortStableFunc(all, func(a, b facts.Call) int {
 		return cmp.Or(model.CompareBool(a.Port == 0, b.Port == 0), model.CompareBool(a.Guessed, b.Guessed))
 	})
 	seen := map[string]bool{}
-	return slices.DeleteFunc(all, func(c model.Call) bool {
+	return slices.DeleteFunc(all, func(c facts.Call) bool {
 		twice := seen[c.Address()]
 		seen[c.Address()], seen[c.Host] = true, true
 		return twice

@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	"minato/internal/model"
+	"minato/internal/gather/facts"
 )
 
 // The commands that take a host without a key. Only -P is the port of MySQL's clients.
@@ -29,17 +29,17 @@ func (s *scanner) follow(command, arguments string, offset int) {
 	case "nc", "ncat", "netcat":
 		if m := netcat.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.add(model.Call{Host: m[1], Port: number(m[2])}, offset, false)
+			s.add(facts.Call{Host: m[1], Port: number(m[2])}, offset, false)
 		}
 	case "nslookup":
 		if m := lookup.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.add(model.Call{Host: m[1]}, offset, false)
+			s.add(facts.Call{Host: m[1]}, offset, false)
 		}
 	case "psql", "pg_isready", "pg_dump", "pg_dumpall", "redis-cli", "mysql", "mysqladmin", "mysqldump", "mariadb":
 		// If there is a second host, one of them may be in a password.
 		if m := client.FindStringSubmatch(arguments); m != nil && !client.MatchString(arguments[len(m[0]):]) {
-			c := model.Call{Host: m[1]}
+			c := facts.Call{Host: m[1]}
 			if p := ports.FindStringSubmatch(arguments); p != nil && (command[0] != 'm' || p[1] != "p") {
 				c.Port = number(p[2])
 			}

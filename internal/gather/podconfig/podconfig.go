@@ -13,9 +13,9 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
+	"minato/internal/gather/facts"
 
-	"minato/internal/model"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // ValueKind is the kind of a Value.
@@ -30,7 +30,7 @@ const (
 
 // Value is one setting of a container.
 type Value struct {
-	model.Setting
+	facts.Setting
 	Kind           ValueKind
 	Text           string
 	Unexpanded     string // Text with the references to variables in place of their values
@@ -78,7 +78,7 @@ func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (all
 
 // readVariables follows the kubelet: env comes after envFrom, and may refer to the variables before it.
 func (c container) readVariables() {
-	set := func(at model.Setting, text string) {
+	set := func(at facts.Setting, text string) {
 		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
 	}
 	for _, from := range c.EnvFrom {
@@ -90,7 +90,7 @@ func (c container) readVariables() {
 		}
 	}
 	for i, e := range c.Env {
-		at := model.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
+		at := facts.Setting{Name: e.Name, Field: fmt.Sprintf("%s.env[%d].value", c.field, i)}
 		switch from := e.ValueFrom; {
 		case from == nil:
 			c.variables[e.Name] = Value{Setting: at, Text: c.expand(e.Value), Unexpanded: e.Value, ContainerIndex: c.index}
@@ -105,8 +105,8 @@ func (c container) readVariables() {
 	}
 }
 
-func inConfigMap(name, configMap, key string) model.Setting {
-	return model.Setting{Name: name, ConfigMap: configMap, Field: "data[" + key + "]"}
+func inConfigMap(name, configMap, key string) facts.Setting {
+	return facts.Setting{Name: name, ConfigMap: configMap, Field: "data[" + key + "]"}
 }
 
 func (c container) data(configMap string) map[string]string {
@@ -135,7 +135,7 @@ func (c container) expand(text string) string {
 
 // command joins the words, because a flag and its value are often two of them.
 func (c container) command() Value {
-	v := Value{Setting: model.Setting{Name: "the command of " + c.Name}, Kind: KindCommand, ContainerIndex: c.index,
+	v := Value{Setting: facts.Setting{Name: "the command of " + c.Name}, Kind: KindCommand, ContainerIndex: c.index,
 		WordFields: map[int]string{}}
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)

@@ -9,11 +9,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"minato/internal/gather/facts"
 	"minato/internal/gather/podconfig"
-	"minato/internal/model"
 )
 
-func callsOf(c corev1.Container, data map[string]string) []model.Call {
+func callsOf(c corev1.Container, data map[string]string) []facts.Call {
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{c}, Volumes: []corev1.Volume{{Name: "files"}}}}
 	pod.Namespace = "shop"
 	pod.Spec.Volumes[0].ConfigMap = &corev1.ConfigMapVolumeSource{}
@@ -27,7 +27,7 @@ func callsOf(c corev1.Container, data map[string]string) []model.Call {
 }
 
 // text marks a guess with a question mark.
-func text(calls []model.Call) string {
+func text(calls []facts.Call) string {
 	var all []string
 	for _, c := range calls {
 		all = append(all, c.String()+map[bool]string{true: "?"}[c.Guessed])
@@ -44,7 +44,7 @@ func variables(lines string) (c corev1.Container) {
 	return c
 }
 
-func inFile(name, content string) []model.Call {
+func inFile(name, content string) []facts.Call {
 	return callsOf(corev1.Container{VolumeMounts: []corev1.VolumeMount{{Name: "files"}}}, map[string]string{name: content})
 }
 
@@ -149,7 +149,7 @@ func TestAddressesInFiles(t *testing.T) {
 
 func TestACallKnowsWhereItsHostAndItsPortAreWritten(t *testing.T) {
 	c := inFile("a.yaml", "# the database\ndb:\n  host: db\n  port: 5433\n")[0]
-	want := model.Setting{Name: "a.yaml", ConfigMap: "config", Field: "data[a.yaml]", Line: 2}
+	want := facts.Setting{Name: "a.yaml", ConfigMap: "config", Field: "data[a.yaml]", Line: 2}
 	if c.HostSetting != want || c.PortSetting.Line != 3 {
 		t.Errorf("%+v", c)
 	}
@@ -172,7 +172,7 @@ func TestNoPartOfACredentialIsTakenForAnAddress(t *testing.T) {
 			continue // no reader could tell this from two URLs
 		}
 		both := "hush:" + password
-		for _, calls := range [][]model.Call{
+		for _, calls := range [][]facts.Call{
 			callsOf(variables("DB_URL=postgres://"+both+"@db:5432/shop"), nil),
 			callsOf(variables("DB_DSN="+both+"@tcp(db:3306)/shop"), nil),
 			callsOf(variables("URL=redis://db:6379,password="+strings.NewReplacer(",", "", " ", "").Replace(password)), nil),
@@ -188,10 +188,10 @@ func TestNoPartOfACredentialIsTakenForAnAddress(t *testing.T) {
 }
 
 func TestPasswordsThatLookLikeAddresses(t *testing.T) {
-	variable := func(lines string) []model.Call { return callsOf(variables(lines), nil) }
-	command := func(args ...string) []model.Call { return callsOf(corev1.Container{Args: args}, nil) }
+	variable := func(lines string) []facts.Call { return callsOf(variables(lines), nil) }
+	command := func(args ...string) []facts.Call { return callsOf(corev1.Container{Args: args}, nil) }
 	for name, c := range map[string]struct {
-		calls []model.Call
+		calls []facts.Call
 		want  string
 	}{
 		"a name like grpc_pass":  {variable("RPC_PASS=hush:42\nS3_PASS=hush:43\nPROXY_PASS=hush:44"), ""},

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"minato/internal/model"
+	"minato/internal/gather/facts"
 )
 
 // scope is where a host looks for its port: among the variables of a container, or in one block of a text.
@@ -19,13 +19,13 @@ type scope struct {
 
 type portSetting struct {
 	number uint16 // 0 if it is not known
-	at     model.Setting
+	at     facts.Setting
 }
 
 // scanner finds the addresses in one value, line by line.
 type scanner struct {
 	Value
-	calls []model.Call
+	calls []facts.Call
 	open  map[int]scope // the calls that a port setting may complete, by their index
 	ports map[scope]portSetting
 	// program says that the value is source code, in which a plain word is a variable.
@@ -56,7 +56,7 @@ var (
 )
 
 // scan returns the calls of a value. variables has the port settings among the pod's variables.
-func scan(v Value, variables map[scope]portSetting) []model.Call {
+func scan(v Value, variables map[scope]portSetting) []facts.Call {
 	s := scanner{Value: v, open: map[int]scope{}, ports: map[scope]portSetting{}, defined: map[string]bool{},
 		program: v.Kind == KindFile && program.MatchString(v.Name)}
 	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || r == unrelated && v.Kind == KindEnv) {
@@ -77,8 +77,8 @@ func scan(v Value, variables map[scope]portSetting) []model.Call {
 		}
 		c.Guessed = c.Guessed || v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host) // such as a label of a metric
 	}
-	return slices.DeleteFunc(s.calls, func(c model.Call) bool {
-		return s.defined[c.Host] && c.PortSetting == model.Setting{}
+	return slices.DeleteFunc(s.calls, func(c facts.Call) bool {
+		return s.defined[c.Host] && c.PortSetting == facts.Setting{}
 	})
 }
 
@@ -156,7 +156,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || i >= 0 && option.MatchString(rest[:i]) {
 		return i + indexOrEnd(rest[i:], " \t\n")
 	}
-	c := model.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
+	c := facts.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
 	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
 	hosts := authority[strings.LastIndexByte(authority, '@')+1:]
 	if c.Scheme == "dns" && authority == "" { // a target of gRPC
@@ -168,7 +168,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 			break
 		}
 		c.Host, c.Port, c.Guessed = m[1], number(m[2]), s.Kind != KindEnv && s.role() < address
-		if usual := model.DefaultPort(c.Scheme); strings.HasPrefix(one[len(m[1]):], ":") {
+		if usual := facts.DefaultPort(c.Scheme); strings.HasPrefix(one[len(m[1]):], ":") {
 			if c.Port != 0 || strings.Contains(m[2], unknown) {
 				s.add(c, offset, false)
 			}
@@ -240,7 +240,7 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 		return false
 	}
 	r, hasPort := s.role(), strings.HasPrefix(text[len(m[1]):], ":")
-	c := model.Call{Host: m[1], Port: number(m[2]), Guessed: r < address && !isClusterName(m[1])}
+	c := facts.Call{Host: m[1], Port: number(m[2]), Guessed: r < address && !isClusterName(m[1])}
 	switch {
 	case hasPort && c.Port == 0 && m[2] != unknown, c.Guessed && c.Port < 20: // redis:7 is an image
 		return false
@@ -266,7 +266,7 @@ func (s *scanner) block() int {
 var notHosts = setOf("localhost true false yes no on off none null auto any all default host")
 
 // add keeps a call, unless it is to the pod itself. open says that the text has no port.
-func (s *scanner) add(c model.Call, offset int, open bool) {
+func (s *scanner) add(c facts.Call, offset int, open bool) {
 	c.Host = strings.ToLower(strings.Trim(c.Host, "[]"))
 	a, notAddr := netip.ParseAddr(c.Host)
 	if r := s.role(); r == secret || r == unrelated || strings.Contains(c.Host, unknown) ||
@@ -284,7 +284,7 @@ func (s *scanner) add(c model.Call, offset int, open bool) {
 }
 
 // at returns the place of an offset in the current line.
-func (s *scanner) at(offset int) model.Setting {
+func (s *scanner) at(offset int) facts.Setting {
 	at, first := s.Setting, 0
 	for start, field := range s.WordFields {
 		if start <= s.start+offset && start >= first {

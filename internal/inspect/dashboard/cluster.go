@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"minato/internal/gather/mirror"
+	"minato/internal/gather/podlookup"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/installed"
 	"minato/internal/inspect/remote"
 	"minato/internal/model"
-	"minato/internal/source/kube"
 )
 
 // pingInterval is the time between two checks that the API answers.
@@ -115,7 +115,7 @@ func (c *cluster) check(context.Context) (check.Report, error) {
 }
 
 func (c *cluster) pods(context.Context) ([]model.Pod, error) {
-	pods := kube.PodLookup{Ctx: c.ctx, Client: c.Mirror.Client()}
+	pods := podlookup.Lookup{Ctx: c.ctx, Client: c.Mirror.Client()}
 	found, known := pods.SelectedPods(c.NamespaceFilter, "")
 	if !known {
 		found, known = pods.SelectedPods(c.FallbackNamespace, "")

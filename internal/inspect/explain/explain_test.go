@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"minato/internal/dns"
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/printer"
@@ -136,7 +137,7 @@ type api struct {
 
 func (a api) NetworkPolicies(namespace string) []model.NetworkPolicy { return a.policies[namespace] }
 
-func (api) Webhooks(model.ServiceName) []model.Webhook { return nil }
+func (api) Webhooks(model.ServiceName) []facts.Webhook { return nil }
 
 func (api) NamespaceLabels(string) (map[string]string, bool) { return nil, false }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"minato/internal/dataplane/nftables"
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 )
 
@@ -59,7 +60,7 @@ type WorkloadSource interface {
 	// PlaceholderPods returns a stand-in for the pods of each workload of a namespace that has none.
 	PlaceholderPods(namespace string) []model.Pod
 	// Callers returns the workloads of a namespace whose settings have addresses; "" stands for all.
-	Callers(namespace string) []model.Caller
+	Callers(namespace string) []facts.Caller
 }
 
 // NopSource is a Nodes, an Outside and a Workloads that sees nothing. A source that sees only some facts embeds it.
@@ -85,7 +86,7 @@ func (NopSource) UsesHTTPProxy(*url.URL) bool                     { return false
 func (NopSource) Warnings(string, model.ObjectName) []string      { return nil }
 func (NopSource) Failures(model.ObjectRef) []model.BackendFailure { return nil }
 func (NopSource) Symptoms(*model.Pod) []string                    { return nil }
-func (NopSource) Callers(string) []model.Caller                   { return nil }
+func (NopSource) Callers(string) []facts.Caller                   { return nil }
 func (NopSource) PlaceholderPods(string) []model.Pod              { return nil }
 
 // Frontend is the key by which a node's dataplane looks up a connection.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"minato/internal/dns"
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
 )
@@ -36,7 +37,7 @@ type World struct {
 	// be nil.
 	UnreadReason func(model.ObjectRef) (why string)
 	// Assumptions says what the reader has taken for granted about Gateways and routes.
-	Assumptions map[model.ObjectRef]model.Assumption
+	Assumptions map[model.ObjectRef]facts.Assumption
 
 	Names          NameResolver
 	Zone           dns.Zone          // the cluster's DNS zone; its Domain defaults to cluster.local
@@ -76,7 +77,7 @@ type World struct {
 	PolicyEngine *netpol.EngineState
 	// Denials returns what the Engine has denied lately. It may be nil.
 	Denials    func() (all []netpol.Denial, missed []string)
-	ThirdParty model.ThirdPartyObjects
+	ThirdParty facts.ThirdPartyObjects
 	// IsInstance says that the cluster is one of `minato up`, where no other controller enforces policies.
 	IsInstance bool
 	// FlannelVXLAN has the nodes that are known to reach the pods of other nodes through this tunnel.
@@ -121,7 +122,7 @@ type PodSource interface {
 	// SliceOwners maps the EndpointSlices of a namespace to the Services that their labels name.
 	SliceOwners(namespace string) map[string]string
 	NetworkPolicies(namespace string) []model.NetworkPolicy // "" stands for all
-	Webhooks(model.ServiceName) []model.Webhook
+	Webhooks(model.ServiceName) []facts.Webhook
 	// NamespaceLabels returns the labels of a namespace. known is false if they cannot be read.
 	NamespaceLabels(namespace string) (labels map[string]string, known bool)
 }

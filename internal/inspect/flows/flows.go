@@ -57,7 +57,7 @@ type Flow struct {
 
 	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has ended it, or is about to
 
-	Connection model.Connection `json:"-"` // as far as model.Timers needs it
+	Connection model.Connection `json:"-"` // as far as drain.Timers needs it
 
 	// These are set if NetworkPolicies deny the connection; see FromDenial.
 	Direction string   `json:"direction,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/gather/manifest"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
@@ -40,7 +41,7 @@ func filesOf(ctx context.Context, set *manifest.Set, namespace string) (*files, 
 		return set.Unrendered.UnseenReason(o)
 	}
 	for l, secrets := range set.MissingSecrets() {
-		c.World.Assumptions[model.ListenerAssumptionKey(l)] = model.Assumption{Unchecked: secrets}
+		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
 	return &files{c, set, map[lookedFor]model.Finding{}}, nil
 }

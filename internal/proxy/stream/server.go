@@ -2,7 +2,7 @@
 // reads nothing but the PROXY protocol.
 //
 // A socket stays open as long as its class has the port. Each new connection takes the newest route.Stream, and open
-// ones go on until model.Timers ends them.
+// ones go on until drain.Timers ends them.
 //
 //	server.go  opens and closes the ports, and chooses backends
 //	tcp.go     forwards connections

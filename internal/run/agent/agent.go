@@ -82,7 +82,7 @@ type Config struct {
 	HealthPort       uint16     // 0: model.HealthPort
 	Log              *slog.Logger
 
-	KeepDeadConnections bool // see model.NewTimers
+	KeepDeadConnections bool // see drain.NewTimers
 
 	// LocalhostExplicit and MetricsAddrExplicit keep kube-proxy's configuration from changing Proxy.LocalhostNodePorts and MetricsAddr.
 	LocalhostExplicit, MetricsAddrExplicit bool

@@ -11,6 +11,7 @@ import (
 
 	"minato/internal/apply/status"
 	"minato/internal/cluster/nodes"
+	"minato/internal/gather/podlookup"
 	"minato/internal/inspect/flows/printer"
 	"minato/internal/inspect/report"
 	"minato/internal/inspect/show"
@@ -19,7 +20,6 @@ import (
 	"minato/internal/run/instance"
 	"minato/internal/run/policies"
 	"minato/internal/source"
-	"minato/internal/source/kube"
 	"minato/internal/sys/controlsocket"
 )
 
@@ -31,8 +31,8 @@ type Config struct {
 	Board            *status.Board
 	Fleet            *fleet.Fleet
 	Network          *nodes.Network
-	ExcludedServices map[model.ServiceName]bool                // Services that the nodes answer by themselves
-	Pods             func(ctx context.Context) *kube.PodLookup // asks the API, for one question
+	ExcludedServices map[model.ServiceName]bool                  // Services that the nodes answer by themselves
+	Pods             func(ctx context.Context) *podlookup.Lookup // asks the API, for one question
 	Policies         *policies.Enforcer
 	Log              *slog.Logger
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"minato/internal/gather/podlookup"
 	"minato/internal/gather/thirdparty"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/calls"
@@ -73,7 +74,7 @@ func (c control) report(ctx context.Context, namespace string) (check.Report, er
 }
 
 // world adds to what one node knows: the other nodes, the pods, and this machine between the nodes and the LAN.
-func (c control) world(ctx context.Context, pods *kube.PodLookup) explain.World {
+func (c control) world(ctx context.Context, pods *podlookup.Lookup) explain.World {
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
 	w := node.Services.ExplainInput()

@@ -54,7 +54,7 @@ type Config struct {
 	Log           *slog.Logger
 
 	AgentNamespace      string // has the Lease in which the agents list silent nodes
-	KeepDeadConnections bool   // see model.NewTimers
+	KeepDeadConnections bool   // see drain.NewTimers
 
 	DNS        *DNSConfig
 	Ingress    *IngressConfig

@@ -55,14 +55,14 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 		case c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue:
 			return NotReadyCause{}
 		case c.Type == corev1.PodReady:
-			own.Message = firstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
+			own.Message = FirstLine(cmp.Or(c.Message, c.Reason, "its condition Ready is false"))
 		}
 	}
 	return cmp.Or(first, own)
 }
 
 func detail(message string) string {
-	return model.PrefixIfNotEmpty(": ", firstLine(strings.TrimSpace(message)))
+	return model.PrefixIfNotEmpty(": ", FirstLine(strings.TrimSpace(message)))
 }
 
 func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
@@ -103,8 +103,8 @@ func unpassed(o *corev1.Pod, s corev1.ContainerStatus) (*corev1.Container, *core
 	return c, c.ReadinessProbe
 }
 
-// firstLine shortens a message of another program, which may be long, and may have control codes for a terminal.
-func firstLine(text string) string {
+// FirstLine shortens a message of another program, which may be long, and may have control codes for a terminal.
+func FirstLine(text string) string {
 	const longest = 240
 	text, _, _ = strings.Cut(text, "\n")
 	text = strings.Map(func(r rune) rune {

@@ -86,11 +86,16 @@ func (r *Reader) served(k source.Kind) ([]string, error) {
 
 func (r *Reader) discover(groupVersion string) (*metav1.APIResourceList, error) {
 	r.mu.Lock()
-	ask := memo(&r.groups, groupVersion, func() func() (*metav1.APIResourceList, error) {
-		return sync.OnceValues(func() (*metav1.APIResourceList, error) {
+	ask := r.groups[groupVersion]
+	if ask == nil {
+		ask = sync.OnceValues(func() (*metav1.APIResourceList, error) {
 			return r.client.Discovery().ServerResourcesForGroupVersion(groupVersion)
 		})
-	})
+		if r.groups == nil {
+			r.groups = map[string]func() (*metav1.APIResourceList, error){}
+		}
+		r.groups[groupVersion] = ask
+	}
 	r.mu.Unlock()
 	return ask()
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 
@@ -74,7 +75,7 @@ func TrackPods(notify func()) *Tracker[PolicySubject] {
 // TrackNamespaces is TrackPolicies for namespaces.
 func TrackNamespaces(notify func()) *Tracker[PolicySubject] {
 	return newTracker(source.NamespaceKind, notify, func(o source.Object) *PolicySubject {
-		return &PolicySubject{Labels: labelsOf(o.(*corev1.Namespace))}
+		return &PolicySubject{Labels: NamespaceLabels(o.(*corev1.Namespace))}
 	})
 }
 
@@ -191,4 +192,9 @@ func (s trackerStore[V]) UpdateResourceVersion(version string) {
 	s.version = max(number, 1)
 	close(s.advanced)
 	s.advanced = make(chan struct{})
+}
+
+// NamespaceLabels includes the label that the API gives to every namespace.
+func NamespaceLabels(o *corev1.Namespace) map[string]string {
+	return labels.Merge(labels.Set{corev1.LabelMetadataName: o.Name}, o.Labels)
 }

@@ -3,6 +3,7 @@
 package nfnl
 
 import (
+	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -40,6 +41,17 @@ func Payload(base PayloadBase, offset, length uint32, dst Reg) Expr {
 	return expr("payload", u32(unix.NFTA_PAYLOAD_DREG, dst), u32(unix.NFTA_PAYLOAD_BASE, base),
 		u32(unix.NFTA_PAYLOAD_OFFSET, offset), u32(unix.NFTA_PAYLOAD_LEN, length))
 }
+
+// SourceOffset returns the offset of the source address in the IP header of addr's family.
+func SourceOffset(addr netip.Addr) uint32 {
+	if addr.Is4() {
+		return 12
+	}
+	return 8
+}
+
+// DestinationOffset returns the offset of the destination address in the IP header of addr's family.
+func DestinationOffset(addr netip.Addr) uint32 { return SourceOffset(addr) + uint32(addr.BitLen()/8) }
 
 // MetaKey is metadata of a packet, such as its interface.
 type MetaKey uint32

@@ -96,7 +96,11 @@ func (d *Document) JSON() ([]byte, *Diagnostic) {
 		case d.Discovered && !typeField.Match(d.text): // such as JSON with comments
 			d.value = []byte("null")
 		default:
-			d.problem = &Diagnostic{At: d.position(line), Reason: err.Error(), Warning: err == errUnrendered && d.Discovered}
+			d.problem = &Diagnostic{
+				Position: d.position(line),
+				Reason:   err.Error(),
+				Warning:  err == errUnrendered && d.Discovered,
+			}
 		}
 	}
 	return d.value, d.problem

@@ -30,21 +30,30 @@ func (p Position) String() string {
 	return at
 }
 
-// Diagnostic is a fault of a file, or a part of it that was left out.
+// Diagnostic is a fault of a file or of one object in it, or a part of a file that was left out.
 type Diagnostic struct {
-	At     Position
-	Reason string
-	// Warning says that the files may be right all the same.
+	Position Position
+	Object   model.ObjectRef // zero if the fault is not that of an object
+	Field    string
+	Reason   string
+	// Warning says that a cluster may accept the manifest all the same.
 	Warning bool
-	// Code makes a Warning a doubt about an Object, or a note if it is Harmless to connections.
+	// Code makes a Warning a doubt about the Object, or a note if it is Harmless to connections.
 	Code     model.Code
-	Object   model.ObjectRef
 	Harmless bool
+}
+
+func (d Diagnostic) String() string {
+	if d.Object.Kind == "" {
+		return d.Position.String() + ": " + d.Reason
+	}
+	name := strings.TrimPrefix(d.Object.Namespace+"/"+d.Object.Name, "/")
+	return fmt.Sprintf("%s: %s: %s", d.Position, strings.TrimSpace(d.Object.Kind+" "+name), d.Reason)
 }
 
 // NewWarning returns a Problem with a Code.
 func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic {
-	return Diagnostic{At: d.Locate(field), Reason: reason, Warning: true, Code: code,
+	return Diagnostic{Position: d.Locate(field), Reason: reason, Warning: true, Code: code,
 		Object: model.ObjectRef{Kind: d.Header().Kind,
 			ObjectName: model.ObjectName{Namespace: d.Namespace(), Name: d.Header().Metadata.Name}}}
 }

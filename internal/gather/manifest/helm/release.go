@@ -127,7 +127,11 @@ func (rel Release) UnrenderedProblem() document.Diagnostic {
 }
 
 func (rel Release) problem(text string) document.Diagnostic {
-	return document.Diagnostic{At: rel.Source.Locate(rel.SourceField), Warning: true, Reason: rel.Title + ": " + text}
+	return document.Diagnostic{
+		Position: rel.Source.Locate(rel.SourceField),
+		Warning:  true,
+		Reason:   rel.Title + ": " + text,
+	}
 }
 
 func (rel Release) result(rendered []*document.Document) Result {

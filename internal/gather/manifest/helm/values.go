@@ -67,7 +67,8 @@ func (rel *Release) add(documents []*document.Document, move func(document.Posit
 	for _, d := range documents {
 		switch value, problem := d.JSON(); {
 		case problem != nil || !json.Valid(value): // its reason may quote a value
-			rel.Failf("the values at %s are not valid YAML", move(cmp.Or(problem, &document.Diagnostic{At: d.Locate("")}).At))
+			rel.Failf("the values at %s are not valid YAML",
+				move(cmp.Or(problem, &document.Diagnostic{Position: d.Locate("")}).Position))
 		case string(value) == "null":
 		case value[0] != '{':
 			rel.Failf("the values at %s are no map", move(d.Locate("")))

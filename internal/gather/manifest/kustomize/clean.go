@@ -88,7 +88,7 @@ func (c *cleaner) report(field, entry, reason string, warning bool) {
 	if entry == "" || !found {
 		at = c.file.Locate(field)
 	}
-	c.Problems = append(c.Problems, document.Diagnostic{At: at, Reason: reason, Warning: warning})
+	c.Problems = append(c.Problems, document.Diagnostic{Position: at, Reason: reason, Warning: warning})
 	c.partial = true
 }
 

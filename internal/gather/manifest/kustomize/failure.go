@@ -120,10 +120,10 @@ func (b *build) failure(err error) document.Diagnostic {
 	message := unescape(err.Error())
 	at, reason := b.locateFailure(message), b.causesIn(message)
 	if b.partial && !certain.MatchString(reason) {
-		return document.Diagnostic{At: at, Warning: true,
+		return document.Diagnostic{Position: at, Warning: true,
 			Reason: "kustomize cannot render it without the parts that minato leaves out: " + reason}
 	}
-	return document.Diagnostic{At: at, Reason: "kustomize cannot render it: " + reason}
+	return document.Diagnostic{Position: at, Reason: "kustomize cannot render it: " + reason}
 }
 
 // unescape returns a message in one line and without backslashes, because each level of components quotes it again.

@@ -69,7 +69,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 			return list, nil
 		}
 		if _, b.fault = written.JSON(); b.fault == nil {
-			b.fault = &document.Diagnostic{At: written.Locate(""), Reason: "kustomize cannot read it: " + err.Error()}
+			b.fault = &document.Diagnostic{Position: written.Locate(""), Reason: "kustomize cannot read it: " + err.Error()}
 		}
 		return nil, err
 	}

@@ -70,7 +70,7 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 		Edit:         func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) },
 	})
 	if result.Documents = patched.Documents; patched.Failed { // kustomize's message may quote a Secret
-		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{At: at, Warning: true,
+		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{Position: at, Warning: true,
 			Reason: by.Name + ": its postRenderers do not apply to the output of its chart"})
 	}
 }

@@ -226,7 +226,7 @@ func (d *deployment) follow(next deployer) {
 	switch d.seen[key] = true; {
 	case len(d.seen) > maxDeployers:
 		root := d.root("")
-		root.Problems = append(root.Problems, document.Diagnostic{At: next.written.Locate(""),
+		root.Problems = append(root.Problems, document.Diagnostic{Position: next.written.Locate(""),
 			Reason: fmt.Sprintf("its root has more than the limit of %d Kustomizations and Applications", maxDeployers)})
 	case next.chart != nil && d.helm != nil:
 		d.releases = append(d.releases, next)
@@ -252,8 +252,11 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 			for _, file := range target.Resources {
 				if d.take(file, by); slices.ContainsFunc(d.documents(file),
 					func(one *document.Document) bool { return one.Mentions(skipMark) }) {
-					root.Problems = append(root.Problems, document.Diagnostic{At: document.Position{File: d.name(file)}, Warning: true,
-						Reason: "Argo CD skips it, because it contains " + skipMark})
+					root.Problems = append(root.Problems, document.Diagnostic{
+						Position: document.Position{File: d.name(file)},
+						Warning:  true,
+						Reason:   "Argo CD skips it, because it contains " + skipMark,
+					})
 					continue
 				}
 				for _, one := range d.documents(file) {

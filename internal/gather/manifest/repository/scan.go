@@ -118,11 +118,14 @@ func (s *survey) addStream(name string, r io.Reader) error {
 
 func (s *survey) keep(file, name string, text []byte, err error) error {
 	if s.read[file] = nil; bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
-		s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Warning: !s.named[file],
+		s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: !s.named[file],
 			Reason: "git-crypt has encrypted it"})
 		return nil
 	} else if errors.Is(err, document.ErrNotText) {
-		s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name, Line: 1}, Reason: err.Error()})
+		s.problems = append(s.problems, document.Diagnostic{
+			Position: document.Position{File: name, Line: 1},
+			Reason:   err.Error(),
+		})
 		return nil
 	}
 	s.read[file] = document.Split(name, text)
@@ -203,13 +206,13 @@ func (s *survey) documents(file string) []*document.Document {
 	if _, known := s.read[file]; !known {
 		name := s.name(file)
 		if s.read[file] = nil; !document.IsSafeToRead(document.GitRoot(file), file) {
-			s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Warning: true,
+			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: true,
 				Reason: "it leads out of the repository, so it is left out"})
 			return nil
 		}
 		text, err := document.ReadFile(name, file)
 		if err := s.keep(file, name, text, err); err != nil {
-			s.problems = append(s.problems, document.Diagnostic{At: document.Position{File: name}, Reason: err.Error()})
+			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Reason: err.Error()})
 		}
 		for _, d := range s.read[file] {
 			d.Discovered = true

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
@@ -53,7 +54,7 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Re
 // place is one address in one setting. The workloads that use a ConfigMap share its places.
 type place struct {
 	in model.ObjectRef
-	at model.Setting
+	at facts.Setting
 	to string
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/check"
 	"minato/internal/inspect/explain/trace"
@@ -19,7 +20,7 @@ type tracer struct {
 }
 
 // callsOf follows the calls of one workload. If it cannot resolve names at all, only the first call has that finding.
-func (t tracer) callsOf(caller model.Caller) (all []outcome) {
+func (t tracer) callsOf(caller facts.Caller) (all []outcome) {
 	pod, workload := caller.Pod, caller.Pod.Workload()
 	seen := map[model.Code]bool{}
 	for _, c := range caller.Calls {
@@ -62,7 +63,7 @@ func (t tracer) callsOf(caller model.Caller) (all []outcome) {
 const maxPorts = 8
 
 // follow returns false for a text that turns out to be no address, or one that cannot be judged.
-func (t tracer) follow(from model.Pod, c model.Call) (r explain.Result, ok bool) {
+func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool) {
 	to := explain.Destination{Namespace: from.Namespace, Protocol: model.TCP, ProtocolGuessed: c.Scheme == ""}
 	if c.Scheme == "udp" {
 		to.Protocol = model.UDP
@@ -101,7 +102,7 @@ func (t tracer) madeUp(a netip.Addr) bool {
 }
 
 // judge gives an outcome its finding, if the mistake may be in the call. A Service that is broken has its own.
-func (t tracer) judge(o *outcome, c model.Call, r *explain.Result) {
+func (t tracer) judge(o *outcome, c facts.Call, r *explain.Result) {
 	if r.Unknown.Text != "" || r.Code == "" {
 		return
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/model/netpol"
@@ -27,7 +28,7 @@ func (t Traefik) ReadyPods() (names []string) {
 	if t.World.Pods == nil || t.VisibleNamespaces != nil {
 		return nil
 	}
-	for _, p := range t.World.Pods.PodsMatching(model.TraefikSelector) {
+	for _, p := range t.World.Pods.PodsMatching(facts.TraefikSelector) {
 		if p.NotReadyReason == "" && !p.IsTerminated() {
 			names = append(names, p.Namespace+"/"+p.Name)
 		}
@@ -45,7 +46,7 @@ func UnservedRouteReason(route model.ObjectRef) string {
 
 // TraefikCandidate is a route that may take a request.
 type TraefikCandidate struct {
-	*model.TraefikRoute
+	*facts.TraefikRoute
 	Matches       netpol.Tristate
 	UnknownReason string // that is unknown
 }
@@ -56,7 +57,7 @@ func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
 	q := traefikRequest{host: table.NormalizeHost(u.Host), path: traefikPath(u.EscapedPath())}
 	for _, r := range slices.Backward(t.ThirdParty.Routes) {
 		c := TraefikCandidate{r, q.matches(r.Match), "minato evaluates only Host, Path and PathPrefix"}
-		if r.Ref.Kind != model.KindIngressRoute {
+		if r.Ref.Kind != facts.KindIngressRoute {
 			c.Matches = min(netpol.Unknown, netpol.FromBool(t.takesConnection(r, u, q.host)))
 			c.UnknownReason = "it may take the connection before HTTP"
 		}
@@ -75,7 +76,7 @@ func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
 
 // takesConnection reports whether a route for TCP may come before those for HTTP. One for all hosts usually has an
 // entry point of its own, and with TLS, it comes after the routes that name the host.
-func (t Traefik) takesConnection(r *model.TraefikRoute, u *url.URL, host string) bool {
+func (t Traefik) takesConnection(r *facts.TraefikRoute, u *url.URL, host string) bool {
 	if slices.Contains(hostsOf(r.Match), "*") && atEntryPoint(r, u) == netpol.Yes {
 		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesByHost(host)) == 0)
 	}
@@ -83,7 +84,7 @@ func (t Traefik) takesConnection(r *model.TraefikRoute, u *url.URL, host string)
 }
 
 // atEntryPoint knows the entry points of Traefik's chart, which has TLS for all routes of websecure.
-func atEntryPoint(r *model.TraefikRoute, u *url.URL) (a netpol.Tristate) {
+func atEntryPoint(r *facts.TraefikRoute, u *url.URL) (a netpol.Tristate) {
 	own, port := "web", "80"
 	if explain.UsesTLS(u) {
 		own, port = "websecure", "443"
@@ -119,7 +120,7 @@ var escape = regexp.MustCompile(`%[0-9a-fA-F]{2}`)
 
 type traefikRequest struct{ host, path string }
 
-func (q traefikRequest) matches(m model.TraefikMatcher) netpol.Tristate {
+func (q traefikRequest) matches(m facts.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
 		return netpol.Yes - q.matches(m.Parts[0])
@@ -165,7 +166,7 @@ func isHost(value, host string) bool {
 }
 
 // hostsOf returns the hosts that a rule asks for by name.
-func hostsOf(m model.TraefikMatcher) (all []string) {
+func hostsOf(m facts.TraefikMatcher) (all []string) {
 	if m.Name == "host" || m.Name == "hostsni" {
 		return m.Args
 	}
@@ -178,14 +179,14 @@ func hostsOf(m model.TraefikMatcher) (all []string) {
 }
 
 // MatcherHasHost reports whether a rule asks for a host by name.
-func MatcherHasHost(m model.TraefikMatcher, host string) bool {
+func MatcherHasHost(m facts.TraefikMatcher, host string) bool {
 	return slices.ContainsFunc(hostsOf(m), func(value string) bool { return isHost(value, host) })
 }
 
 // RoutesByHost returns the routes that name a host.
-func (t Traefik) RoutesByHost(host string) []*model.TraefikRoute {
+func (t Traefik) RoutesByHost(host string) []*facts.TraefikRoute {
 	return slices.DeleteFunc(slices.Clone(t.ThirdParty.Routes),
-		func(r *model.TraefikRoute) bool { return !MatcherHasHost(r.Match, host) })
+		func(r *facts.TraefikRoute) bool { return !MatcherHasHost(r.Match, host) })
 }
 
 // SimilarHost returns a host of some route that may be meant; empty if there is none.
@@ -203,9 +204,9 @@ func (t Traefik) SimilarHost(host string) string {
 // BackendPort returns the port of a backend. It is nil if there is a problem, and for a Service that is an ExternalName
 // or that the account may not read.
 func (t Traefik) BackendPort(
-	r *model.TraefikRoute, b model.TraefikBackend,
-) (port *model.Port, problem model.ThirdPartyProblem) {
-	s, problem := t.Snapshot.Service(b.Service), model.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
+	r *facts.TraefikRoute, b facts.TraefikBackend,
+) (port *model.Port, problem facts.ThirdPartyProblem) {
+	s, problem := t.Snapshot.Service(b.Service), facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
 	switch {
 	case !t.IsNamespaceVisible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
 		return nil, problem
@@ -239,7 +240,7 @@ func (t Traefik) BackendPort(
 }
 
 // Problems returns all reasons for which Traefik skips a route for HTTP, or a backend of another one.
-func (t Traefik) Problems(r *model.TraefikRoute) []model.ThirdPartyProblem {
+func (t Traefik) Problems(r *facts.TraefikRoute) []facts.ThirdPartyProblem {
 	all := slices.Clone(r.Problems)
 	for _, b := range r.Backends {
 		if _, problem := t.BackendPort(r, b); problem.Text != "" {

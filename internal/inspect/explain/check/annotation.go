@@ -1,6 +1,9 @@
 package check
 
-import "minato/internal/model"
+import (
+	"minato/internal/gather/facts"
+	"minato/internal/model"
+)
 
 // The fields with minato's own annotations.
 const (
@@ -12,7 +15,7 @@ const (
 func (c *checker) annotations(in model.ObjectRef, field string, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
-			c.problem(model.ThirdPartyProblem{Finding: f, Object: in, Field: field}, Doubtful)
+			c.problem(facts.ThirdPartyProblem{Finding: f, Object: in, Field: field}, Doubtful)
 		}
 	}
 }
@@ -38,7 +41,7 @@ func (c *checker) skipCopiedAnnotations() {
 	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
 		service := model.ObjectRef{Kind: "Service", ObjectName: model.GatewayService(g.Ref.ObjectName)}
 		for _, f := range infrastructureMistakes(g) {
-			c.reported[model.ThirdPartyProblem{Finding: f, Object: service, Field: ownAnnotations}] = true
+			c.reported[facts.ThirdPartyProblem{Finding: f, Object: service, Field: ownAnnotations}] = true
 		}
 	}
 }

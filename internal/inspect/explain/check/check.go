@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/inspect/explain/policy"
@@ -18,7 +19,7 @@ type checker struct {
 	*cause.Cluster
 	report   Report
 	broken   map[model.ServiceName]string // why a Service has no backend at all
-	reported map[model.ThirdPartyProblem]bool
+	reported map[facts.ThirdPartyProblem]bool
 	listed   map[string]bool // the lines of report.NotChecked
 	fronts   map[string]bool // whether a namespace has the Service of an Ingress controller
 
@@ -30,7 +31,7 @@ type checker struct {
 func Run(w explain.World, namespace string) Report {
 	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Entry{}},
 		broken: map[model.ServiceName]string{},
-		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[model.ThirdPartyProblem]bool{}}
+		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[facts.ThirdPartyProblem]bool{}}
 	if c.Brief = true; c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
 		c.networkPolicies(namespace)

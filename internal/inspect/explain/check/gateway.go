@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
@@ -92,7 +93,7 @@ func (c gatewayCheck) listeners(g *model.Gateway, all []*model.Listener) {
 	a := c.Conditions()
 	for i, l := range all {
 		owner, field := l.Ref.Owner, fmt.Sprintf("spec.listeners[%d]", i)
-		c.unchecked(c.Assumptions[model.ListenerAssumptionKey(l.Ref)].Unchecked...)
+		c.unchecked(c.Assumptions[facts.ListenerAssumptionKey(l.Ref)].Unchecked...)
 		reported, generation := a.ListenerConditions(g, l)
 		switch {
 		case a.IsThirdPartyListener(g, l):

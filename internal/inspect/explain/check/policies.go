@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain/policy"
 	"minato/internal/model"
 )
@@ -61,7 +62,7 @@ func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 		return true
 	}
 	if _, known := c.fronts[namespace]; !known {
-		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(model.TraefikSelector) }
+		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(facts.TraefikSelector) }
 		c.fronts[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
 			strings.Contains(namespace, "traefik") ||
 			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesInNamespace(namespace)), c.Ingresses().IsProxyService)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 )
@@ -64,7 +65,7 @@ type Call struct {
 	Cause     string          `json:"cause,omitempty"` // of the failure, or else the doubt
 
 	Pod        model.ObjectName `json:"-"` // that stands for the workload
-	SettingRef model.Setting    `json:"-"`
+	SettingRef facts.Setting    `json:"-"`
 	Address    string           `json:"-"` // To, as explain.Query has it
 	Port       uint16           `json:"-"` // of To; 0 if it is not known
 }

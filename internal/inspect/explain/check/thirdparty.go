@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/inspect/explain/policy"
@@ -32,7 +33,7 @@ func (c *checker) traefikRoutes(namespace string) {
 	}
 }
 
-func (c *checker) traefikRoute(r *model.TraefikRoute) {
+func (c *checker) traefikRoute(r *facts.TraefikRoute) {
 	for _, p := range c.Traefik().Problems(r) {
 		c.problem(p, Broken)
 	}
@@ -40,7 +41,7 @@ func (c *checker) traefikRoute(r *model.TraefikRoute) {
 		switch port, _ := c.Traefik().BackendPort(r, b); {
 		case port == nil || b.Share == 0:
 		case c.broken[b.Service] != "" && !c.FromManifests: // in manifests, one mistake should have one finding
-			c.problem(model.ThirdPartyProblem{
+			c.problem(facts.ThirdPartyProblem{
 				Object: b.Object,
 				Field:  b.Field + ".name",
 				Finding: model.BackendNotReady.Findingf(
@@ -53,7 +54,7 @@ func (c *checker) traefikRoute(r *model.TraefikRoute) {
 }
 
 // problem adds a finding once, although several routes may use the object that has it.
-func (c *checker) problem(p model.ThirdPartyProblem, s Severity) {
+func (c *checker) problem(p facts.ThirdPartyProblem, s Severity) {
 	if c.reported[p] {
 		return
 	}
@@ -84,7 +85,7 @@ func (c *checker) vendorPolicies(namespace string) {
 			switch {
 			case !concerns(p.Ref()):
 			case c.IsInstance:
-				c.problem(model.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
+				c.problem(facts.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
 			case len(p.UnsupportedRules) > 0:
 				c.unchecked(p.Ref().String() + ": minato does not evaluate all of its rules")
 			}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
 	"minato/internal/route/table"
@@ -107,7 +108,7 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	if u.Port() != "" {
 		return u.Host, nil
 	}
-	port := model.DefaultPort(u.Scheme)
+	port := facts.DefaultPort(u.Scheme)
 	if port == 0 {
 		return "", explain.InvalidQueryf("the URL %q needs a port: minato does not know the port of %q", s, u.Scheme)
 	}

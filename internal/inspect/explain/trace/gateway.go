@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
@@ -145,7 +146,7 @@ func (p passage) certificate() {
 		q.Certificate = "that of the backend, which terminates TLS itself"
 	case p.APIOnly || len(p.l.Certificates) == 0:
 		p.r.Uncheckedf("the certificate for %s, because explain reads no Secrets", q.Host)
-		p.assumptions(model.ListenerAssumptionKey(p.l.Ref))
+		p.assumptions(facts.ListenerAssumptionKey(p.l.Ref))
 	default:
 		q.Certificate = "a certificate for " + strings.Join(p.l.Certificates[max(i, 0)].Names, ", ")
 		switch {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"minato/internal/gather/facts"
 	"minato/internal/inspect/explain"
 	"minato/internal/inspect/explain/cause"
 	"minato/internal/model"
@@ -62,7 +63,7 @@ func (t *trace) followTraefik() bool {
 		return true
 	}
 	if served && (rival.Host != "" || rival.Rule == nil) {
-		r.RecordUnknown(model.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
+		r.RecordUnknown(facts.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
 	t.forwardBy(chosen)
 	r.AddDoubt(skipped)
@@ -79,13 +80,13 @@ func (t *trace) hasIngresses() bool {
 // doubtCandidates records the first route whose match is unknown.
 func (t *trace) doubtCandidates(all []cause.TraefikCandidate) {
 	if len(all) > 0 {
-		t.r.RecordUnknown(model.TraefikCaveatf("%s may take the request: %s", all[0], all[0].UnknownReason))
+		t.r.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", all[0], all[0].UnknownReason))
 	}
 }
 
 // chooseRoute returns the first valid route that matches, or else one that may. skipped is about the first one before
 // it that is invalid.
-func (t *trace) chooseRoute(all []cause.TraefikCandidate) (chosen *model.TraefikRoute, skipped model.Finding) {
+func (t *trace) chooseRoute(all []cause.TraefikCandidate) (chosen *facts.TraefikRoute, skipped model.Finding) {
 	for i, c := range all {
 		switch problems := t.Traefik().Problems(c.TraefikRoute); {
 		case len(problems) > 0 && skipped.Text == "":
@@ -97,7 +98,7 @@ func (t *trace) chooseRoute(all []cause.TraefikCandidate) (chosen *model.Traefik
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
 			if next := all[min(i+1, len(all)-1)]; next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
-				t.r.RecordUnknown(model.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either", next, c))
+				t.r.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either", next, c))
 			}
 			return c.TraefikRoute, skipped
 		}
@@ -106,7 +107,7 @@ func (t *trace) chooseRoute(all []cause.TraefikCandidate) (chosen *model.Traefik
 }
 
 // unrouted404 ends a request that no route takes. named are the routes for its host.
-func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) {
+func (t *trace) unrouted404(named []*facts.TraefikRoute, skipped model.Finding) {
 	r, host := t.r, t.to.Host()
 	r.Refuse(model.RouteMissing, "Traefik answers: error 404: no route matches the request")
 	for _, route := range named {
@@ -120,7 +121,7 @@ func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) 
 		r.SetRootCause(skipped)
 	case !t.to.UsesTLS() && len(t.Traefik().Candidates(&secure)) > 0:
 		r.SetRootCause(model.RouteMissing.Findingf("the routes for %s are only for HTTPS", host).Fixf("ask for %s", &secure))
-		r.RecordUnknown(model.TraefikCaveatf(
+		r.RecordUnknown(facts.TraefikCaveatf(
 			"Traefik's entry point web may redirect the request to HTTPS, for which there is a route"))
 	case len(named) > 0:
 		r.Advise("add a route for this path and entry point to %s", named[0].Ref)
@@ -132,7 +133,7 @@ func (t *trace) unrouted404(named []*model.TraefikRoute, skipped model.Finding) 
 }
 
 // forwardBy adds the backends of a route. Traefik connects to them directly, not through the Services' addresses.
-func (t *trace) forwardBy(route *model.TraefikRoute) {
+func (t *trace) forwardBy(route *facts.TraefikRoute) {
 	r, q := t.r, t.r.HTTP
 	q.Route, q.Source, q.Field = fmt.Sprintf("%s: %s", route, route.Rule), route.Ref, route.Field()
 	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
@@ -145,10 +146,10 @@ func (t *trace) forwardBy(route *model.TraefikRoute) {
 		case b.Share == 0:
 		case s == nil:
 			elsewhere = "Service " + b.Service.String()
-			r.RecordUnknown(model.TraefikCaveatf("this account may not read %s", elsewhere))
+			r.RecordUnknown(facts.TraefikCaveatf("this account may not read %s", elsewhere))
 		case port == nil:
 			if elsewhere = s.ExternalName; !b.FollowsExternalName {
-				r.RecordUnknown(model.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
+				r.RecordUnknown(facts.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
 					"allowExternalNameServices", s.Name))
 			}
 			r.Uncheckedf("whether %s answers", elsewhere)

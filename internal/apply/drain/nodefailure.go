@@ -1,8 +1,10 @@
-package model
+package drain
 
 import (
 	"slices"
 	"time"
+
+	"minato/internal/model"
 )
 
 const (
@@ -38,15 +40,15 @@ func later(a, b time.Time) time.Time {
 type suspects map[string]witnesses
 
 // update follows the nodes from one snapshot to the next, and reports whether a witness has changed.
-func (all suspects) update(old, next *Snapshot, nodes []NodeChange, now time.Time) (changed bool) {
+func (all suspects) update(old, next *model.Snapshot, nodes []model.NodeChange, now time.Time) (changed bool) {
 	review := func(name string) {
 		w, before, node := all[name], old.NodeByName(name), next.NodeByName(name)
-		w.silent = since(w.silent, now, slices.Contains(next.silent, name))
+		w.silent = since(w.silent, now, slices.Contains(next.DeadNodes(), name))
 		w.unknown = since(w.unknown, now, node != nil && node.Unknown)
 		switch {
 		case next.Node != nil && next.Node.Name == name:
 			w = witnesses{}
-		case node == nil && before != nil && before.Unknown && !old.hears(name) && !next.hears(name):
+		case node == nil && before != nil && before.Unknown && !hears(old, name) && !hears(next, name):
 			w.deleted = now
 		case node != nil || now.Sub(w.deleted) > rememberDeleted:
 			w.deleted = time.Time{}
@@ -57,7 +59,7 @@ func (all suspects) update(old, next *Snapshot, nodes []NodeChange, now time.Tim
 			delete(all, name)
 		}
 	}
-	if len(nodes) == 0 && slices.Equal(old.silent, next.silent) {
+	if len(nodes) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
 		return false
 	}
 	for name := range all {
@@ -66,7 +68,7 @@ func (all suspects) update(old, next *Snapshot, nodes []NodeChange, now time.Tim
 	for _, c := range nodes {
 		review(c.Name)
 	}
-	for _, name := range next.silent {
+	for _, name := range next.DeadNodes() {
 		review(name)
 	}
 	return changed
@@ -84,6 +86,6 @@ func since(start, now time.Time, holds bool) time.Time {
 }
 
 // hears reports whether heartbeats come from a node, or its kernel answers that only the agent is gone.
-func (s *Snapshot) hears(node string) bool {
-	return slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.NodeName == node && p.State != PeerDead })
+func hears(s *model.Snapshot, node string) bool {
+	return slices.ContainsFunc(s.Peers, func(p model.Peer) bool { return p.NodeName == node && p.State != model.PeerDead })
 }

@@ -1,10 +1,14 @@
-package model
+// Package drain decides when an open connection ends: after the drain timeout of its Service, or when the node of its
+// backend is dead. It does no I/O and reads no clock. Package drainer carries out its decisions.
+package drain
 
 import (
 	"cmp"
 	"maps"
 	"slices"
 	"time"
+
+	"minato/internal/model"
 )
 
 // Timers decides when open connections end, for the kernel and for the HTTP proxy. There are three rules:
@@ -17,26 +21,26 @@ import (
 // provides the time, and must not use Drains from two goroutines at once.
 type Timers struct {
 	keepDead bool
-	seen     *Snapshot
+	seen     *model.Snapshot
 	nodes    suspects
-	services map[ServiceName]*drain // those with the annotation, or with a backend that is down or stalled
-	sharing  map[ServiceName]bool   // the Services with shares
-	next     ScheduledClose         // none that has yet to be swept is earlier
+	services map[model.ServiceName]*drain // those with the annotation, or with a backend that is down or stalled
+	sharing  map[model.ServiceName]bool   // the Services with shares
+	next     model.ScheduledClose         // none that has yet to be swept is earlier
 }
 
 // drain is the state of one Service.
 type drain struct {
 	timeout   *time.Duration
-	annotated time.Time  // when the timers of unknown backends have started
-	unknownAt []Frontend // where connections to unknown backends count as the Service's own; see watch
-	newAt     []Frontend // until the first sweep: where such connections are those of a deleted Service
-	retimed   time.Time  // when timeout got its value
-	used      map[BackendKey]*Backend
-	unused    map[BackendKey]departure
-	down      map[BackendKey]departure // not serving, or removed while their node was a suspect
-	stalled   map[BackendKey]departure // of UDP or SCTP, and avoided because their node is silent
-	grace     time.Duration            // for the stalled ones
-	swept     time.Time                // connections have ended if they were due then
+	annotated time.Time        // when the timers of unknown backends have started
+	unknownAt []model.Frontend // where connections to unknown backends count as the Service's own; see watch
+	newAt     []model.Frontend // until the first sweep: where such connections are those of a deleted Service
+	retimed   time.Time        // when timeout got its value
+	used      map[model.BackendKey]*model.Backend
+	unused    map[model.BackendKey]departure
+	down      map[model.BackendKey]departure // not serving, or removed while their node was a suspect
+	stalled   map[model.BackendKey]departure // of UDP or SCTP, and avoided because their node is silent
+	grace     time.Duration                  // for the stalled ones
+	swept     time.Time                      // connections have ended if they were due then
 }
 
 // departure says since when a backend is unused, down or stalled.
@@ -48,16 +52,21 @@ type departure struct {
 
 // NewTimers returns Drains without Services. keepDead turns off the rules for dead and silent nodes.
 func NewTimers(keepDead bool) *Timers {
-	return &Timers{keepDead: keepDead, seen: EmptySnapshot(), nodes: suspects{}, services: map[ServiceName]*drain{},
-		sharing: map[ServiceName]bool{}}
+	return &Timers{
+		keepDead: keepDead,
+		seen:     model.EmptySnapshot(),
+		nodes:    suspects{},
+		services: map[model.ServiceName]*drain{},
+		sharing:  map[model.ServiceName]bool{},
+	}
 }
 
 // Snapshot returns that of the last Update.
-func (all *Timers) Snapshot() *Snapshot { return all.seen }
+func (all *Timers) Snapshot() *model.Snapshot { return all.seen }
 
 // Update starts and stops the timers for a complete snapshot.
-func (all *Timers) Update(next *Snapshot, now time.Time) {
-	changes := Diff(all.seen, next)
+func (all *Timers) Update(next *model.Snapshot, now time.Time) {
+	changes := model.Diff(all.seen, next)
 	witnessed := all.nodes.update(all.seen, next, changes.NodeChanges, now)
 	for _, c := range changes.Services {
 		delete(all.sharing, c.Name)
@@ -88,8 +97,8 @@ func (all *Timers) Update(next *Snapshot, now time.Time) {
 // watch starts the timers of the backends that have left before the annotation or this process came. Conntrack does not
 // say whose the removed ones were, and an address may still have the connections of its former Service. So external
 // addresses and new Services count only at the start of a process, which has no other way to finish a drain.
-func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
-	d.annotated, d.unused, d.used = now, map[BackendKey]departure{}, map[BackendKey]*Backend{}
+func (d *drain) watch(c model.ServiceChange, starting bool, now time.Time) {
+	d.annotated, d.unused, d.used = now, map[model.BackendKey]departure{}, map[model.BackendKey]*model.Backend{}
 	for b := range c.New.AllBackends() {
 		d.used[b.Key()] = b
 	}
@@ -103,13 +112,13 @@ func (d *drain) watch(c ServiceChange, starting bool, now time.Time) {
 		case f.Kind.IsExternal():
 		case !isNew:
 			d.unknownAt = append(d.unknownAt, f)
-		case f.Protocol == TCP:
+		case f.Protocol == model.TCP:
 			d.newAt = append(d.newAt, f)
 		}
 	}
 }
 
-func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
+func (d *drain) updateUnused(s *model.Service, n *model.Node, now time.Time) {
 	switch {
 	case s.DrainTimeout == nil:
 		d.timeout, d.used, d.unused, d.newAt = nil, nil, nil, nil
@@ -129,18 +138,18 @@ func (d *drain) updateUnused(s *Service, n *Node, now time.Time) {
 	d.timeout, d.used = s.DrainTimeout, used
 }
 
-// down reports whether a backend is not serving. Slices that mirror Endpoints only have the condition Ready.
-func (b *Backend) down() bool { return !b.Serving || !b.Ready && !b.Terminating }
+// isDown reports whether a backend is not serving. Slices that mirror Endpoints only have the condition Ready.
+func isDown(b *model.Backend) bool { return !b.Serving || !b.Ready && !b.Terminating }
 
 // updateDown also remembers removed backends, because a database's operator may move its label before the node counts
 // as dead.
-func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
-	note := func(b *Backend, removed bool) {
-		if b.Protocol != TCP || b.NodeName == "" {
+func (d *drain) updateDown(c model.ServiceChange, nodes suspects, now time.Time) {
+	note := func(b *model.Backend, removed bool) {
+		if b.Protocol != model.TCP || b.NodeName == "" {
 			return
 		}
 		if d.down == nil {
-			d.down = map[BackendKey]departure{}
+			d.down = map[model.BackendKey]departure{}
 		}
 		gone := departure{now, b.Pod, b.NodeName, removed}
 		if old := d.down[b.Key()]; old.node == gone.node {
@@ -150,18 +159,18 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 	}
 	if c.Old != nil && len(nodes)+len(d.down) > 0 {
 		for b := range c.Old.AllBackends() {
-			if _, suspect := nodes[b.NodeName]; suspect || b.down() {
+			if _, suspect := nodes[b.NodeName]; suspect || isDown(b) {
 				note(b, true) // unless the loops below find it again
 			}
 		}
 	}
 	for b := range c.New.AllBackends() {
-		if b.down() {
+		if isDown(b) {
 			note(b, false)
 		}
 	}
 	for b := range c.New.AllBackends() {
-		if !b.down() && len(d.down) > 0 {
+		if !isDown(b) && len(d.down) > 0 {
 			delete(d.down, b.Key())
 		}
 	}
@@ -169,17 +178,17 @@ func (d *drain) updateDown(c ServiceChange, nodes suspects, now time.Time) {
 
 // updateStalled finds the backends whose flows would go elsewhere if they began now, because a node is silent. Their
 // clients never notice that by themselves.
-func (d *drain) updateStalled(s *Service, n *Node, now time.Time) {
+func (d *drain) updateStalled(s *model.Service, n *model.Node, now time.Time) {
 	before := d.stalled
 	d.stalled, d.grace = nil, s.StallGracePeriod()
 	if len(s.DeadNodes) == 0 {
 		return
 	}
 
-	d.stalled = map[BackendKey]departure{}
+	d.stalled = map[model.BackendKey]departure{}
 	unheard := s.DeadNodeFilter(n, s.AllBackends())
 	for b := range s.AllBackends() {
-		if b.Protocol == TCP || !unheard(b) {
+		if b.Protocol == model.TCP || !unheard(b) {
 			continue
 		}
 		gone := departure{since: now, pod: b.Pod, node: b.NodeName}
@@ -191,9 +200,9 @@ func (d *drain) updateStalled(s *Service, n *Node, now time.Time) {
 }
 
 // schedule forgets what no longer matters about a Service, and makes sure that Next is not after its first Ending.
-func (all *Timers) schedule(name ServiceName, d *drain) {
-	maps.DeleteFunc(d.unused, func(_ BackendKey, gone departure) bool { return d.timedOut(gone).IsDue(d.swept) })
-	maps.DeleteFunc(d.down, func(_ BackendKey, gone departure) bool {
+func (all *Timers) schedule(name model.ServiceName, d *drain) {
+	maps.DeleteFunc(d.unused, func(_ model.BackendKey, gone departure) bool { return d.timedOut(gone).IsDue(d.swept) })
+	maps.DeleteFunc(d.down, func(_ model.BackendKey, gone departure) bool {
 		_, suspect := all.nodes[gone.node]
 		return gone.removed && (!suspect || all.died(gone).IsDue(d.swept))
 	})
@@ -201,52 +210,53 @@ func (all *Timers) schedule(name ServiceName, d *drain) {
 		delete(all.services, name)
 		return
 	}
-	all.services[name], all.next = d, all.next.or(all.first(d))
+	all.services[name], all.next = d, all.next.Earlier(all.first(d))
 }
 
 func (all *Timers) scheduleAll() {
-	all.next = ScheduledClose{}
+	all.next = model.ScheduledClose{}
 	for name, d := range all.services {
 		all.schedule(name, d)
 	}
 }
 
-func (d *drain) timedOut(gone departure) ScheduledClose {
-	return ScheduledClose{CloseDrainTimeout, later(gone.since.Add(*d.timeout), d.retimed), gone.pod}
+func (d *drain) timedOut(gone departure) model.ScheduledClose {
+	return model.ScheduledClose{model.CloseDrainTimeout, later(gone.since.Add(*d.timeout), d.retimed), gone.pod}
 }
 
-func (all *Timers) died(gone departure) ScheduledClose {
+func (all *Timers) died(gone departure) model.ScheduledClose {
 	if at, dead := all.nodes[gone.node].deadSince(); dead {
-		return ScheduledClose{CloseDeadNode, later(at, gone.since), gone.pod}
+		return model.ScheduledClose{model.CloseDeadNode, later(at, gone.since), gone.pod}
 	}
-	return ScheduledClose{}
+	return model.ScheduledClose{}
 }
 
 // stalledOut returns the Ending of a stalled backend.
-func (all *Timers) stalledOut(d *drain, gone departure) ScheduledClose {
+func (all *Timers) stalledOut(d *drain, gone departure) model.ScheduledClose {
 	silent := all.nodes[gone.node].silent
 	if silent.IsZero() {
-		return ScheduledClose{}
+		return model.ScheduledClose{}
 	}
 	at := later(silent.Add(d.grace), gone.since)
-	if d.grace < StallGracePeriod {
+	if d.grace < model.StallGracePeriod {
 		at = later(at, d.retimed)
 	}
-	return ScheduledClose{CloseDeadNode, at, gone.pod}
+	return model.ScheduledClose{model.CloseDeadNode, at, gone.pod}
 }
 
 // first returns the earliest Ending of a Service that has yet to be swept.
-func (all *Timers) first(d *drain) (first ScheduledClose) {
-	add := func(e ScheduledClose) {
+func (all *Timers) first(d *drain) (first model.ScheduledClose) {
+	add := func(e model.ScheduledClose) {
 		if !e.IsDue(d.swept) {
-			first = first.or(e)
+			first = first.Earlier(e)
 		}
 	}
 	if d.timeout != nil {
 		add(d.timedOut(departure{since: d.annotated}))
 	}
 	if len(d.newAt) > 0 {
-		add(ScheduledClose{Reason: CloseDrainTimeout, At: d.annotated}) // this sweep only looks for inherited connections
+		// this sweep only looks for inherited connections
+		add(model.ScheduledClose{Reason: model.CloseDrainTimeout, At: d.annotated})
 	}
 	for _, gone := range d.stalled {
 		add(all.stalledOut(d, gone))
@@ -268,9 +278,9 @@ func (all *Timers) NextDeadline() time.Time { return all.next.At }
 //
 // admit is asked for the namespace of each Service whose own timer has expired, and may postpone it. The Services of
 // TCPRoutes and UDPRoutes follow their backends' Services without that question.
-func (all *Timers) DueServices(now time.Time, held func(ServiceName) bool,
-	admit func(namespace string) bool) map[ServiceName]*Service {
-	due := map[ServiceName]*Service{}
+func (all *Timers) DueServices(now time.Time, held func(model.ServiceName) bool,
+	admit func(namespace string) bool) map[model.ServiceName]*model.Service {
+	due := map[model.ServiceName]*model.Service{}
 	for name, d := range all.services {
 		if all.first(d).IsDue(now) && !held(name) && admit(name.Namespace) {
 			due[name] = all.seen.Service(name)
@@ -279,7 +289,7 @@ func (all *Timers) DueServices(now time.Time, held func(ServiceName) bool,
 	for name := range all.sharing {
 		s := all.seen.Service(name)
 		for _, shares := range s.Shares {
-			if !held(name) && slices.ContainsFunc(shares, func(o ServiceShare) bool { return due[o.Service] != nil }) {
+			if !held(name) && slices.ContainsFunc(shares, func(o model.ServiceShare) bool { return due[o.Service] != nil }) {
 				due[name] = s
 			}
 		}
@@ -288,7 +298,7 @@ func (all *Timers) DueServices(now time.Time, held func(ServiceName) bool,
 }
 
 // MarkSwept records that the connections of some Services have ended, as far as they were due at a time.
-func (all *Timers) MarkSwept(services map[ServiceName]*Service, at time.Time) {
+func (all *Timers) MarkSwept(services map[model.ServiceName]*model.Service, at time.Time) {
 	for name := range services {
 		d := all.services[name]
 		if d == nil {
@@ -303,21 +313,21 @@ func (all *Timers) MarkSwept(services map[ServiceName]*Service, at time.Time) {
 }
 
 // ScheduledClose returns when a connection ends, if nothing changes.
-func (all *Timers) ScheduledClose(c Connection) ScheduledClose {
+func (all *Timers) ScheduledClose(c model.Connection) model.ScheduledClose {
 	e := all.known(c.Service, c.BackendKey)
 	if d := all.services[c.Service]; d.isUnknown(c.BackendKey) && !c.Inherited {
-		if c.Via == (Frontend{}) || slices.Contains(d.unknownAt, c.Via) {
-			e = e.or(d.timedOut(departure{since: d.annotated}))
+		if c.Via == (model.Frontend{}) || slices.Contains(d.unknownAt, c.Via) {
+			e = e.Earlier(d.timedOut(departure{since: d.annotated}))
 		}
 	}
 	if all.sharing[c.Service] {
-		e = e.or(all.ofShares(c))
+		e = e.Earlier(all.ofShares(c))
 	}
 	return e
 }
 
 // isUnknown reports whether a Service has a drain timeout, and has neither a backend nor a record of its departure.
-func (d *drain) isUnknown(key BackendKey) bool {
+func (d *drain) isUnknown(key model.BackendKey) bool {
 	if d == nil || d.timeout == nil {
 		return false
 	}
@@ -328,7 +338,7 @@ func (d *drain) isUnknown(key BackendKey) bool {
 // PredatesService reports whether a connection is certain to be older than the Service that has its ClusterIP now:
 // Drains has seen the Service get the address, and every backend since then, and the connection leads to none of them.
 // This proof needs no clock, but it is possible only until the Service's first sweep.
-func (all *Timers) PredatesService(c Connection) bool {
+func (all *Timers) PredatesService(c model.Connection) bool {
 	d := all.services[c.Service]
 	if !d.isUnknown(c.BackendKey) || all.sharing[c.Service] {
 		return false
@@ -337,21 +347,21 @@ func (all *Timers) PredatesService(c Connection) bool {
 }
 
 // known returns the Ending of a backend whose departure from a Service was seen.
-func (all *Timers) known(service ServiceName, key BackendKey) (e ScheduledClose) {
+func (all *Timers) known(service model.ServiceName, key model.BackendKey) (e model.ScheduledClose) {
 	if d := all.services[service]; d != nil {
 		e = all.died(d.down[key])
 		if gone, ok := d.unused[key]; ok {
-			e = e.or(d.timedOut(gone))
+			e = e.Earlier(d.timedOut(gone))
 		}
-		e = e.or(all.stalledOut(d, d.stalled[key]))
+		e = e.Earlier(all.stalledOut(d, d.stalled[key]))
 	}
 	return e
 }
 
 // ofShares lets the connection of a TCPRoute or UDPRoute follow the Services that the route names. Conntrack does not
 // say which of them it has gone through, so it stays if one of them keeps the backend.
-func (all *Timers) ofShares(c Connection) (e ScheduledClose) {
-	var keeping []ServiceShare
+func (all *Timers) ofShares(c model.Connection) (e model.ScheduledClose) {
+	var keeping []model.ServiceShare
 	for _, share := range all.seen.Service(c.Service).Shares[c.Via.PortName] {
 		switch own := all.known(share.Service, c.BackendKey); {
 		case share.Target == nil:
@@ -364,7 +374,7 @@ func (all *Timers) ofShares(c Connection) (e ScheduledClose) {
 	for i := 0; i < len(keeping) && e.Reason != ""; i++ {
 		for b := range keeping[i].Target.Backends(keeping[i].PortName, c.Protocol) {
 			if b.Addr == c.Backend {
-				return ScheduledClose{}
+				return model.ScheduledClose{}
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package kube
+package podlookup
 
 import (
 	"errors"
@@ -13,6 +13,7 @@ import (
 
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/kube"
 )
 
 // held are the objects of a whole cluster, with indexes for questions about every Service.
@@ -32,7 +33,7 @@ type held struct {
 type labelKey struct{ namespace, label string }
 
 // Add makes p answer from objects instead of asking the API. It ignores objects of other kinds.
-func (p *PodLookup) Add(objects ...runtime.Object) {
+func (p *Lookup) Add(objects ...runtime.Object) {
 	if p.held == nil {
 		p.held = &held{byName: map[model.ObjectName]model.Pod{}, byLabel: map[labelKey][]int{},
 			slices: map[string]map[string]string{}, policies: map[string][]model.NetworkPolicy{},
@@ -43,20 +44,20 @@ func (p *PodLookup) Add(objects ...runtime.Object) {
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Pod:
-			pod := ConvertPod(o)
+			pod := kube.ConvertPod(o)
 			h.addPod(pod)
 			p.samples.add(o, pod)
 		case *corev1.ConfigMap:
 			h.configMaps[model.NameOf(o)] = o
 		case *corev1.Namespace:
-			h.labels[o.Name] = labelsOf(o)
+			h.labels[o.Name] = kube.NamespaceLabels(o)
 		case *discoveryv1.EndpointSlice:
 			if h.slices[o.Namespace] == nil {
 				h.slices[o.Namespace] = map[string]string{}
 			}
 			h.slices[o.Namespace][o.Name] = o.Labels[discoveryv1.LabelServiceName]
 		case *networkingv1.NetworkPolicy:
-			policy, err := ConvertNetworkPolicy(o)
+			policy, err := kube.ConvertNetworkPolicy(o)
 			if p.err = errors.Join(p.err, err); err == nil {
 				h.policies[o.Namespace] = append(h.policies[o.Namespace], policy)
 				h.policies[""] = append(h.policies[""], policy)
@@ -107,14 +108,14 @@ func (h *held) selected(namespace, selector string) (pods []model.Pod) {
 
 // Preload reads the objects of all namespaces at once, for questions about all Services. If the account may not, p
 // keeps asking for each namespace.
-func (p *PodLookup) Preload() {
+func (p *Lookup) Preload() {
 	if p.held != nil {
 		return
 	}
-	all := &PodLookup{}
+	all := &Lookup{}
 	all.Add()
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
-		if ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { all.Add(o) }) != nil {
+		if kube.ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { all.Add(o) }) != nil {
 			return
 		}
 	}

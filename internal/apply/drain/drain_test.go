@@ -1,4 +1,4 @@
-package model
+package drain
 
 import (
 	"fmt"
@@ -7,17 +7,19 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"minato/internal/model"
 )
 
 // drainWorld has one Service, whose backends a, b and c run on nodes of the same names. Its own node is c.
 type drainWorld struct {
-	base, view *Snapshot
-	service    Service
-	peers      []Peer
+	base, view *model.Snapshot
+	service    model.Service
+	peers      []model.Peer
 	drains     *Timers
 	held       bool
-	protocol   Protocol // of the backends
-	via        Frontend // of the connections
+	protocol   model.Protocol // of the backends
+	via        model.Frontend // of the connections
 }
 
 func drainBackend(name string) netip.AddrPort {
@@ -25,11 +27,11 @@ func drainBackend(name string) netip.AddrPort {
 }
 
 func newDrainWorld() *drainWorld {
-	w := &drainWorld{base: EmptySnapshot(), view: EmptySnapshot(), drains: NewTimers(false),
-		protocol: TCP, service: Service{
-			Name:      ServiceName{"shop", "db"},
-			Frontends: []Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: TCP}},
-			Slices:    []*BackendSlice{{}}}}
+	w := &drainWorld{base: model.EmptySnapshot(), view: model.EmptySnapshot(), drains: NewTimers(false),
+		protocol: model.TCP, service: model.Service{
+			Name:      model.ServiceName{"shop", "db"},
+			Frontends: []model.Frontend{{Addr: netip.MustParseAddrPort("10.96.0.1:80"), Protocol: model.TCP}},
+			Slices:    []*model.BackendSlice{{}}}}
 	for _, node := range []string{"a", "b", "c"} {
 		w.do(node + ":Ready")
 	}
@@ -46,33 +48,37 @@ func (w *drainWorld) do(word string) {
 		w.service.DrainTimeout = nil
 	case word == "exposed":
 		w.service.Frontends = append(slices.Clip(w.service.Frontends), w.via)
-		w.service.ExternalTrafficPolicy = Local
+		w.service.ExternalTrafficPolicy = model.Local
 	case word == "local":
-		w.service.InternalTrafficPolicy = Local
+		w.service.InternalTrafficPolicy = model.Local
 	case word == "restart", word == "keep":
 		w.drains = NewTimers(word == "keep")
 	case word == "held", word == "programmed":
 		w.held = word == "held"
 	case word[1:] == ":deleted":
-		w.base = w.base.Edit(func(e *Editor) { e.DeleteNode(name) })
-		w.peers = slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name })
+		w.base = w.base.Edit(func(e *model.Editor) { e.DeleteNode(name) })
+		w.peers = slices.DeleteFunc(slices.Clone(w.peers), func(p model.Peer) bool { return p.NodeName == name })
 	case word[1] == ':':
-		w.base = w.base.Edit(func(e *Editor) { e.SetNode(&Node{Name: name, Unknown: state == "Unknown"}) })
+		w.base = w.base.Edit(func(e *model.Editor) { e.SetNode(&model.Node{Name: name, Unknown: state == "Unknown"}) })
 	case word[1] == '~':
-		states := map[string]PeerState{"silent": PeerDead, "stopped": PeerStopped, "cut": PeerPartitioned}
-		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p Peer) bool { return p.NodeName == name }),
-			Peer{NodeName: name, State: states[state]})
+		states := map[string]model.PeerState{"silent": model.PeerDead, "stopped": model.PeerStopped,
+			"cut": model.PeerPartitioned}
+		w.peers = append(slices.DeleteFunc(slices.Clone(w.peers), func(p model.Peer) bool { return p.NodeName == name }),
+			model.Peer{NodeName: name, State: states[state]})
 	case word[1] == '=':
-		b := Backend{Addr: drainBackend(name), Protocol: w.protocol, NodeName: name, Hints: &Hints{Nodes: []string{name}},
+		b := model.Backend{Addr: drainBackend(name), Protocol: w.protocol, NodeName: name,
+			Hints: &model.Hints{Nodes: []string{name}},
 			Ready: state == "ready" || state == "reused", Serving: state != "unready", Terminating: state == "terminating"}
-		all := slices.DeleteFunc(slices.Clone(w.service.Slices[0].Backends), func(o Backend) bool { return o.Addr == b.Addr })
+		all := slices.DeleteFunc(slices.Clone(w.service.Slices[0].Backends), func(o model.Backend) bool {
+			return o.Addr == b.Addr
+		})
 		if state == "reused" {
 			b.NodeName = "b"
 		}
 		if state != "removed" {
 			all = append(all, b)
 		}
-		w.service.Slices = []*BackendSlice{{Backends: all}}
+		w.service.Slices = []*model.BackendSlice{{Backends: all}}
 	default:
 		panic("unknown change " + word)
 	}
@@ -82,8 +88,8 @@ func admitAll(string) bool { return true }
 
 // play makes the changes "SECOND CHANGE..., SECOND CHANGE...", and sweeps whenever Next says so. It returns which of
 // the connections to the first backends have ended, and the number of sweeps.
-func (w *drainWorld) play(script string, through ServiceName) (ended string, sweeps int) {
-	var open []Backend
+func (w *drainWorld) play(script string, through model.ServiceName) (ended string, sweeps int) {
+	var open []model.Backend
 	steps := strings.Split(script, ", ")
 	for second := range 200 {
 		now := time.Unix(int64(second), 0)
@@ -101,10 +107,10 @@ func (w *drainWorld) play(script string, through ServiceName) (ended string, swe
 		if next := w.drains.NextDeadline(); next.IsZero() || next.After(now) {
 			continue
 		}
-		due := w.drains.DueServices(now, func(ServiceName) bool { return w.held }, admitAll)
+		due := w.drains.DueServices(now, func(model.ServiceName) bool { return w.held }, admitAll)
 		sweeps += min(len(due), 1)
-		open = slices.DeleteFunc(open, func(b Backend) bool {
-			e := w.drains.ScheduledClose(Connection{Service: through, Via: w.via, BackendKey: b.Key()})
+		open = slices.DeleteFunc(open, func(b model.Backend) bool {
+			e := w.drains.ScheduledClose(model.Connection{Service: through, Via: w.via, BackendKey: b.Key()})
 			if due[through] == nil || !e.IsDue(now) {
 				return false
 			}
@@ -119,17 +125,21 @@ func (w *drainWorld) play(script string, through ServiceName) (ended string, swe
 // publish adds the Gateways of two TCPRoutes. The second one also names a Service that always has backend a.
 func (w *drainWorld) publish(now time.Time) {
 	s := w.service
-	other := &Service{Name: ServiceName{"shop", "other"}, Slices: []*BackendSlice{{Backends: []Backend{
-		{Addr: drainBackend("a"), Protocol: TCP, Ready: true, Serving: true}}}}}
-	shares := []ServiceShare{{Share: Share{Service: s.Name}, Target: &s}, {Share: Share{Service: other.Name}, Target: other}}
-	w.base = w.base.Edit(func(e *Editor) {
+	other := &model.Service{Name: model.ServiceName{"shop", "other"},
+		Slices: []*model.BackendSlice{{Backends: []model.Backend{
+			{Addr: drainBackend("a"), Protocol: model.TCP, Ready: true, Serving: true}}}}}
+	shares := []model.ServiceShare{{Share: model.Share{Service: s.Name}, Target: &s},
+		{Share: model.Share{Service: other.Name}, Target: other}}
+	w.base = w.base.Edit(func(e *model.Editor) {
 		e.SetService(&s)
 		e.SetService(other)
-		e.SetService(&Service{Name: ServiceName{"gateways", "one"}, Shares: map[string][]ServiceShare{"": shares[:1]}})
-		e.SetService(&Service{Name: ServiceName{"gateways", "both"}, Shares: map[string][]ServiceShare{"": shares}})
+		e.SetService(&model.Service{Name: model.ServiceName{"gateways", "one"},
+			Shares: map[string][]model.ServiceShare{"": shares[:1]}})
+		e.SetService(&model.Service{Name: model.ServiceName{"gateways", "both"},
+			Shares: map[string][]model.ServiceShare{"": shares}})
 	})
-	w.view = w.base.WithPeers(w.peers).WithDeadNodes(DeadNodes("c", w.peers), w.view)
-	w.drains.Update(w.view.ForNode(&Node{Name: "c"}), now)
+	w.view = w.base.WithPeers(w.peers).WithDeadNodes(model.DeadNodes("c", w.peers), w.view)
+	w.drains.Update(w.view.ForNode(&model.Node{Name: "c"}), now)
 }
 
 func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
@@ -162,7 +172,8 @@ func TestConnectionsEndWhenTwoWitnessesAgree(t *testing.T) {
 			want, wantSweeps = "", 0
 		}
 		w := newDrainWorld()
-		if got, sweeps := w.play("0 a=ready b=ready c=ready, "+c.script, w.service.Name); got != want || sweeps != wantSweeps {
+		if got, sweeps := w.play("0 a=ready b=ready c=ready, "+c.script, w.service.Name); got != want ||
+			sweeps != wantSweeps {
 			t.Errorf("%s: ended %q in %d sweeps, want %q in %d", c.name, got, sweeps, want, wantSweeps)
 		}
 	}
@@ -201,7 +212,7 @@ func TestTheDrainTimeout(t *testing.T) {
 }
 
 func TestOnlyConnectionsThroughTheServiceEnd(t *testing.T) {
-	for through, want := range map[ServiceName]string{
+	for through, want := range map[model.ServiceName]string{
 		{"shop", "other"}: "", {"gateways", "one"}: "a at 15: drain_timeout", {"gateways", "both"}: "",
 	} {
 		if got, _ := newDrainWorld().play("0 5s a=ready b=ready, 10 a=removed", through); got != want {
@@ -228,7 +239,7 @@ func TestDrainingAtAnExternalAddress(t *testing.T) {
 		"0 a=ready exposed 9s, 1 a=removed, 5 restart":                           "a at 14: drain_timeout",
 	} {
 		w := newDrainWorld()
-		w.via = Frontend{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Protocol: TCP, Kind: LoadBalancer}
+		w.via = model.Frontend{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Protocol: model.TCP, Kind: model.LoadBalancer}
 		if got, _ := w.play(script, w.service.Name); got != want {
 			t.Errorf("%s: ended %q, want %q", script, got, want)
 		}
@@ -251,7 +262,7 @@ func TestAFlowLeavesASilentNodeAfterTheGrace(t *testing.T) {
 		{"this node is cut off", "0 a=ready b=ready c=ready, 10 a~silent b~silent c~cut", ""},
 		{"it is turned off", "0 keep a=ready b=ready, 10 a~silent", ""},
 	} {
-		for _, protocol := range []Protocol{UDP, SCTP} {
+		for _, protocol := range []model.Protocol{model.UDP, model.SCTP} {
 			w := newDrainWorld()
 			w.protocol, w.service.Frontends[0].Protocol = protocol, protocol
 			if got, _ := w.play(c.script, w.service.Name); got != c.want {
@@ -263,8 +274,8 @@ func TestAFlowLeavesASilentNodeAfterTheGrace(t *testing.T) {
 
 func TestTheFlowOfAUDPRouteLeavesASilentNode(t *testing.T) {
 	w := newDrainWorld()
-	w.protocol, w.service.Frontends[0].Protocol = UDP, UDP
-	got, _ := w.play("0 a=ready b=ready, 10 a~silent", ServiceName{"gateways", "one"})
+	w.protocol, w.service.Frontends[0].Protocol = model.UDP, model.UDP
+	got, _ := w.play("0 a=ready b=ready, 10 a~silent", model.ServiceName{"gateways", "one"})
 	if want := "a at 20: dead_node"; got != want {
 		t.Errorf("ended %q, want %q", got, want)
 	}
@@ -294,14 +305,14 @@ func TestOnlyAWitnessOfAServicesCreationKnowsWhatPredatesIt(t *testing.T) {
 		}
 
 		now = now.Add(time.Millisecond)
-		due := w.drains.DueServices(now, func(ServiceName) bool { return false }, admitAll)
+		due := w.drains.DueServices(now, func(model.ServiceName) bool { return false }, admitAll)
 		if c.swept {
 			w.drains.MarkSwept(due, now)
 		}
 		got := ""
 		for _, name := range []string{"a", "b", "c"} {
-			connection := Connection{Service: w.service.Name, Via: w.service.Frontends[0],
-				BackendKey: BackendKey{drainBackend(name), TCP}}
+			connection := model.Connection{Service: w.service.Name, Via: w.service.Frontends[0],
+				BackendKey: model.BackendKey{drainBackend(name), model.TCP}}
 			if due[w.service.Name] != nil && w.drains.PredatesService(connection) {
 				got += name
 			}

@@ -1,13 +1,15 @@
-package model
+package facts
 
 import (
 	"fmt"
 	"strings"
+
+	"minato/internal/model"
 )
 
 // Caller is a workload, with the addresses that its settings name.
 type Caller struct {
-	Pod   Pod // stands for all of its pods
+	Pod   model.Pod // stands for all of its pods
 	Calls []Call
 }
 

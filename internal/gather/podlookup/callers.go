@@ -1,4 +1,4 @@
-package kube
+package podlookup
 
 import (
 	"maps"
@@ -6,9 +6,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"minato/internal/gather/facts"
 	"minato/internal/gather/podconfig"
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/kube"
 )
 
 // samples has one pod of each workload: the newest, which has the current settings.
@@ -34,7 +36,7 @@ func (all *samples) add(o *corev1.Pod, p model.Pod) {
 }
 
 // Callers returns the workloads of a namespace whose settings have addresses; "" stands for all. It reads no Secrets.
-func (p *PodLookup) Callers(namespace string) (all []model.Caller) {
+func (p *Lookup) Callers(namespace string) (all []facts.Caller) {
 	switch {
 	case p.held != nil:
 	case namespace == "":
@@ -52,14 +54,14 @@ func (p *PodLookup) Callers(namespace string) (all []model.Caller) {
 			return configMaps[model.ObjectName{Namespace: w.Namespace, Name: name}]
 		})
 		if len(calls) > 0 {
-			all = append(all, model.Caller{Pod: s.Pod, Calls: calls})
+			all = append(all, facts.Caller{Pod: s.Pod, Calls: calls})
 		}
 	}
 	return all
 }
 
 // configMaps returns those that some workloads use. It lists them once, or else in each namespace.
-func (p *PodLookup) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
+func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
 	if p.Client == nil {
 		return p.held.configMaps
 	}
@@ -75,7 +77,7 @@ func (p *PodLookup) configMaps(scope string, workloads []model.ObjectRef) map[mo
 			used[model.NameOf(o)] = o
 		}
 	}
-	if len(namespaces) > 1 && ClientReader(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
+	if len(namespaces) > 1 && kube.ClientReader(p.Client).Each(p.Ctx, source.ConfigMapKind, source.Query{Namespace: scope},
 		func(o source.Object) { keep(o.(*corev1.ConfigMap)) }) == nil {
 		return used
 	}

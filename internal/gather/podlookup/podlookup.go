@@ -1,4 +1,6 @@
-package kube
+// Package podlookup finds the pods, policies and Events that explain needs beyond a snapshot. It asks the API on
+// demand, or answers from objects that were read before.
+package podlookup
 
 import (
 	"context"
@@ -13,19 +15,20 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/kubernetes"
 
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 	"minato/internal/source"
+	"minato/internal/source/kube"
 )
 
-// PodLookup asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods
+// Lookup asks the API about pods and what surrounds them, to answer a user's question, because snapshots know pods
 // only as backends. It sends each request once, so use a new one for each question, from one goroutine.
 //
 // If a request fails, the method returns nothing. Unread then names what the account may not read, and Err returns any
 // other error.
-type PodLookup struct {
+type Lookup struct {
 	Ctx    context.Context
 	Client kubernetes.Interface // nil: there is only what Add got
 	// Namespaces are searched if the account may not list the pods of all namespaces.
@@ -37,7 +40,7 @@ type PodLookup struct {
 	labels   map[string]map[string]string
 	slices   map[string]map[string]string
 	podless  map[string][]model.Pod
-	webhooks map[model.ServiceName][]model.Webhook
+	webhooks map[model.ServiceName][]facts.Webhook
 	samples  samples
 	unread   []string
 	err      error
@@ -49,13 +52,13 @@ type podList struct {
 }
 
 // Err returns the errors of all requests so far, except those for a missing right.
-func (p *PodLookup) Err() error { return p.err }
+func (p *Lookup) Err() error { return p.err }
 
 // ForbiddenResources names what was asked for, and may not be read, such as "pods in namespace shop".
-func (p *PodLookup) ForbiddenResources() []string { return p.unread }
+func (p *Lookup) ForbiddenResources() []string { return p.unread }
 
 // failed records an error, and reports whether there is one.
-func (p *PodLookup) failed(err error, resource, namespace string) bool {
+func (p *Lookup) failed(err error, resource, namespace string) bool {
 	what := source.DescribeScope(resource, namespace)
 	switch {
 	case err == nil:
@@ -69,18 +72,18 @@ func (p *PodLookup) failed(err error, resource, namespace string) bool {
 }
 
 // IsForbidden reports whether the account has lacked the right to list a kind in a namespace.
-func (p *PodLookup) IsForbidden(k source.Kind, namespace string) bool {
+func (p *Lookup) IsForbidden(k source.Kind, namespace string) bool {
 	return slices.Contains(p.unread, source.DescribeScope(k.Resource, namespace))
 }
 
 // each yields the objects of a query, and reports whether they could be read.
-func each[O source.Object](p *PodLookup, k source.Kind, q source.Query, yield func(O)) bool {
-	err := ClientReader(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
+func each[O source.Object](p *Lookup, k source.Kind, q source.Query, yield func(O)) bool {
+	err := kube.ClientReader(p.Client).Each(p.Ctx, k, q, func(o source.Object) { yield(o.(O)) })
 	return !p.failed(err, k.Resource, q.Namespace)
 }
 
 // Pod returns a pod by name.
-func (p *PodLookup) Pod(namespace, name string) (model.Pod, bool) {
+func (p *Lookup) Pod(namespace, name string) (model.Pod, bool) {
 	if p.held != nil {
 		pod, ok := p.held.byName[model.ObjectName{Namespace: namespace, Name: name}]
 		return pod, ok
@@ -90,7 +93,7 @@ func (p *PodLookup) Pod(namespace, name string) (model.Pod, bool) {
 }
 
 // PodByIP returns the pod that has an address for itself alone.
-func (p *PodLookup) PodByIP(a netip.Addr) (model.Pod, bool) {
+func (p *Lookup) PodByIP(a netip.Addr) (model.Pod, bool) {
 	has := func(pod model.Pod) bool {
 		return (pod.Addr == a || pod.SecondaryAddr == a) && !pod.HostNetwork && !pod.IsTerminated()
 	}
@@ -108,14 +111,14 @@ func find(pods []model.Pod, is func(model.Pod) bool) (model.Pod, bool) {
 }
 
 // PodsInNamespace returns the pods of a namespace.
-func (p *PodLookup) PodsInNamespace(namespace string) []model.Pod {
+func (p *Lookup) PodsInNamespace(namespace string) []model.Pod {
 	pods, _ := p.SelectedPods(namespace, "")
 	return pods
 }
 
 // SelectedPods returns the pods of a namespace that match the selector of a Service. known is false if they cannot be
 // read.
-func (p *PodLookup) SelectedPods(namespace, selector string) (pods []model.Pod, known bool) {
+func (p *Lookup) SelectedPods(namespace, selector string) (pods []model.Pod, known bool) {
 	if p.held != nil {
 		return p.held.selected(namespace, selector), true
 	}
@@ -123,7 +126,7 @@ func (p *PodLookup) SelectedPods(namespace, selector string) (pods []model.Pod, 
 }
 
 // PodsMatching returns the pods of all namespaces that match the selector of a Service.
-func (p *PodLookup) PodsMatching(selector string) []model.Pod {
+func (p *Lookup) PodsMatching(selector string) []model.Pod {
 	if p.held != nil {
 		return p.held.selected("", selector)
 	}
@@ -131,7 +134,7 @@ func (p *PodLookup) PodsMatching(selector string) []model.Pod {
 }
 
 // PodsOnNode returns the pods of a node that have not ended.
-func (p *PodLookup) PodsOnNode(node string) (pods []model.Pod) {
+func (p *Lookup) PodsOnNode(node string) (pods []model.Pod) {
 	if p.held != nil {
 		pods = p.held.pick(p.held.byNode[node])
 	} else {
@@ -141,7 +144,7 @@ func (p *PodLookup) PodsOnNode(node string) (pods []model.Pod) {
 }
 
 // anywhere lists pods in all namespaces, or else in those that the account may read.
-func (p *PodLookup) anywhere(q source.Query) []model.Pod {
+func (p *Lookup) anywhere(q source.Query) []model.Pod {
 	pods, known := p.list(q)
 	if known {
 		return pods
@@ -154,10 +157,10 @@ func (p *PodLookup) anywhere(q source.Query) []model.Pod {
 }
 
 // list returns a copy, which the caller may change.
-func (p *PodLookup) list(q source.Query) (pods []model.Pod, known bool) {
+func (p *Lookup) list(q source.Query) (pods []model.Pod, known bool) {
 	l := memo(&p.pods, q, func() (l podList) {
 		l.known = each(p, source.PodKind, q, func(o *corev1.Pod) {
-			l.pods = append(l.pods, ConvertPod(o))
+			l.pods = append(l.pods, kube.ConvertPod(o))
 			p.samples.add(o, l.pods[len(l.pods)-1])
 		})
 		return l
@@ -178,7 +181,7 @@ func memo[K comparable, V any](m *map[K]V, key K, compute func() V) V {
 }
 
 // SliceOwners returns the EndpointSlices of a namespace, each with the Service that its label names.
-func (p *PodLookup) SliceOwners(namespace string) map[string]string {
+func (p *Lookup) SliceOwners(namespace string) map[string]string {
 	if p.held != nil && p.held.slices != nil {
 		return p.held.slices[namespace]
 	}
@@ -193,13 +196,13 @@ func (p *PodLookup) SliceOwners(namespace string) map[string]string {
 }
 
 // NetworkPolicies returns the NetworkPolicies of a namespace; "" stands for all.
-func (p *PodLookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
+func (p *Lookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
 	if p.held != nil {
 		return slices.Clone(p.held.policies[namespace])
 	}
 	return slices.Clone(memo(&p.policies, namespace, func() (all []model.NetworkPolicy) {
 		each(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
-			policy, err := ConvertNetworkPolicy(o)
+			policy, err := kube.ConvertNetworkPolicy(o)
 			if p.err = errors.Join(p.err, err); err == nil {
 				all = append(all, policy)
 			}
@@ -209,7 +212,7 @@ func (p *PodLookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
 }
 
 // NamespaceLabels returns the labels of a namespace.
-func (p *PodLookup) NamespaceLabels(namespace string) (labels map[string]string, known bool) {
+func (p *Lookup) NamespaceLabels(namespace string) (labels map[string]string, known bool) {
 	if p.held != nil {
 		labels, known = p.held.labels[namespace]
 		return labels, known
@@ -219,12 +222,7 @@ func (p *PodLookup) NamespaceLabels(namespace string) (labels map[string]string,
 		if err != nil {
 			return nil
 		}
-		return labelsOf(o)
+		return kube.NamespaceLabels(o)
 	})
 	return labels, labels != nil
-}
-
-// labelsOf includes the label that the API gives to every namespace.
-func labelsOf(o *corev1.Namespace) map[string]string {
-	return labels.Merge(labels.Set{corev1.LabelMetadataName: o.Name}, o.Labels)
 }

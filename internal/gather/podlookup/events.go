@@ -1,4 +1,4 @@
-package kube
+package podlookup
 
 import (
 	"cmp"
@@ -11,35 +11,36 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 
 	"minato/internal/model"
+	"minato/internal/source/kube"
 )
 
 // Warnings returns the newest warning of each reason among the Events about an object, with its author.
-func (p *PodLookup) Warnings(kind string, name model.ObjectName) (texts []string) {
+func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
 	for _, e := range p.warningsAbout(kind, name) {
 		if !seen[e.Reason] {
 			seen[e.Reason] = true
 			author := cmp.Or(e.Source.Component, e.ReportingController, "a controller")
-			texts = append(texts, firstLine(author+" has reported "+e.Reason+": "+strings.TrimSpace(e.Message)))
+			texts = append(texts, kube.FirstLine(author+" has reported "+e.Reason+": "+strings.TrimSpace(e.Message)))
 		}
 	}
 	return texts
 }
 
 // Failures returns what minato's proxies have reported about the backends of a route, the newest first.
-func (p *PodLookup) Failures(route model.ObjectRef) (all []model.BackendFailure) {
+func (p *Lookup) Failures(route model.ObjectRef) (all []model.BackendFailure) {
 	for _, e := range p.warningsAbout(route.Kind, route.ObjectName) {
 		if e.Reason == model.BackendFailureReason {
 			backend, _ := netip.ParseAddrPort(e.Annotations[model.BackendFailureAnnotation]) // it may have none
 			all = append(all,
-				model.BackendFailure{Route: route, Backend: backend, Text: firstLine(e.Message), At: e.LastTimestamp.Time})
+				model.BackendFailure{Route: route, Backend: backend, Text: kube.FirstLine(e.Message), At: e.LastTimestamp.Time})
 		}
 	}
 	return all
 }
 
 // warningsAbout lists Events, the newest first. An account without the permission for them finds none.
-func (p *PodLookup) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
+func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Event {
 	if p.Client == nil {
 		return nil
 	}

@@ -1,10 +1,14 @@
-package model
+package facts
 
-import "fmt"
+import (
+	"fmt"
+
+	"minato/internal/model"
+)
 
 // TraefikRoute is one route of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP. Only explain reads them.
 type TraefikRoute struct {
-	Ref         ObjectRef
+	Ref         model.ObjectRef
 	Index       int    // in spec.routes
 	Rule        string // without the values of headers and queries, which may be secret
 	Match       TraefikMatcher
@@ -15,7 +19,7 @@ type TraefikRoute struct {
 	// Problems make Traefik skip the route.
 	Problems []ThirdPartyProblem
 	// Caveats are reasons why Traefik may skip the route, or answer in place of its backends.
-	Caveats   Findings
+	Caveats   model.Findings
 	Unchecked []string // the other parts that are not evaluated
 	Provider  string   // a service of Traefik itself or of another provider, such as "api@internal"
 }
@@ -28,11 +32,11 @@ const (
 )
 
 // Protocol returns that of the route's backends.
-func (r *TraefikRoute) Protocol() Protocol {
+func (r *TraefikRoute) Protocol() model.Protocol {
 	if r.Ref.Kind == KindIngressRouteUDP {
-		return UDP
+		return model.UDP
 	}
-	return TCP
+	return model.TCP
 }
 
 // Field returns the place of the route in its object.
@@ -49,9 +53,9 @@ type TraefikMatcher struct {
 
 // TraefikBackend is a port of a Service, by its number or else by its name.
 type TraefikBackend struct {
-	Object              ObjectRef // the route or a TraefikService
+	Object              model.ObjectRef // the route or a TraefikService
 	Field               string
-	Service             ServiceName
+	Service             model.ServiceName
 	Port                uint16
 	PortName            string
 	Share               float64 // of the requests; 0 for a mirror
@@ -60,17 +64,17 @@ type TraefikBackend struct {
 
 // ThirdPartyProblem is a Finding about a field of an object of another API.
 type ThirdPartyProblem struct {
-	Finding
-	Object ObjectRef
+	model.Finding
+	Object model.ObjectRef
 	Field  string
 }
 
 // ThirdPartyObjects are the objects of other APIs that decide about connections.
 type ThirdPartyObjects struct {
-	Policies  map[string][]NetworkPolicy // by namespace; "" has those of the whole cluster
-	HasCilium bool                       // some of them are Cilium's, so it enforces all policies
+	Policies  map[string][]model.NetworkPolicy // by namespace; "" has those of the whole cluster
+	HasCilium bool                             // some of them are Cilium's, so it enforces all policies
 	// EnvoyIngressPolicy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
-	EnvoyIngressPolicy ObjectRef
+	EnvoyIngressPolicy model.ObjectRef
 	Routes             []*TraefikRoute
 	// Problems are about the policies that their controller rejects, or that minato cannot read.
 	Problems []ThirdPartyProblem
@@ -82,7 +86,7 @@ type ThirdPartyObjects struct {
 const TraefikSelector = "app.kubernetes.io/name=traefik"
 
 // TraefikCaveatf returns a Finding about something that is unknown about a route. Its fix says how to find out.
-func TraefikCaveatf(format string, v ...any) Finding {
-	return UncheckedObject.Findingf(format, v...).
+func TraefikCaveatf(format string, v ...any) model.Finding {
+	return model.UncheckedObject.Findingf(format, v...).
 		Fixf("on the cluster, try --probe, or look at the router in Traefik's dashboard")
 }

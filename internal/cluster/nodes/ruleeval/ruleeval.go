@@ -1,11 +1,17 @@
 //go:build linux
 
-package nodes
+// Package ruleeval finds out whether the host's firewall drops a packet, without sending one.
+//
+// A test packet on the forward path would leave the machine. So this package evaluates the rules of other programs as
+// the kernel would. A rule may depend on something unknown, such as a mark or a rate. Then both outcomes are followed,
+// and the packet counts as dropped only if no outcome accepts it.
+package ruleeval
 
 import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -15,32 +21,29 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// A packet that tried the forward path would leave the machine. So the rules of other programs are evaluated instead,
-// as the kernel would for such a packet. A rule may depend on something unknown, such as a mark or a rate. Then both
-// outcomes are followed, and the packet counts as dropped only if no outcome accepts it.
-
-// packet stands for all packets of one kind. Zero fields are unknown, but for a link, which is then absent.
-type packet struct {
-	hook       nfnl.Hook
-	in, out    linkID
-	src, dst   netip.Prefix
-	protocol   byte
-	port       uint16 // of the destination
-	answer     bool   // it belongs to a connection that exists
-	translated bool   // its connection's destination was translated
+// Packet stands for all packets of one kind. Zero fields are unknown, but for a link, which is then absent.
+type Packet struct {
+	Hook        nfnl.Hook
+	In, Out     Link
+	Src, Dst    netip.Prefix
+	Protocol    byte
+	Port        uint16 // of the destination
+	established bool   // it belongs to a connection that exists
+	Translated  bool   // its connection's destination was translated
 }
 
-type linkID struct {
-	name  string
-	index int
+// Link identifies a network interface.
+type Link struct {
+	Name  string
+	Index int
 }
 
-// reply returns the packets that answer p.
-func (p packet) reply() packet {
-	r := packet{hook: p.hook, in: p.out, out: p.in, src: p.dst, dst: p.src, protocol: p.protocol, answer: true,
-		translated: p.translated}
-	if p.hook == nfnl.Input {
-		r.hook = nfnl.Output
+// Reply returns the packets that answer p.
+func (p Packet) Reply() Packet {
+	r := Packet{Hook: p.Hook, In: p.Out, Out: p.In, Src: p.Dst, Dst: p.Src, Protocol: p.Protocol, established: true,
+		Translated: p.Translated}
+	if p.Hook == nfnl.Input {
+		r.Hook = nfnl.Output
 	}
 	return r
 }
@@ -51,37 +54,41 @@ const (
 	stateNew         = 1 << 3
 )
 
-func (p packet) state() uint32 {
-	if p.answer {
+func (p Packet) state() uint32 {
+	if p.established {
 		return stateEstablished
 	}
 	return stateNew
 }
 
-// outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
-type outcome struct {
+// Outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
+type Outcome struct {
 	accepts, returns bool
 	dropper          string // the last place that may drop it
 }
 
-// evaluator follows one packet through one table.
-type evaluator struct {
-	packet
+// Evaluator follows one packet through one table.
+type Evaluator struct {
+	Packet
 	ip    nfnl.Family // of the packet
 	conn  *nfnl.Conn
 	table nfnl.Table
-	done  map[string]outcome // by chain; the kernel refuses loops
+	done  map[string]Outcome // by chain; the kernel refuses loops
 	sets  []nfnl.Set
 	err   error // the first one
 }
 
-func newEvaluator(conn *nfnl.Conn, b border, ch nfnl.Chain, p packet) *evaluator {
-	return &evaluator{packet: p, ip: b.nft(), conn: conn, table: nfnl.Table{Family: ch.Family, Name: ch.Table},
-		done: map[string]outcome{}}
+// NewEvaluator returns an evaluator for the table of a chain.
+func NewEvaluator(conn *nfnl.Conn, family nfnl.Family, ch nfnl.Chain, p Packet) *Evaluator {
+	return &Evaluator{Packet: p, ip: family, conn: conn, table: nfnl.Table{Family: ch.Family, Name: ch.Table},
+		done: map[string]Outcome{}}
 }
 
-// drops returns where a base chain certainly drops the packet, or "".
-func (e *evaluator) drops(ch nfnl.Chain) (string, error) {
+// Visited returns the outcome of each chain that the packet has passed.
+func (e *Evaluator) Visited() map[string]Outcome { return e.done }
+
+// DropsAt returns where a base chain certainly drops the packet, or "".
+func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
 	o := e.chain(ch.Name)
 	switch {
 	case e.err != nil, o.accepts, o.returns && !ch.PolicyDrop:
@@ -92,11 +99,11 @@ func (e *evaluator) drops(ch nfnl.Chain) (string, error) {
 	return o.dropper, nil
 }
 
-func (e *evaluator) chain(name string) (o outcome) {
+func (e *Evaluator) chain(name string) (o Outcome) {
 	if known, ok := e.done[name]; ok {
 		return known
 	}
-	e.done[name] = outcome{accepts: true} // rules that change while they are read can form a loop
+	e.done[name] = Outcome{accepts: true} // rules that change while they are read can form a loop
 	defer func() { e.done[name] = o }()
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
 	e.fail(err)
@@ -132,14 +139,14 @@ func (e *evaluator) chain(name string) (o outcome) {
 	return o
 }
 
-func (e *evaluator) fail(err error) {
+func (e *Evaluator) fail(err error) {
 	if e.err == nil {
 		e.err = err
 	}
 }
 
 // rule returns the verdict of a rule, or nil if it has none or does not match.
-func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
+func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	var regs registers
 	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
 	certain = true
@@ -164,7 +171,7 @@ func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 			matches, known = regs.load(number(unix.NFTA_CMP_SREG), uint32(len(with))).compare(number(unix.NFTA_CMP_OP), with)
 		case "lookup":
 			var element nfnl.Element
-			element, matches, known = e.lookup(text(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
+			element, matches, known = e.lookup(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
 				number(unix.NFTA_LOOKUP_SREG))
 			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
 				matches = matches != (number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
@@ -185,7 +192,7 @@ func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 		case "queue", "synproxy":
 			return mayAccept, false
 		case "target":
-			switch text(nfnl.Attr(x.Data, unix.NFTA_TARGET_NAME)) {
+			switch nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_TARGET_NAME)) {
 			case "REJECT":
 				return &nfnl.Verdict{Code: nfnl.Drop}, certain
 			case "NFQUEUE", "SYNPROXY":
@@ -202,31 +209,31 @@ func (e *evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 	return nil, true
 }
 
-func (e *evaluator) meta(key uint32) bits {
+func (e *Evaluator) meta(key uint32) bits {
 	switch key {
 	case unix.NFT_META_IIFNAME:
-		return exactly(nfnl.InterfaceName(e.in.name))
+		return exactly(nfnl.InterfaceName(e.In.Name))
 	case unix.NFT_META_OIFNAME:
-		return exactly(nfnl.InterfaceName(e.out.name))
+		return exactly(nfnl.InterfaceName(e.Out.Name))
 	case unix.NFT_META_IIF:
-		return exactly(nfnl.NativeU32(uint32(e.in.index)))
+		return exactly(nfnl.NativeU32(uint32(e.In.Index)))
 	case unix.NFT_META_OIF:
-		return exactly(nfnl.NativeU32(uint32(e.out.index)))
+		return exactly(nfnl.NativeU32(uint32(e.Out.Index)))
 	case unix.NFT_META_NFPROTO:
 		return exactly([]byte{byte(e.ip)})
 	case unix.NFT_META_L4PROTO:
-		return exactly([]byte{e.protocol})
+		return exactly([]byte{e.Protocol})
 	}
 	return unknown(registerSize)
 }
 
-func (e *evaluator) conntrack(key uint32) bits {
+func (e *Evaluator) conntrack(key uint32) bits {
 	switch key {
 	case unix.NFT_CT_STATE:
 		return exactly(nfnl.NativeU32(e.state()))
 	case unix.NFT_CT_STATUS:
 		status := bits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
-		if e.translated {
+		if e.Translated {
 			status.value = status.known
 		}
 		return status
@@ -235,20 +242,20 @@ func (e *evaluator) conntrack(key uint32) bits {
 }
 
 // header returns the beginning of a header of the packet.
-func (e *evaluator) header(base uint32) bits {
+func (e *Evaluator) header(base uint32) bits {
 	h := unknown(40)
 	switch {
-	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.port != 0:
-		h.put(2, exactly(binary.BigEndian.AppendUint16(nil, e.port)))
+	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.Port != 0:
+		h.put(2, exactly(binary.BigEndian.AppendUint16(nil, e.Port)))
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER:
 		protocolAt, addr := uint32(9), netip.IPv4Unspecified()
 		if e.ip == nfnl.IPv6 {
 			protocolAt, addr = 6, netip.IPv6Unspecified()
 		}
-		h.put(protocolAt, exactly([]byte{e.protocol}))
-		for at, p := range map[uint32]netip.Prefix{source(addr): e.src, destination(addr): e.dst} {
+		h.put(protocolAt, exactly([]byte{e.Protocol}))
+		for at, p := range map[uint32]netip.Prefix{nfnl.SourceOffset(addr): e.Src, nfnl.DestinationOffset(addr): e.Dst} {
 			if p.IsValid() {
-				h.put(at, bits{p.Masked().Addr().AsSlice(), ipNet(p).Mask})
+				h.put(at, bits{p.Masked().Addr().AsSlice(), net.CIDRMask(p.Bits(), p.Addr().BitLen())})
 			}
 		}
 	}
@@ -256,7 +263,7 @@ func (e *evaluator) header(base uint32) bits {
 }
 
 // lookup asks the kernel for the element of a set, so that a long list of blocked addresses costs nothing.
-func (e *evaluator) lookup(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
+func (e *Evaluator) lookup(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
 	var err error
 	if e.sets == nil {
 		e.sets, err = e.conn.Sets(e.table.Family, e.table.Name)
@@ -275,12 +282,12 @@ func (e *evaluator) lookup(name string, regs *registers, from uint32) (element n
 }
 
 // match evaluates a match of iptables.
-func (e *evaluator) match(x nfnl.Expr) (matches, known bool) {
-	switch text(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) {
+func (e *Evaluator) match(x nfnl.Expr) (matches, known bool) {
+	switch nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) {
 	case "comment":
 		return true, true
 	case "tcp", "multiport":
-		return false, e.port != 0 && excludesPort(x, e.port)
+		return false, e.Port != 0 && excludesPort(x, e.Port)
 	case "conntrack": // see inState
 		const matchFlags, stateMask, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
@@ -290,7 +297,7 @@ func (e *evaluator) match(x nfnl.Expr) (matches, known bool) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
-		matches = wanted&e.state() != 0 || e.translated && wanted&xtables.StateDNAT != 0
+		matches = wanted&e.state() != 0 || e.Translated && wanted&xtables.StateDNAT != 0
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false
@@ -303,7 +310,7 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 	between := func(first, last int) bool {
 		return binary.NativeEndian.Uint16(info[first:]) <= port && port <= binary.NativeEndian.Uint16(info[last:])
 	}
-	if text(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) == "tcp" {
+	if nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) == "tcp" {
 		const ports, inverted = 4, 11
 		return len(info) > inverted && info[inverted] == 0 && !between(ports, ports+2)
 	}

@@ -1,4 +1,4 @@
-package kube
+package podlookup
 
 import (
 	"context"
@@ -12,11 +12,12 @@ import (
 	"k8s.io/utils/ptr"
 
 	"minato/internal/model"
+	"minato/internal/source/kube"
 )
 
 // PlaceholderPods returns one pod for each Deployment and StatefulSet of a namespace that has none. Only its Labels,
 // Owner and Trouble are set. An account without the rights finds none.
-func (p *PodLookup) PlaceholderPods(namespace string) []model.Pod {
+func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	if p.Client == nil {
 		return nil
 	}
@@ -38,7 +39,7 @@ func (p *PodLookup) PlaceholderPods(namespace string) []model.Pod {
 				failure := ""
 				for _, c := range o.Status.Conditions {
 					if c.Type == appsv1.DeploymentReplicaFailure {
-						failure = firstLine(c.Message)
+						failure = kube.FirstLine(c.Message)
 					}
 				}
 				add("Deployment", o.Name, o.Spec.Replicas, o.Status.Replicas, &o.Spec.Template, failure)
@@ -54,7 +55,7 @@ func (p *PodLookup) PlaceholderPods(namespace string) []model.Pod {
 }
 
 // Symptoms returns what the log and the Events of a pod say about why it is not ready, as far as they can be read.
-func (p *PodLookup) Symptoms(pod *model.Pod) []string {
+func (p *Lookup) Symptoms(pod *model.Pod) []string {
 	if p.Client == nil {
 		return nil
 	}
@@ -70,7 +71,7 @@ func (p *PodLookup) Symptoms(pod *model.Pod) []string {
 			TailLines:  new(int64(1)),
 			LimitBytes: new(int64(1024)),
 		}).Do(ctx).Raw()
-	if line := firstLine(strings.TrimSpace(string(log))); err == nil && line != "" {
+	if line := kube.FirstLine(strings.TrimSpace(string(log))); err == nil && line != "" {
 		return []string{"the last line of its log is: " + line}
 	}
 	return nil

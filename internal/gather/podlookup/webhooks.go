@@ -1,4 +1,4 @@
-package kube
+package podlookup
 
 import (
 	"cmp"
@@ -6,14 +6,15 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"minato/internal/gather/facts"
 	"minato/internal/model"
 	"minato/internal/source"
 )
 
 // Webhooks returns the admission webhooks behind a Service.
-func (p *PodLookup) Webhooks(service model.ServiceName) []model.Webhook {
+func (p *Lookup) Webhooks(service model.ServiceName) []facts.Webhook {
 	if p.webhooks == nil && p.Client != nil {
-		p.webhooks = map[model.ServiceName][]model.Webhook{}
+		p.webhooks = map[model.ServiceName][]facts.Webhook{}
 		for _, k := range []source.Kind{source.ValidatingWebhookKind, source.MutatingWebhookKind} {
 			each(p, k, source.Query{}, func(o source.Object) { p.addWebhooks(o) })
 		}
@@ -22,16 +23,16 @@ func (p *PodLookup) Webhooks(service model.ServiceName) []model.Webhook {
 }
 
 // addWebhooks ignores objects of other kinds.
-func (p *PodLookup) addWebhooks(o runtime.Object) {
+func (p *Lookup) addWebhooks(o runtime.Object) {
 	add := func(name string, s *admissionv1.ServiceReference, failure *admissionv1.FailurePolicyType) {
 		if s == nil {
 			return
 		}
 		if p.webhooks == nil {
-			p.webhooks = map[model.ServiceName][]model.Webhook{}
+			p.webhooks = map[model.ServiceName][]facts.Webhook{}
 		}
 		service := model.ServiceName{Namespace: s.Namespace, Name: s.Name}
-		p.webhooks[service] = append(p.webhooks[service], model.Webhook{Name: name,
+		p.webhooks[service] = append(p.webhooks[service], facts.Webhook{Name: name,
 			Port: uint16(*cmp.Or(s.Port, new(int32(443)))), Optional: failure != nil && *failure == admissionv1.Ignore})
 	}
 	switch o := o.(type) {

@@ -1,4 +1,6 @@
-package model
+package facts
+
+import "minato/internal/model"
 
 // Assumption is what a reader has taken for granted about an object of the Gateway API, because it cannot see the whole
 // cluster, or does not know the object's controller.
@@ -8,7 +10,7 @@ type Assumption struct {
 }
 
 // ListenerAssumptionKey returns the key of the assumptions about one listener.
-func ListenerAssumptionKey(l ListenerRef) ObjectRef {
+func ListenerAssumptionKey(l model.ListenerRef) model.ObjectRef {
 	l.Owner.Name += "/" + l.Name
 	return l.Owner
 }
