@@ -70,7 +70,8 @@ func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
 	}
 	text, err := s.SingleValue()
 	if _, isBool := typed.Get().(bool); isBool {
-		if text = flagfile.NormalizeBool(text); err == nil && text == "" {
+		text = flagfile.NormalizeBool(text)
+		if err == nil && text == "" {
 			err = fmt.Errorf("%s has no value; give true or false", s.Name)
 		}
 	} else if text == "" {

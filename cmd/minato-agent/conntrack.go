@@ -29,7 +29,8 @@ func conntrackFlags(fs *flag.FlagSet, l *conntrack.Limits) {
 // optional reads a flag whose value stays nil if it is empty.
 func optional[T any](into **T, parse func(string) (*T, error)) func(string) error {
 	return func(s string) (err error) {
-		if *into = nil; s != "" {
+		*into = nil
+		if s != "" {
 			*into, err = parse(s)
 		}
 		return err

@@ -90,9 +90,11 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	given := givenFlags(fs)
-	cfg.ComponentsExplicit, cfg.LocalhostExplicit = given["components"], given["localhost-nodeports"]
+	cfg.ComponentsExplicit = given["components"]
+	cfg.LocalhostExplicit = given["localhost-nodeports"]
 	if !cfg.LocalhostExplicit && cfg.Proxy.Settings.NodePorts.IncludesLoopback() {
-		cfg.Proxy.LocalhostNodePorts, cfg.LocalhostExplicit = true, true
+		cfg.Proxy.LocalhostNodePorts = true
+		cfg.LocalhostExplicit = true
 	}
 	cfg.MetricsAddrExplicit = given["metrics-address"]
 	return runWorkload(ctx, fs, cfg)

@@ -23,7 +23,8 @@ import (
 // workloadFlags defines the flags that only ordinary pods need.
 func workloadFlags(fs *flag.FlagSet, w *agent.WorkloadConfig) {
 	fs.Func("workload", "`role` of this pod: agent (the default), dns, ingress or controller", func(s string) error {
-		if w.Name = s; s != "" && s != "agent" && flagsOfPods[s] == nil {
+		w.Name = s
+		if s != "" && s != "agent" && flagsOfPods[s] == nil {
 			return errors.New("the workloads are agent, dns, ingress and controller")
 		}
 		return nil
@@ -130,7 +131,8 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 			i.Service.Name += "-" + i.Class
 		}
 	}
-	pod.Ingress, pod.KeepDeadConnections = &i, cfg.KeepDeadConnections
+	pod.Ingress = &i
+	pod.KeepDeadConnections = cfg.KeepDeadConnections
 	return pod, nil
 }
 

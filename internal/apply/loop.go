@@ -121,14 +121,16 @@ func newView(base model.Node) view { return view{base: base, node: &base} }
 func (v *view) of(s *model.Snapshot) *model.Snapshot {
 	if api := s.NodeByName(v.base.Name); api != nil && api != v.api {
 		n := *api
-		n.Netns, n.Proxy = v.base.Netns, v.base.Proxy
+		n.Netns = v.base.Netns
+		n.Proxy = v.base.Proxy
 		if len(n.Addrs) == 0 {
 			n.Addrs = v.base.Addrs
 		}
 		if len(n.PodCIDRs) == 0 {
 			n.PodCIDRs = v.base.PodCIDRs
 		}
-		v.api, v.node = api, &n
+		v.api = api
+		v.node = &n
 	}
 	return s.ForNode(v.node)
 }

@@ -55,5 +55,6 @@ func (p *Progress) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.queued = p.waiting
-	p.waiting, p.reached = time.Time{}, time.Now()
+	p.waiting = time.Time{}
+	p.reached = time.Now()
 }

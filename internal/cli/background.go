@@ -51,7 +51,8 @@ func foreground(ctx context.Context, inst instance.Instance, cfg instance.Config
 		pipe := os.NewFile(uintptr(fd), "progress")
 		os.Unsetenv(progressFD)
 		_ = os.Chdir("/") // not before, because flags may have relative paths
-		o.Progress, o.Detached = pipe, true
+		o.Progress = pipe
+		o.Detached = true
 		end = func(err error) { // the parent process may be gone, so ignore errors
 			last := progressEnd
 			if err != nil {
@@ -245,7 +246,8 @@ func kubeconfigPath(flag string) string {
 	}
 	home, err := os.UserHomeDir()
 	if u, lookErr := user.LookupId(strconv.Itoa(owner().UID)); lookErr == nil {
-		home, err = u.HomeDir, nil
+		home = u.HomeDir
+		err = nil
 	}
 	if err != nil {
 		return ""

@@ -183,7 +183,8 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	return pipeArchive(func(w io.Writer) error {
 		var stderr bytes.Buffer
 		save := exec.CommandContext(ctx, engine, "save", "--", source)
-		save.Stdout, save.Stderr = w, &stderr
+		save.Stdout = w
+		save.Stderr = &stderr
 		if err := save.Run(); err != nil {
 			return fmt.Errorf("%s, and `%s save` failed: %s", notAFile, filepath.Base(engine),
 				cmp.Or(strings.TrimSpace(stderr.String()), err.Error()))

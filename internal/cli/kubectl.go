@@ -27,7 +27,8 @@ func kubectlCommand(o *options) *cobra.Command {
 			name, stateDir, named := o.Name, o.StateDir, o.NameGiven()
 			for len(args) >= 2 && (args[0] == "--name" || args[0] == "--state-dir") {
 				if args[0] == "--name" {
-					name, named = args[1], true
+					name = args[1]
+					named = true
 				} else {
 					stateDir = args[1]
 				}

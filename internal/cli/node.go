@@ -117,7 +117,8 @@ func (o *options) listNodes(c *cobra.Command, output string) error {
 	w := tabwriter.NewWriter(c.OutOrStdout(), 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "NAME\tADDRESS\tSTATUS\tNAMESPACE")
 	for _, n := range all {
-		status, ns := "NotReady", n.Netns
+		status := "NotReady"
+		ns := n.Netns
 		if n.Ready {
 			status = "Ready"
 		}

@@ -57,7 +57,8 @@ func (o *options) removeCommand() *cobra.Command {
 			d.Node, d.Out = args[0], c.ErrOrStderr()
 			return o.changeNodes(c, func(cfg instance.Config, api membership.API) (instance.Config, string, error) {
 				cfg, err := cfg.WithoutNode(d.Node)
-				if d.RemainingNodes = cfg.NodeNames(); err == nil {
+				d.RemainingNodes = cfg.NodeNames()
+				if err == nil {
 					err = o.vacate(c.Context(), api, d, grace)
 				}
 				return cfg, "node " + d.Node + " is removed", err

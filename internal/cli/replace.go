@@ -59,7 +59,8 @@ func switchNodes(ctx context.Context, inst instance.Instance, next instance.Conf
 		return fmt.Errorf("find the minato binary: %w", err)
 	}
 	cfg := old
-	cfg.Nodes, cfg.NodesChanged = next.Nodes, true
+	cfg.Nodes = next.Nodes
+	cfg.NodesChanged = true
 	if err := inst.SaveConfig(cfg); err != nil {
 		return err
 	}

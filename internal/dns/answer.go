@@ -39,12 +39,14 @@ func (v View) AppendAnswer(msg []byte, n *Name, qtype uint16, limit int, turn ui
 	if !own {
 		return msg, Answer{NeedsUpstream: true}
 	}
-	e, alias := v.find(n), false
+	e := v.find(n)
+	alias := false
 	if e == nil && reverse == nil {
 		if pod, ok := v.pod(n, front); ok {
 			return v.appendPod(msg, pod, qtype, apex)
 		}
-		if e = v.alias(n, front); e == nil && !v.implied(n, front) {
+		e = v.alias(n, front)
+		if e == nil && !v.implied(n, front) {
 			if v.podUnknown(n, front) {
 				return msg, Answer{Rcode: RcodeServFail}
 			}
@@ -193,7 +195,9 @@ func (v View) podUnknown(n *Name, front int) bool {
 // undash reads "10-244-1-5" or "2001-db8--1".
 func undash(l []byte) (netip.Addr, bool) {
 	var b [4]byte
-	i, rest, ok := 0, l, true
+	i := 0
+	rest := l
+	ok := true
 	for ; i < 4 && ok; i++ {
 		part, next, more := bytes.Cut(rest, []byte("-"))
 		if b[i], ok = octet(part); ok && more != (i < 3) {
@@ -239,7 +243,8 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 		n.Parse(msg[target:])
 		front, domain, own := v.tree.zone.own(&n)
 		if !own || domain != further {
-			a.CNAMETarget, a.TargetInCluster = e.target(), own
+			a.CNAMETarget = e.target()
+			a.TargetInCluster = own
 			return msg, a
 		}
 		if further != "" && !n.move(&n, front, v.tree.zone.domain) {
@@ -249,7 +254,8 @@ func (v View) appendChain(msg []byte, e *entry, qtype uint16, limit int, turn ui
 			a.Answers++
 			return appendAddr(msg, owner, v.tree.zone.ttl, pod), a
 		}
-		if e = v.find(&n); e == nil {
+		e = v.find(&n)
+		if e == nil {
 			break
 		}
 		if e.target() != "" {
@@ -300,10 +306,13 @@ func (v View) appendSOA(msg []byte, apex int) []byte {
 func appendSet(msg []byte, s *rrset, limit int, turn uint32) ([]byte, Answer) {
 	room := max(0, limit-len(msg))
 	if s.qtype != TypeA && s.qtype != TypeAAAA {
-		out, answers, extra := append(msg, s.body[:min(room, len(s.body))]...), int(s.answers), int(s.extra)
+		out := append(msg, s.body[:min(room, len(s.body))]...)
+		answers := int(s.answers)
+		extra := int(s.extra)
 		if len(s.body) > room {
 			body, n := TruncateRecords(out[len(msg):], answers+extra, room)
-			out, answers = out[:len(msg)+len(body)], min(answers, n)
+			out = out[:len(msg)+len(body)]
+			answers = min(answers, n)
 			extra = n - answers
 		}
 		a := Answer{Answers: uint16(answers), Extra: uint16(extra)}

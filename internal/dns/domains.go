@@ -46,11 +46,15 @@ func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, 
 // appendMoved appends the SRV or NS records of an entry, with their targets moved to a further domain. The data of
 // each such record ends with the uncompressed target, and the owners of the additional records point to the targets.
 func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, limit int) ([]byte, Answer) {
-	s, question, target := e.set(qtype), len(msg), recordHeader
+	s := e.set(qtype)
+	question := len(msg)
+	target := recordHeader
 	if qtype == TypeSRV {
 		target += 6 // priority, weight and port
 	}
-	a, body, at := Answer{Truncated: !s.whole}, []byte(s.body), 0
+	a := Answer{Truncated: !s.whole}
+	body := []byte(s.body)
+	at := 0
 	moved := map[int]int{} // the offset of each target in msg, by the offset for which it was rendered
 	for ; a.Answers < s.answers; a.Answers++ {
 		start, next := len(msg), NextRecordOffset(body, at)
@@ -65,7 +69,8 @@ func (v View) appendMoved(msg []byte, e *entry, qtype uint16, domain string, lim
 		at = next
 	}
 	for range s.extra {
-		next, owner := NextRecordOffset(body, at), moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
+		next := NextRecordOffset(body, at)
+		owner := moved[int(binary.BigEndian.Uint16(body[at:])&^0xC000)]
 		if owner < 1<<14 && len(msg)+next-at <= limit {
 			msg = append(binary.BigEndian.AppendUint16(msg, 0xC000|uint16(owner)), body[at+2:next]...)
 			a.Extra++

@@ -176,7 +176,9 @@ func (x *explaining) alias(n model.ServiceName, target string) {
 	}
 	if r, ok := explain(x.s, x.zone, target, x.aliases+1); ok {
 		x.because("Service %s is an alias of %s, and %s", n, target, r.Text)
-		x.r.Advice, x.r.MissingService, x.r.SimilarServices = r.Advice, r.MissingService, r.SimilarServices
+		x.r.Advice = r.Advice
+		x.r.MissingService = r.MissingService
+		x.r.SimilarServices = r.SimilarServices
 	}
 }
 

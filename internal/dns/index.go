@@ -101,7 +101,8 @@ func (s *shard[V]) copy(edit uint64) *shard[V] {
 		return &shard[V]{edit: edit, slots: make([]slot[V], 4)}
 	}
 	c := &shard[V]{edit: edit, slots: s.slots, n: s.n}
-	if c.grow(); len(c.slots) == len(s.slots) {
+	c.grow()
+	if len(c.slots) == len(s.slots) {
 		c.slots = slices.Clone(s.slots)
 	}
 	return c
@@ -141,7 +142,8 @@ func (s *shard[V]) remove(i int) {
 			break
 		}
 		if home := int(o.hash) & mask; (j-home)&mask >= (j-i)&mask {
-			s.slots[i], i = o, j
+			s.slots[i] = o
+			i = j
 		}
 	}
 	s.slots[i] = slot[V]{}

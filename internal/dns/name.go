@@ -90,7 +90,8 @@ func (n *Name) reversed(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) 
 	var b [16]byte
 	if ipv4 {
 		k := (bits + 7) / 8
-		if front = n.labels - 2 - k; front < 0 || string(n.from(front+k)) != inAddrArpa {
+		front = n.labels - 2 - k
+		if front < 0 || string(n.from(front+k)) != inAddrArpa {
 			return netip.Addr{}, 0, false
 		}
 		for i := range k {
@@ -101,7 +102,8 @@ func (n *Name) reversed(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) 
 		return netip.AddrFrom4([4]byte(b[:4])), front, true
 	}
 	k := (bits + 3) / 4
-	if front = n.labels - 2 - k; front < 0 || string(n.from(front+k)) != ip6Arpa {
+	front = n.labels - 2 - k
+	if front < 0 || string(n.from(front+k)) != ip6Arpa {
 		return netip.Addr{}, 0, false
 	}
 	for i := range k {

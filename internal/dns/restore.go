@@ -39,9 +39,12 @@ func (t *Table) Restore(saved ...[]byte) error {
 	for name, r := range s.services {
 		t.change(e, name.Namespace, records{}, r)
 	}
-	t.overrides, t.round, t.restored = s.services, round{}, true
+	t.overrides = s.services
+	t.round = round{}
+	t.restored = true
 	t.nameserver(e, t.serviceAddrs())
-	e.revision, e.complete = s.revision, true
+	e.revision = s.revision
+	e.complete = true
 	t.tree.Store(e.tree)
 	return nil
 }
@@ -60,13 +63,15 @@ func (s *sum) add(d *decoder) error {
 	}
 	s.revision = d.number()
 	for ns := d.text(); ns != ""; ns = d.text() {
-		if s.namespaces[ns] = true; d.bytes(1)[0] == 0 {
+		s.namespaces[ns] = true
+		if d.bytes(1)[0] == 0 {
 			delete(s.namespaces, ns)
 		}
 	}
 	for ns := d.text(); ns != ""; ns = d.text() {
 		name := model.ServiceName{Namespace: ns, Name: d.text()}
-		if s.services[name] = d.records(name); len(s.services[name].names)+len(s.services[name].pointers) == 0 {
+		s.services[name] = d.records(name)
+		if len(s.services[name].names)+len(s.services[name].pointers) == 0 {
 			delete(s.services, name)
 		}
 	}
@@ -95,7 +100,10 @@ type decoder struct {
 	err  error
 }
 
-func (d *decoder) fail() { d.b, d.err = nil, ErrInvalidState }
+func (d *decoder) fail() {
+	d.b = nil
+	d.err = ErrInvalidState
+}
 
 func (d *decoder) number() uint64 {
 	v, n := binary.Uvarint(d.b)
@@ -146,7 +154,8 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 	r.service = base
 	for range d.number() {
 		n := named{name: d.name(base)}
-		if n.target = d.text(); n.target != "" {
+		n.target = d.text()
+		if n.target != "" {
 			if _, ok := new(Name).Parse([]byte(n.target)); !ok {
 				d.fail()
 			}
@@ -155,11 +164,13 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 			i := item{target: d.name(base), addr: d.addr()}
 			port := d.bytes(3)
 			i.port, i.near = binary.BigEndian.Uint16(port), port[2]
-			if n.items = append(n.items, i); d.err != nil {
+			n.items = append(n.items, i)
+			if d.err != nil {
 				return records{}
 			}
 		}
-		if r.names = append(r.names, n); d.err != nil {
+		r.names = append(r.names, n)
+		if d.err != nil {
 			return records{}
 		}
 	}
@@ -168,7 +179,8 @@ func (d *decoder) records(s model.ServiceName) (r records) {
 		rest := d.bytes(6)
 		p.port, p.times = binary.BigEndian.Uint16(rest), binary.BigEndian.Uint16(rest[2:])
 		p.cluster, p.dashed = rest[4] == 1, rest[5] == 1
-		if r.pointers = append(r.pointers, p); d.err != nil {
+		r.pointers = append(r.pointers, p)
+		if d.err != nil {
 			return records{}
 		}
 	}

@@ -77,7 +77,8 @@ func (t *Table) SetOptions(o Options) {
 	t.zone = &z
 	clear(t.plans)
 	t.round = round{}
-	old, e := t.tree.Load(), t.bare()
+	old := t.tree.Load()
+	e := t.bare()
 	t.nameserver(e, t.serviceAddrs())
 	for ns := range t.base.Namespaces() {
 		t.refer(e, ns, 1)
@@ -90,7 +91,8 @@ func (t *Table) SetOptions(o Options) {
 	for name, shown := range t.overrides {
 		t.change(e, name.Namespace, records{}, shown)
 	}
-	e.revision, e.complete = old.revision, old.complete
+	e.revision = old.revision
+	e.complete = old.complete
 	t.tree.Store(e.tree)
 }
 
@@ -105,10 +107,12 @@ func (t *Table) serviceAddrs() []netip.Addr {
 
 // nameserver names the server of the zone: the DNS Service where it has addresses, else ns.dns below the domain.
 func (t *Table) nameserver(e edit, service []netip.Addr) {
-	host, addrs := t.zone.under("ns", "dns"), t.zone.addrs
+	host := t.zone.under("ns", "dns")
+	addrs := t.zone.addrs
 	ns := named{name: host}
 	if len(service) > 0 {
-		host, addrs = t.zone.under(t.zone.service.Name, t.zone.service.Namespace, "svc"), service
+		host = t.zone.under(t.zone.service.Name, t.zone.service.Namespace, "svc")
+		addrs = service
 	}
 	r := oneName(TypeNS, t.zone.ttl, host)
 	target := uint16(headerLen + len(t.zone.domain) + 4 + len(r.body) - len(host))
@@ -207,7 +211,9 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	for _, ns := range r.namespaces {
 		t.refer(e, ns, existence(next.HasNamespace(ns))-existence(t.base.HasNamespace(ns)))
 	}
-	t.base, t.round, t.restored = next, round{}, false
+	t.base = next
+	t.round = round{}
+	t.restored = false
 	e.revision = next.Revision
 	e.complete = e.complete || next.Complete
 	t.tree.Store(e.tree)
@@ -262,7 +268,8 @@ func (t *Table) changeOf(n model.ServiceName, next *model.Snapshot) change {
 	} else {
 		c.shown = t.plan(c.old, t.base.Node)
 	}
-	if c.unplanned = c.shown.equal(records{}); !c.unplanned {
+	c.unplanned = c.shown.equal(records{})
+	if !c.unplanned {
 		c.wanted = t.zone.recordsOf(c.new, next.Node)
 	}
 	return c
@@ -294,7 +301,8 @@ func (t *Table) change(e edit, namespace string, from, to records) {
 			e.names.delete(from.names[i].name)
 		}
 		if i < len(from.names) && from.names[i].name == n.name {
-			if i++; from.names[i-1].equal(n) {
+			i++
+			if from.names[i-1].equal(n) {
 				continue
 			}
 		}

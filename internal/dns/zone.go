@@ -137,12 +137,15 @@ const (
 // is the apex if it is one of Options.ExtraDomains.
 func (z *zone) own(n *Name) (front int, further string, ok bool) {
 	front = n.labels - z.labels
-	if ok = front >= 0 && string(n.from(front)) == z.domain; ok && !z.nested {
+	ok = front >= 0 && string(n.from(front)) == z.domain
+	if ok && !z.nested {
 		return front, "", true
 	}
 	for _, apex := range z.options.ExtraDomains {
 		if i := n.labels - labels(apex); i >= 0 && (!ok || i < front) && string(n.from(i)) == apex {
-			front, further, ok = i, apex, true
+			front = i
+			further = apex
+			ok = true
 		}
 	}
 	if ok {
@@ -154,7 +157,8 @@ func (z *zone) own(n *Name) (front int, further string, ok bool) {
 		}
 	}
 	for _, apex := range z.options.ReverseZones {
-		if front = n.labels - labels(apex); front >= 0 && string(n.from(front)) == apex {
+		front = n.labels - labels(apex)
+		if front >= 0 && string(n.from(front)) == apex {
 			return front, "", true
 		}
 	}

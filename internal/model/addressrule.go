@@ -84,7 +84,8 @@ func appendWithout(all []netip.Prefix, whole netip.Prefix, holes []netip.Prefix)
 	if len(inside) == 0 || len(all) > longest {
 		return append(all, whole)
 	}
-	bits, upper := whole.Bits(), whole.Addr().AsSlice()
+	bits := whole.Bits()
+	upper := whole.Addr().AsSlice()
 	upper[bits/8] |= 0x80 >> (bits % 8)
 	second, _ := netip.AddrFromSlice(upper) // it has the length of an address
 	all = appendWithout(all, netip.PrefixFrom(whole.Addr(), bits+1), inside)

@@ -93,11 +93,13 @@ func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 // ClassTargetPort returns the target port that the Service of a class has for port 80 or 443. It is 0 if there is none
 // in the reserved range, or if another port has it too: that would lead the clients of one class to another.
 func (s *Snapshot) ClassTargetPort(class string, port uint16) (target uint16) {
-	own, uses := ClassService(class), map[uint16]int{}
+	own := ClassService(class)
+	uses := map[uint16]int{}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
 			if number, _ := strconv.Atoi(p.TargetPort); p.Protocol == TCP && IsClassTargetPort(number) {
-				if uses[uint16(number)]++; svc.Name == own && p.Port == port {
+				uses[uint16(number)]++
+				if svc.Name == own && p.Port == port {
 					target = uint16(number)
 				}
 			}

@@ -80,7 +80,8 @@ func (s *Service) ActiveBackends(n *Node) map[BackendKey]*Backend {
 		ipv6   bool
 		policy TrafficPolicy
 	}
-	used, asked := map[BackendKey]*Backend{}, map[pool]bool{}
+	used := map[BackendKey]*Backend{}
+	asked := map[pool]bool{}
 	add := func(f Frontend, n *Node, scope Scope) {
 		if p := (pool{f.PortName, f.Addr.Addr().Is6(), s.EffectiveTrafficPolicy(f, scope)}); !asked[p] {
 			asked[p] = true

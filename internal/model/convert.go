@@ -29,7 +29,8 @@ func (w *Warnings) Addf(format string, v ...any) { w.Add(ValueInvalid.Findingf(f
 // Add adds findings.
 func (w *Warnings) Add(all ...Finding) {
 	n := min(len(all), MaxWarnings-len(w.list))
-	w.list, w.more = append(w.list, all[:n]...), w.more+len(all)-n
+	w.list = append(w.list, all[:n]...)
+	w.more = w.more + len(all) - n
 }
 
 // All returns the findings, with one for those that were only counted.

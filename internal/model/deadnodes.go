@@ -26,7 +26,8 @@ func DeadNodes(self string, peers []Peer) (nodes []string) {
 // proportional to the difference between the two snapshots. Otherwise, WithDeadNodes goes over all endpoints once.
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	cp := *s
-	cp.silent, cp.unmarked = nodes, s.services
+	cp.silent = nodes
+	cp.unmarked = s.services
 	switch {
 	case len(nodes) == 0:
 	case slices.Equal(nodes, last.silent):

@@ -13,7 +13,8 @@ func IsAllowedUpstreamAddr(a netip.Addr) bool {
 		return false
 	}
 	b := a.As16()
-	switch a = a.Unmap(); {
+	a = a.Unmap()
+	switch {
 	case !a.IsGlobalUnicast(), PrefixesContain(onlyForTheMachine, a):
 		return false
 	case PrefixesContain(translatedToIPv4, a):

@@ -71,7 +71,8 @@ func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultRoutePo
 
 // SetPolicy replaces the policy.
 func (i *Ingress) SetPolicy(p RoutePolicy) {
-	if i.policy = &p; reflect.ValueOf(p).IsZero() {
+	i.policy = &p
+	if reflect.ValueOf(p).IsZero() {
 		i.policy = nil
 	}
 }
@@ -136,7 +137,8 @@ func (i *Ingress) AliasedHost() (host string) {
 	found := false
 	for _, r := range i.Rules {
 		if !r.Alias && (!found || CompareServerNames(r.Host, host) < 0) {
-			host, found = r.Host, true
+			host = r.Host
+			found = true
 		}
 	}
 	return host
@@ -331,7 +333,8 @@ func (e *Editor) SetIngressesSynced() { e.s.IngressesSynced = true }
 // SetDefaultCertificate sets the certificate for hosts that have no other. It is nil if there is none. problem is the
 // reason, or empty if the administrator wants none.
 func (e *Editor) SetDefaultCertificate(c *Certificate, problem string) {
-	e.s.DefaultCertificate, e.s.DefaultCertificateProblem = c, problem
+	e.s.DefaultCertificate = c
+	e.s.DefaultCertificateProblem = problem
 }
 
 // IngressChange is an Ingress before and after a change; nil where it did not exist.

@@ -99,9 +99,11 @@ func (s KubeProxySettings) Validate() error {
 	if _, err := ParseDetectLocalMode(string(s.DetectLocal)); err != nil {
 		return fmt.Errorf("read detect-local-mode: %w", err)
 	}
-	setting, name := "pod-bridge-interface", s.BridgeInterface
+	setting := "pod-bridge-interface"
+	name := s.BridgeInterface
 	if s.DetectLocal == LocalByInterfacePrefix {
-		setting, name = "pod-interface-name-prefix", s.InterfacePrefix
+		setting = "pod-interface-name-prefix"
+		name = s.InterfacePrefix
 	} else if s.DetectLocal != LocalByBridge {
 		return nil
 	}

@@ -65,7 +65,8 @@ func (c *ProxyConfig) BackendTimeouts() Upstream {
 // WithDefaultTimeouts returns u with the timeouts of defaults in place of those that it lacks.
 func (u Upstream) WithDefaultTimeouts(defaults Upstream) Upstream {
 	u.ConnectTimeout = cmp.Or(u.ConnectTimeout, defaults.ConnectTimeout)
-	u.ReadTimeout, u.SendTimeout = cmp.Or(u.ReadTimeout, defaults.ReadTimeout), cmp.Or(u.SendTimeout, defaults.SendTimeout)
+	u.ReadTimeout = cmp.Or(u.ReadTimeout, defaults.ReadTimeout)
+	u.SendTimeout = cmp.Or(u.SendTimeout, defaults.SendTimeout)
 	return u
 }
 

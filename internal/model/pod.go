@@ -130,7 +130,8 @@ var cronJobRun = regexp.MustCompile(`^Job (.+)-\d{8,}$`)
 func (p *Pod) Workload() ObjectRef {
 	kind, name, owned := strings.Cut(cronJobRun.ReplaceAllString(p.Owner, "CronJob $1"), " ")
 	if !owned || kind == "Node" {
-		kind, name = "Pod", p.Name
+		kind = "Pod"
+		name = p.Name
 	}
 	return ObjectRef{Kind: kind, ObjectName: ObjectName{Namespace: p.Namespace, Name: name}}
 }

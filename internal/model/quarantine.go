@@ -89,9 +89,11 @@ func (e *Editor) CopyParts(from *Snapshot, parts ...SnapshotPart) {
 		case IngressPart:
 			e.s.ingresses = copyValue(e.s.ingresses, from.ingresses, p.Name)
 		case DNSPart:
-			e.s.DNS, e.s.DNSSynced = from.DNS, from.DNSSynced
+			e.s.DNS = from.DNS
+			e.s.DNSSynced = from.DNSSynced
 		case GatewayPart:
-			if api := &e.s.GatewayAPI; p.ObjectKind == KindGateway {
+			api := &e.s.GatewayAPI
+			if p.ObjectKind == KindGateway {
 				api.Gateways = copyValue(api.Gateways, from.GatewayAPI.Gateways, p.Name)
 			} else {
 				api.Routes = copyValue(api.Routes, from.GatewayAPI.Routes, ObjectRef{p.ObjectKind, p.Name})
@@ -113,7 +115,8 @@ func (s *Snapshot) WithoutDeadNodes() *Snapshot {
 		return s
 	}
 	cp := *s
-	cp.silent, cp.services = nil, s.unmarked
+	cp.silent = nil
+	cp.services = s.unmarked
 	return &cp
 }
 

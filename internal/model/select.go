@@ -238,7 +238,11 @@ func unready(b *Backend) ExclusionReason {
 // hinted returns the topology rule that applies. Hints count only if every ready backend has them and at least one
 // backend is hinted for this node, or else for this zone.
 func hinted(all []*Backend, n *Node) func(*Backend) ExclusionReason {
-	ready, allNodes, allZones, forNode, forZone := false, true, true, false, false
+	ready := false
+	allNodes := true
+	allZones := true
+	forNode := false
+	forZone := false
 	for _, b := range all {
 		if !b.Ready {
 			continue

@@ -77,7 +77,8 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 			for _, b := range sel.Backends {
 				sel.Excluded = append(sel.Excluded, ExcludedBackend{b, ZeroWeight})
 			}
-			sel.Backends, sel.Fallback = nil, false
+			sel.Backends = nil
+			sel.Fallback = false
 		}
 		if len(sel.Backends) == 0 {
 			sel.Verdict = NoBackendVerdict(f.Protocol)
@@ -89,7 +90,8 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 
 // joinShares makes one Selection of those of all shares. It forwards if any share does.
 func joinShares(shares []ShareSelection, p Protocol) Selection {
-	sel, ready := Selection{Verdict: NoBackendVerdict(p)}, false
+	sel := Selection{Verdict: NoBackendVerdict(p)}
+	ready := false
 	for _, share := range shares {
 		sel.Backends = append(sel.Backends, share.Backends...)
 		ready = ready || share.Verdict == Forward && !share.Fallback
@@ -109,7 +111,8 @@ func joinShares(shares []ShareSelection, p Protocol) Selection {
 	slices.SortFunc(sel.Backends, compareBackends)
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {
-		sel.Verdict, sel.Fallback = Forward, !ready
+		sel.Verdict = Forward
+		sel.Fallback = !ready
 	}
 	return sel
 }

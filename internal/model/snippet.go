@@ -119,7 +119,8 @@ type ControllerSnippets struct {
 // Inherit returns the settings of a block with those that it inherits.
 func (s SnippetSettings) Inherit(outer SnippetSettings) SnippetSettings {
 	s.Headers, s.InputHeaders = InheritHeaders(outer.Headers, s.Headers), slices.Concat(outer.InputHeaders, s.InputHeaders)
-	s.Expires, s.DefaultType = cmp.Or(s.Expires, outer.Expires), cmp.Or(s.DefaultType, outer.DefaultType)
+	s.Expires = cmp.Or(s.Expires, outer.Expires)
+	s.DefaultType = cmp.Or(s.DefaultType, outer.DefaultType)
 	s.SkipAccessLog = s.SkipAccessLog || outer.SkipAccessLog
 	s.SubFilter = s.SubFilter.inside(outer.SubFilter)
 	if len(s.ProxyPassHeaders) == 0 {

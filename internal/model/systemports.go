@@ -39,7 +39,8 @@ func SystemPorts() []SystemPort {
 
 // String says which Service, or which part of the cluster, uses the address.
 func (c Conflict) String() string {
-	at, holder := c.Addr.String(), fmt.Sprintf("Service %s, which is older", c.Winner)
+	at := c.Addr.String()
+	holder := fmt.Sprintf("Service %s, which is older", c.Winner)
 	if c.Addr.Addr().IsUnspecified() {
 		at = fmt.Sprintf("NodePort %d", c.Addr.Port())
 	}

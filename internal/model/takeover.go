@@ -79,7 +79,8 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 	for _, element := range listElements(list) {
 		class, text, forOne := strings.Cut(element, "=")
 		if !forOne {
-			class, text = "", element
+			class = ""
+			text = element
 		}
 		name, err := ParseObjectName(text)
 		if text == "none" {
@@ -115,7 +116,8 @@ var (
 
 func addLines(to *string, lines string, form *regexp.Regexp, usage string) error {
 	for line := range strings.Lines(lines) {
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case line == "":
 		case !form.MatchString(line):
 			return fmt.Errorf("%q is not of the form %s", line, usage)

@@ -11,7 +11,8 @@ type TemplatePart struct{ Literal, Variable string }
 func (t Template) String() string {
 	var b strings.Builder
 	for _, p := range t {
-		if b.WriteString(p.Literal); p.Variable != "" {
+		b.WriteString(p.Literal)
+		if p.Variable != "" {
 			b.WriteString("${" + p.Variable + "}")
 		}
 	}
@@ -42,7 +43,8 @@ func (e *Expander) Expand(t Template, value func(variable string) string) string
 		part := p.Literal
 		if p.Variable != "" && !e.LimitExceeded() {
 			part = value(p.Variable)
-			if size, e.size = size+len(part), e.size+len(part); size > maxInText {
+			size, e.size = size+len(part), e.size+len(part)
+			if size > maxInText {
 				e.size += maxInExpansion
 			}
 		}

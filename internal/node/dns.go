@@ -65,7 +65,8 @@ type DNS struct {
 
 // NewDNS makes the DNS of a node.
 func NewDNS(cfg DNSConfig) (*DNS, error) {
-	d, ns := &DNS{cfg: cfg}, netns.FromPath(cfg.Node.Netns)
+	d := &DNS{cfg: cfg}
+	ns := netns.FromPath(cfg.Node.Netns)
 	host := d.host()
 	defaults := directive.Settings{LogErrors: true, Forward: []forward.Rule{host.Resolvers}}
 	var err error
@@ -100,7 +101,11 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 	if cfg.Port != 0 { // the LAN can reach the node's addresses; metrics are among those of the node
 		d.members = newMembers(cfg.Node)
-		c.Addrs, c.AddrsExist, c.Port, c.MetricsPort, c.IsClusterClient = cfg.Node.Addrs, true, cfg.Port, 0, d.members.has
+		c.Addrs = cfg.Node.Addrs
+		c.AddrsExist = true
+		c.Port = cfg.Port
+		c.MetricsPort = 0
+		c.IsClusterClient = d.members.has
 	}
 	if d.server, err = dnsserver.New(c); err != nil {
 		return nil, err

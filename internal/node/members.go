@@ -34,7 +34,8 @@ func (m *members) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 		return nil
 	}
 	changed := model.Diff(m.shown, next).NodeAddrsChanged() || !slices.Equal(clusterCIDRs(m.shown), clusterCIDRs(next))
-	if m.shown = next; !changed {
+	m.shown = next
+	if !changed {
 		return nil
 	}
 	var addrs []netip.Addr
@@ -66,7 +67,8 @@ type ranges struct {
 func rangesOf(addrs []netip.Addr, prefixes []netip.Prefix) *ranges {
 	r := &ranges{all: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
 	add := func(p netip.Prefix) {
-		if r.all[p.Masked()] = true; !slices.Contains(r.lengths, p.Bits()) {
+		r.all[p.Masked()] = true
+		if !slices.Contains(r.lengths, p.Bits()) {
 			r.lengths = append(r.lengths, p.Bits())
 		}
 	}

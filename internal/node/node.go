@@ -167,7 +167,8 @@ func New(cfg Config) (*Node, error) {
 
 // connect makes the parts, and the loop that brings each snapshot to them.
 func (n *Node) connect() error {
-	cfg, progress := &n.cfg, new(apply.Progress)
+	cfg := &n.cfg
+	progress := new(apply.Progress)
 	metrics := append([]prometheus.Collector{cfg.Board.Collector(cfg.Node.Name),
 		status.QuarantineCollector(cfg.Source.Current),
 		status.BuildInfoCollector()}, cfg.Collectors...)

@@ -156,7 +156,9 @@ func (p *Pod) probes() *http.ServeMux {
 
 // httpAddresses returns where the Pod answers probes, and whether it also serves the metrics there.
 func (p *Pod) httpAddresses() map[string]bool {
-	cfg, host, port := &p.node.cfg, "", model.MetricsPort
+	cfg := &p.node.cfg
+	host := ""
+	port := model.MetricsPort
 	if len(cfg.MetricsAddrs) > 0 && !cfg.MetricsAddrs[0].IsUnspecified() {
 		host = cfg.MetricsAddrs[0].String()
 	}
@@ -184,7 +186,8 @@ func (p *Pod) httpAddresses() map[string]bool {
 func (p *Pod) serveHTTP(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
-	open, failed := map[string]context.CancelFunc{}, map[string]bool{}
+	open := map[string]context.CancelFunc{}
+	failed := map[string]bool{}
 	for {
 		wanted := p.httpAddresses()
 		for address, stop := range open {
@@ -203,7 +206,8 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			if err != nil && !failed[address] {
 				p.node.cfg.Log.Warn("cannot serve probes and metrics; trying again", "address", address, "error", err)
 			}
-			if failed[address] = err != nil; err != nil {
+			failed[address] = err != nil
+			if err != nil {
 				continue
 			}
 			mux := p.probes()

@@ -127,9 +127,12 @@ func (n *Node) ExplainInput() explain.World {
 		w.ServiceCIDRs = p.ServiceCIDRs
 	}
 	if d := n.cfg.DNS; d != nil {
-		w.Names, w.Zone, w.ResolveUpstream = d.table.View(), d.cfg.Zone, n.resolve
+		w.Names = d.table.View()
+		w.Zone = d.cfg.Zone
+		w.ResolveUpstream = n.resolve
 		w.Zone.Options.ExtraDomains = d.table.View().ExtraDomains()
-		w.DNSService, w.LocalDNS = w.Zone.Service, n.cfg.ExcludedServices[w.Zone.Service]
+		w.DNSService = w.Zone.Service
+		w.LocalDNS = n.cfg.ExcludedServices[w.Zone.Service]
 		w.Corefile.Resolve = d.server.Directives().Resolve
 	}
 	return w
@@ -161,7 +164,8 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 	var self *model.Node
 	if settings := n.cfg.Dataplane.Settings; settings != nil {
 		self = new(*n.Snapshot().Node)
-		if self.Proxy = settings; f.NodePort {
+		self.Proxy = settings
+		if f.NodePort {
 			key = key.WithUnspecifiedAddr()
 		}
 	}

@@ -98,7 +98,8 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 	keep := context.AfterFunc(a.opening, closeSocket)
 	c, err := a.open(socket, secure)
 	opened := func() {
-		if a.unopened.Done(); c.engines != nil {
+		a.unopened.Done()
+		if c.engines != nil {
 			c.engines.opening.Done()
 		}
 	}
@@ -108,7 +109,8 @@ func (a *acceptor) serve(socket net.Conn, limited *connlimit.Slot, secure bool) 
 		opened()
 		return
 	}
-	c.about.LimitSlot, c.about.HTTP2 = limited, c.http2
+	c.about.LimitSlot = limited
+	c.about.HTTP2 = c.http2
 	if c.passthrough == nil && c.engines.standard != nil {
 		c.engines.standard.AddConn(c.Conn, c.about, c.http2)
 		opened()
@@ -143,7 +145,8 @@ type opened struct {
 // open reads what comes before the first request: the PROXY protocol, and the handshake of TLS.
 func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
-	peer, local := wire.ToAddrPort(socket.RemoteAddr()), wire.ToAddrPort(socket.LocalAddr())
+	peer := wire.ToAddrPort(socket.RemoteAddr())
+	local := wire.ToAddrPort(socket.LocalAddr())
 	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: local.Port(),
 		Gateway: a.gateway, SocketAddr: peer.Addr().WithZone("")}
 	if err := a.admit(c.about.SocketAddr, func() bool { return translated(socket) }); err != nil {
@@ -194,10 +197,13 @@ const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 // sniff reads until it knows whether a connection begins with the preface. The result has these bytes again.
 func sniff(c net.Conn) (_ net.Conn, http2 bool, err error) {
-	seen, n := make([]byte, 256), 0 // many requests need no second read
+	// many requests need no second read
+	seen := make([]byte, 256)
+	n := 0
 	for n < len(preface) && strings.HasPrefix(preface, string(seen[:n])) {
 		more, err := c.Read(seen[n:])
-		if n += more; err != nil {
+		n += more
+		if err != nil {
 			return c, false, err
 		}
 	}

@@ -41,7 +41,8 @@ func (s *Server) frontOf(class string) *front {
 	}
 	f := &front{class: class, routes: s.routesAt(class)}
 	cfg := s.chain.Config
-	cfg.Routes, cfg.Class = f.routes, class
+	cfg.Routes = f.routes
+	cfg.Class = class
 	f.chain = filter.New(cfg)
 	s.fronts.all = append(s.fronts.all, f)
 	return f
@@ -66,7 +67,8 @@ func (s *Server) routesAt(class string) func() *filter.Routes {
 	}
 	var last atomic.Pointer[view]
 	return func() *filter.Routes {
-		all, v := s.routes.Load(), last.Load()
+		all := s.routes.Load()
+		v := last.Load()
 		if v == nil || v.of != all {
 			v = &view{*all, all}
 			v.Plan = all.Plan.ClassView(class)
@@ -93,9 +95,11 @@ func (s *Server) own(class string, port uint16) netip.AddrPort {
 
 // leadsHere is for upstream.Resolver.
 func (s *Server) leadsHere(class string, at netip.AddrPort) bool {
-	now, front := s.newest.Load(), model.ClassService(class)
+	now := s.newest.Load()
+	front := model.ClassService(class)
 	if pod := s.cfg.Pod; pod != nil {
-		if front = pod.ProxyService; pod.SourceRangesService == front && runsAt(now, front, at.Addr()) { // by its host ports
+		front = pod.ProxyService
+		if pod.SourceRangesService == front && runsAt(now, front, at.Addr()) { // by its host ports
 			return true
 		}
 	} else if s.own(class, at.Port()).Port() == at.Port() && s.Plan().IsNodeAddr(at.Addr()) {

@@ -44,7 +44,8 @@ func newCollector(s *Server) *collector {
 // Collect is for prometheus.Collector.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	c.Metrics.Collect(out)
-	snapshot, taken := c.server.newest.Load(), map[string]bool{}
+	snapshot := c.server.newest.Load()
+	taken := map[string]bool{}
 	for _, class := range snapshot.TakenOverConfigs {
 		if !class.Flags.Metrics.Enabled {
 			continue

@@ -59,9 +59,12 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 		}
 		clear(a.engines)
 	}
-	cfg, chain := &a.server.cfg, a.front.chain
-	silence, idle := cfg.Timeouts.ClientIO, cmp.Or(c.Idle, cfg.Timeouts.Idle)
-	head, window := cmp.Or(c.Header, silence), cfg.Budget.HTTP2Window()
+	cfg := &a.server.cfg
+	chain := a.front.chain
+	silence := cfg.Timeouts.ClientIO
+	idle := cmp.Or(c.Idle, cfg.Timeouts.Idle)
+	head := cmp.Or(c.Header, silence)
+	window := cfg.Budget.HTTP2Window()
 	e := &engines{tls: newTerminator(a.front.plan, cfg.DefaultCertificate, a.server.staples), retired: make(chan struct{})}
 	if c.DisableHTTP2 {
 		e.tls.config.NextProtos = []string{"http/1.1"}

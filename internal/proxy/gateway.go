@@ -144,7 +144,8 @@ func (g *targetPorts) serve(ctx context.Context, socket *targetSocket, tried fun
 			tried()
 		}
 		open.followHTTP3()
-		grace, linger := min(g.server.cfg.GracePeriod, leastGrace), time.Duration(0)
+		grace := min(g.server.cfg.GracePeriod, leastGrace)
+		linger := time.Duration(0)
 		select {
 		case <-again:
 			continue
@@ -209,7 +210,9 @@ func (g *targetPorts) report(port *targetSocket, err error) {
 
 func (g *targetPorts) setSettled(settled bool) {
 	g.mu.Lock()
-	before, unused := g.settled, g == g.server.classes && len(g.problems) == 0 // nobody waits for a class then
+	// nobody waits for a class then
+	before := g.settled
+	unused := g == g.server.classes && len(g.problems) == 0
 	g.settled = settled
 	g.mu.Unlock()
 	if before != settled && !unused {

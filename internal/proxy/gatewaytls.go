@@ -22,7 +22,9 @@ var errUnknownName = errors.New("the Gateway does not serve the server name")
 // decideByListener says how a handshake at the port of a Gateway goes on. The rule is nil if the listener reads
 // requests.
 func (t *terminator) decideByListener(c *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
-	plan, at, name := t.plan(), c.gateway, c.name
+	plan := t.plan()
+	at := c.gateway
+	name := c.name
 	l := filter.LookupPort(plan, at, true).Listener(name)
 	if l == nil || !l.Spec.Valid {
 		return nil, nil, errUnknownName

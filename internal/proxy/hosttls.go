@@ -13,7 +13,8 @@ func (t *terminator) configFor(h model.TLSOptions, clients *model.ClientAuth) *t
 	}
 	config := t.config.Clone()
 	config.MinVersion, config.MaxVersion = h.Versions.Range()
-	config.CurvePreferences, config.SessionTicketsDisabled = h.Curves, h.NoSessionTickets
+	config.CurvePreferences = h.Curves
+	config.SessionTicketsDisabled = h.NoSessionTickets
 	if h.Suites != 0 {
 		config.CipherSuites = h.Suites.IDs()
 	}
@@ -21,12 +22,14 @@ func (t *terminator) configFor(h model.TLSOptions, clients *model.ClientAuth) *t
 		config.GetCertificate = t.stapledCertificate
 	}
 	if h.RejectUnknownSNI { // without a certificate, crypto/tls sends the same alert as nginx
-		config.GetCertificate, config.SessionTicketsDisabled = nil, true
+		config.GetCertificate = nil
+		config.SessionTicketsDisabled = true
 	}
 	if clients.RequestsCertificate() {
 		// The handshake accepts any certificate, so that a filter can answer with an error that people can read. A resumed
 		// session may come from a host that has not asked for one.
-		config.ClientAuth, config.SessionTicketsDisabled = tls.RequestClientCert, true
+		config.ClientAuth = tls.RequestClientCert
+		config.SessionTicketsDisabled = true
 		if clients.CAs != nil {
 			config.ClientCAs = clients.CAs.All
 		}

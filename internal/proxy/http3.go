@@ -117,7 +117,8 @@ var errTooManyConnections = errors.New("there are too many connections")
 // admitQUIC applies the same ranges and limits as for TCP. ctx ends with the connection.
 func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.AddrPort,
 	closeConn func()) (*nethttp.QUICClient, error) {
-	s, from := a.server, peer.Addr().WithZone("")
+	s := a.server
+	from := peer.Addr().WithZone("")
 	if err := a.admit(from, func() bool { return s.udp.translated(s, twin.at, peer) }); err != nil {
 		return nil, err
 	}
@@ -185,8 +186,10 @@ type udpPorts struct {
 // report records why a port is not served; err is nil if it is, or need not be.
 func (u *udpPorts) report(s *Server, twin *udpTwin, err error) {
 	u.mu.Lock()
-	before, problem := u.problems[twin], ""
-	if delete(u.problems, twin); err != nil {
+	before := u.problems[twin]
+	problem := ""
+	delete(u.problems, twin)
+	if err != nil {
 		problem = fmt.Sprintf("HTTP/3 is not served at %s, so clients use TCP: %v", twin.at, err)
 		u.problems[twin] = problem
 	}

@@ -66,7 +66,8 @@ func (s *stapler) answerFor(chain [][]byte) []byte {
 		leaf, issuer := chain[0], chain[1]
 		s.running.Go(func() { s.keep(key, st, leaf, issuer) })
 	}
-	if st.used = time.Now(); st.used.Before(st.expires) {
+	st.used = time.Now()
+	if st.used.Before(st.expires) {
 		return st.answer
 	}
 	return nil
@@ -78,14 +79,17 @@ func (s *stapler) keep(key stapleKey, st *staple, leafDER, issuerDER []byte) {
 	issuer, issuerErr := x509.ParseCertificate(issuerDER)
 	for idle := false; !idle; {
 		var answer *ocsp.Response
-		wait, err := stapleRetry, errors.Join(leafErr, issuerErr)
+		wait := stapleRetry
+		err := errors.Join(leafErr, issuerErr)
 		if err == nil {
 			answer, err = s.ask(leaf, issuer)
 		}
 		if err == nil {
 			s.mu.Lock()
-			if st.answer, st.expires = nil, answer.NextUpdate; answer.Status == ocsp.Good {
-				st.answer, wait = answer.Raw, max(time.Until(st.expires)/2, time.Minute)
+			st.answer, st.expires = nil, answer.NextUpdate
+			if answer.Status == ocsp.Good {
+				st.answer = answer.Raw
+				wait = max(time.Until(st.expires)/2, time.Minute)
 			} else {
 				err = errors.New("the responder says that the certificate is revoked or unknown")
 			}
@@ -100,7 +104,8 @@ func (s *stapler) keep(key stapleKey, st *staple, leafDER, issuerDER []byte) {
 		case <-time.After(wait):
 		}
 		s.mu.Lock()
-		if idle = time.Since(st.used) > stapleIdleTime; idle {
+		idle = time.Since(st.used) > stapleIdleTime
+		if idle {
 			delete(s.all, key)
 		}
 		s.mu.Unlock()
@@ -145,7 +150,9 @@ func (s *stapler) ask(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 // checkSigner accepts the issuer, and a responder that it has appointed (RFC 6960, section 4.2.2.2). Package ocsp alone
 // would accept any certificate of the issuer, but not the issuer's own.
 func checkSigner(answer *ocsp.Response, issuer *x509.Certificate) error {
-	err, signer := answer.CheckSignatureFrom(issuer), answer.Certificate // the parser has checked it against signer
+	// the parser has checked it against signer
+	err := answer.CheckSignatureFrom(issuer)
+	signer := answer.Certificate
 	if err == nil || signer == nil {
 		return err
 	}

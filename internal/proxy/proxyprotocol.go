@@ -58,7 +58,9 @@ func (b balancer) read(c net.Conn, about *message.Conn) (rest net.Conn, err erro
 	if !b.optional || !beginsOtherwise(r) {
 		var from, to netip.AddrPort
 		if from, to, err = readProxyHeader(r); from.IsValid() && b.believed {
-			about.Peer, about.PeerPort, about.LocalPort = from.Addr().Unmap(), from.Port(), to.Port()
+			about.Peer = from.Addr().Unmap()
+			about.PeerPort = from.Port()
+			about.LocalPort = to.Port()
 			about.TrustsProxyHeader = b.believedBy
 		}
 	}

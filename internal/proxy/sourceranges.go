@@ -22,7 +22,8 @@ var (
 // admit says why a new connection is refused; nil if it is not. A Gateway or a class has its own address, and its
 // Service has the ranges. So clients from outside must not get past that Service by the address of a node.
 func (a *acceptor) admit(peer netip.Addr, translated func() bool) error {
-	s, ownAddress := a.server, a.gateway != nil || a.front.class != ""
+	s := a.server
+	ownAddress := a.gateway != nil || a.front.class != ""
 	switch {
 	case a.gateway == nil && !s.admitsPeer(a.front.class, peer):
 		return errOutsideRanges

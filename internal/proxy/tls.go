@@ -50,7 +50,8 @@ func (t *terminator) handshake(c *opened) error {
 		return err
 	}
 	batch := &wire.BatchConn{Conn: c.Conn}
-	hello, below := &helloConn{Conn: batch, gateway: c.about.Gateway, postgres: c.about.Postgres}, net.Conn(batch)
+	hello := &helloConn{Conn: batch, gateway: c.about.Gateway, postgres: c.about.Postgres}
+	below := net.Conn(batch)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(true)).HasPassthrough {
 		below = hello
 	}
@@ -66,8 +67,11 @@ func (t *terminator) handshake(c *opened) error {
 	state := secure.ConnectionState()
 	hello.describe(c.about, &state)
 	c.about.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
-	c.http2, c.passthrough, c.terminated = state.NegotiatedProtocol == "h2", hello.rule, true
-	if c.Conn = batch.WrapTLS(secure); c.http2 && t.bare {
+	c.http2 = state.NegotiatedProtocol == "h2"
+	c.passthrough = hello.rule
+	c.terminated = true
+	c.Conn = batch.WrapTLS(secure)
+	if c.http2 && t.bare {
 		c.Conn = secure
 		batch.EnableAsyncWrites()
 	}
@@ -87,13 +91,18 @@ func (t *terminator) decide(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	var err error
 	if c.gateway != nil {
 		config, c.rule, err = t.decideByListener(c, hello.SupportedProtos)
-	} else if c.rule = t.plan().PassthroughRule(route.IngressPort(true), c.name); c.rule != nil {
-		err = errPassedThrough
 	} else {
-		settings, clients := t.plan().TLSOptions(route.IngressPort(true), c.name)
-		config, c.asked = t.configFor(settings, clients), clients.RequestsCertificate()
+		c.rule = t.plan().PassthroughRule(route.IngressPort(true), c.name)
+		if c.rule != nil {
+			err = errPassedThrough
+		} else {
+			settings, clients := t.plan().TLSOptions(route.IngressPort(true), c.name)
+			config = t.configFor(settings, clients)
+			c.asked = clients.RequestsCertificate()
+		}
 	}
-	if c.mute = err != nil; !c.mute {
+	c.mute = err != nil
+	if !c.mute {
 		c.kept = nil
 	}
 	return config, err

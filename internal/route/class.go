@@ -35,7 +35,8 @@ func (f front) next(own string, all []model.IngressChange, last, s *model.Snapsh
 	}
 	var changes []model.IngressChange
 	for _, c := range all {
-		if c.Old, c.New = here(c.Old), here(c.New); c.Old != nil || c.New != nil {
+		c.Old, c.New = here(c.Old), here(c.New)
+		if c.Old != nil || c.New != nil {
 			changes = append(changes, c)
 		}
 	}
@@ -108,7 +109,8 @@ func (p *Plan) followIngresses(last *Plan, changes []model.IngressChange) (hosts
 	}
 	for class, f := range p.classes {
 		f, more := f.next(class, changes, last.snapshot, p.snapshot)
-		if p.classes[class], hosts = f, append(hosts, more...); f.controller() == nil && f.ingresses.Hosts().Empty() &&
+		p.classes[class], hosts = f, append(hosts, more...)
+		if f.controller() == nil && f.ingresses.Hosts().Empty() &&
 			f.ingresses.Empty() {
 			delete(p.classes, class)
 		}
@@ -123,7 +125,8 @@ func (p *Plan) ShareIngresses(other *Plan) *Plan {
 		return p
 	}
 	out := *p
-	out.ingresses, out.classes = other.ingresses, other.classes
+	out.ingresses = other.ingresses
+	out.classes = other.classes
 	out.table = p.table.With(other.table.Port(ingress.HTTPPort)).With(other.table.Port(ingress.HTTPSPort))
 	return &out
 }
@@ -145,7 +148,8 @@ func (p *Plan) ClassView(class string) *Plan {
 		return p
 	}
 	view := *p
-	if view.front, view.class = p.classes[class], class; view.ingresses == nil {
+	view.front, view.class = p.classes[class], class
+	if view.ingresses == nil {
 		view.front = emptyFront()
 	}
 	if p.next != nil {

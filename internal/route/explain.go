@@ -37,7 +37,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 	passed := p.PassthroughRule(port.Number, host) != nil
 	probe := table.Request{SNI: host, Host: host, Path: parsed}
 	q := &question{host: host, path: path, https: https}
-	if e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.value).Rule.HasAmbiguousPath()); e.AmbiguousPath {
+	e.AmbiguousPath = !passed && (err != nil || port.Lookup(probe, q.value).Rule.HasAmbiguousPath())
+	if e.AmbiguousPath {
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
 		return e
 	}
@@ -78,7 +79,8 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Advice = []string{"auth-tls-match-cn needs HTTPS, and another auth-tls-verify-client than off"}
 		return e
 	}
-	if e.NotFound = e.Rule == nil; e.NotFound {
+	e.NotFound = e.Rule == nil
+	if e.NotFound {
 		e.Outcome = fmt.Sprintf("error 404: host %s has no rule for path %s, and no default backend",
 			cmp.Or(h.Name, "(any)"), parsed.Normalized)
 		if !https && found.RedirectsToHTTPS() {
@@ -114,13 +116,15 @@ func (p *Plan) Explain(host, path string, https bool) (e Explanation) {
 		e.Rule.Policy.DefaultBackend.Service != "" {
 		e.Pool = instead
 	}
-	switch e.RedirectsToHTTPS = !https && found.RedirectsToHTTPS(); {
+	e.RedirectsToHTTPS = !https && found.RedirectsToHTTPS()
+	switch {
 	case e.RedirectsToHTTPS:
 		e.Location = "https://" + host + policy.ProxyOptions.URIAfterRedirect(path)
 		e.Outcome = fmt.Sprintf("redirected (%d) to %s, there by %s", e.Rule.Controller.RedirectCode(), e.Location,
 			e.EffectiveRule)
 	case e.Pool.Problem != nil:
-		e.Outcome, e.Advice = fmt.Sprintf("%s by %s", failure, e.EffectiveRule), []string{e.Pool.Problem.Text}
+		e.Outcome = fmt.Sprintf("%s by %s", failure, e.EffectiveRule)
+		e.Advice = []string{e.Pool.Problem.Text}
 	case e.Pool.External != ExternalAddr{}:
 		e.Outcome = fmt.Sprintf("forwarded by %s, to %s", e.EffectiveRule, e.Pool.External)
 	case len(e.Pool.Backends) == 0:

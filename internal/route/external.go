@@ -32,10 +32,12 @@ func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream,
 	if err != nil {
 		return name, upstream, err
 	}
-	host, number := strings.ToLower(u.Hostname()), cmp.Or(u.Port(), "80")
+	host := strings.ToLower(u.Hostname())
+	number := cmp.Or(u.Port(), "80")
 	switch u.Scheme {
 	case "https":
-		upstream, number = model.Upstream{Protocol: model.HTTPS, ServerName: host}, cmp.Or(u.Port(), "443")
+		upstream = model.Upstream{Protocol: model.HTTPS, ServerName: host}
+		number = cmp.Or(u.Port(), "443")
 	case "http":
 	default:
 		return name, upstream, fmt.Errorf("unsupported protocol %q", u.Scheme)
@@ -47,7 +49,8 @@ func ParseServerURL(address string) (name ExternalAddr, upstream model.Upstream,
 // planExternal lets a pool lead to the name of an ExternalName Service. As in ingress-nginx, the Service need not list
 // a port that is given by its number. If it does, the target port counts.
 func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
-	n, host := p.Name, strings.ToLower(svc.ExternalName)
+	n := p.Name
+	host := strings.ToLower(svc.ExternalName)
 	number := n.Port
 	n.AllowTargetPort = false
 	if port := findPort(svc, n, protocol); port != nil {
@@ -70,7 +73,9 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 }
 
 func (p *Pool) leadTo(e ExternalAddr, protocol model.Protocol) {
-	if p.External, p.Verdict = e, model.Forward; protocol == model.TCP && statusPort(e.Port) {
+	p.External = e
+	p.Verdict = model.Forward
+	if protocol == model.TCP && statusPort(e.Port) {
 		p.refuseInner()
 	}
 }
@@ -107,7 +112,9 @@ func (p *Plan) Resolve(e ExternalAddr, protocol model.Protocol, domain string, s
 			l.Addrs = p.endpoints(svc, pod, e.Port, protocol)
 			return l
 		}
-		e.Host, search = strings.ToLower(svc.ExternalName), false // DNS follows an alias without search domains
+		// DNS follows an alias without search domains
+		e.Host = strings.ToLower(svc.ExternalName)
+		search = false
 	}
 	return l
 }
@@ -157,7 +164,8 @@ func ParseServiceHost(host, domain string) (name model.ServiceName, pod string, 
 	}
 	parts := strings.Split(short, ".")
 	if len(parts) == 4 {
-		pod, parts = parts[0], parts[1:]
+		pod = parts[0]
+		parts = parts[1:]
 	}
 	if len(parts) != 3 || parts[2] != "svc" {
 		return name, "", false

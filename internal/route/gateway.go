@@ -9,7 +9,8 @@ import (
 // followGateways brings the changes of Gateways and routes since last into p, and adds their pools to stale.
 func (p *Plan) followGateways(last *Plan, stale map[table.PoolName]bool) {
 	var changes gateway.Changes
-	if p.gateways, changes = last.gateways.Next(&p.snapshot.GatewayAPI); p.gateways == last.gateways {
+	p.gateways, changes = last.gateways.Next(&p.snapshot.GatewayAPI)
+	if p.gateways == last.gateways {
 		return
 	}
 	p.uses.count(changes.Added, 1, stale)

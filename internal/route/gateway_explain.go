@@ -60,7 +60,8 @@ func (p *Plan) ExplainGateway(g *model.Gateway, l *model.Listener, u *url.URL, g
 			e.OtherRules = append(e.OtherRules, fmt.Sprintf("backend %s: its weight is 0", BackendName(b)))
 		}
 	}
-	if e.Failure = cmp.Or(spec.Problem, p.AuthFailure(spec)); e.Failure != "" {
+	e.Failure = cmp.Or(spec.Problem, p.AuthFailure(spec))
+	if e.Failure != "" {
 		e.Shares = nil
 	} else if len(e.Shares) == 0 {
 		e.Failure = "the rule has no backend with a weight"
@@ -120,7 +121,8 @@ func (p *Plan) explainRequest(e *GatewayExplanation, g *model.Gateway, l *model.
 		e.Rule = &rules[i]
 		e.applyFilters(l, u, path)
 	case found != nil: // the look-up has put a refusal in its place
-		e.Status, e.Failure = 400, "the path is ambiguous"
+		e.Status = 400
+		e.Failure = "the path is ambiguous"
 	case len(rules) == 0:
 		e.Status, e.Failure = 404, fmt.Sprintf("listener %s has no route for host %s", l.Ref.Name, host)
 	default:
@@ -197,7 +199,9 @@ func (p *Plan) poolOf(b model.RouteBackend, protocol model.Protocol) *Pool {
 				f := model.Frontend{Addr: netip.AddrPortFrom(a, b.Port), Protocol: protocol, Kind: model.LoadBalancer,
 					PortName: port.Name}
 				sel := model.Select(s, f, &model.Node{}, model.Inside)
-				pool.Backends, pool.Excluded, pool.Verdict = sel.Backends, sel.Excluded, sel.Verdict
+				pool.Backends = sel.Backends
+				pool.Excluded = sel.Excluded
+				pool.Verdict = sel.Verdict
 			}
 		}
 	}

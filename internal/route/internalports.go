@@ -30,7 +30,8 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 	if svc.HealthCheckNodePort != 0 {
 		count(netip.Addr{}, svc.HealthCheckNodePort)
 	}
-	front, dns := svc.IsDedicatedProxyService(), svc.Name == model.DNSService
+	front := svc.IsDedicatedProxyService()
+	dns := svc.Name == model.DNSService
 	if !front && !dns {
 		return
 	}
@@ -70,7 +71,8 @@ func targetPort(port uint16) bool {
 // IsInternalPort reports whether a TCP port is one of minato's own, to which no ExternalName and no URL may lead. own
 // says that the proxy itself has the address.
 func (p *Plan) IsInternalPort(at netip.AddrPort, own bool) bool {
-	a, port := at.Addr(), at.Port()
+	a := at.Addr()
+	port := at.Port()
 	switch {
 	case statusPort(port), p.inner.has(a, port),
 		p.inner.has(netip.Addr{}, port): // at any address, because a node has more than its Node object lists
@@ -89,5 +91,6 @@ func (p *Plan) IsNodeAddr(a netip.Addr) bool { return p.nodes[a] }
 func (p *Pool) refuseInner() {
 	p.fail(model.BackendInvalid, "requests for %s "+requestsFail+", because %s is a port of minato itself; name "+
 		"another one", p.Name, p.External)
-	p.External, p.Verdict = ExternalAddr{}, model.Reject
+	p.External = ExternalAddr{}
+	p.Verdict = model.Reject
 }

@@ -41,7 +41,8 @@ func withdrawRule(r, next *table.Rule) *table.Rule {
 	case r.FailsClosed() || !next.AtLeastAsStrict(r):
 		return r
 	}
-	out, policy := *r, *r.Policy
+	out := *r
+	policy := *r.Policy
 	out.Policy, policy.Access, out.AuthPool = &policy, next.Policy.Access, next.AuthPool
 	return &out
 }

@@ -66,7 +66,8 @@ func New(s *model.Snapshot) *Plan {
 // change of an Ingress or of its Secret costs its hosts.
 func (p *Plan) Next(s *model.Snapshot) *Plan {
 	n := *p
-	n.snapshot, n.next = s, nil
+	n.snapshot = s
+	n.next = nil
 	changes := model.Diff(p.snapshot, s)
 	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
 		n.version++

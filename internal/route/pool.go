@@ -100,7 +100,9 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		}
 		sel := model.Select(svc, f, s.Node, model.Inside)
 		if len(p.Backends) == 0 {
-			p.Backends, p.Excluded, p.Verdict = sel.Backends, sel.Excluded, sel.Verdict
+			p.Backends = sel.Backends
+			p.Excluded = sel.Excluded
+			p.Verdict = sel.Verdict
 			if n.Upstream.UseClusterIP && len(svc.ClusterIPs) > 0 && len(p.Backends) > 0 {
 				p.Backends = []*model.Backend{{Addr: f.Addr, Protocol: protocol, PortName: port.Name, Ready: true, Serving: true}}
 			}
@@ -143,7 +145,8 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 			others = append(others, b)
 		}
 	}
-	if p.Backends = others; len(others) == 0 {
+	p.Backends = others
+	if len(others) == 0 {
 		p.Verdict = model.Reject
 		p.fail(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the Ingress "+
 			"proxies themselves; name the Service that the requests are for", p.Name.Service)

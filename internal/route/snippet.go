@@ -18,11 +18,16 @@ type question struct {
 }
 
 func (q *question) value(name string) string {
-	scheme, port, on := "http", "80", ""
+	scheme := "http"
+	port := "80"
+	on := ""
 	if q.https {
-		scheme, port, on = "https", "443", "on"
+		scheme = "https"
+		port = "443"
+		on = "on"
 	}
-	switch name = strings.TrimPrefix(name, table.AllValuesPrefix); name {
+	name = strings.TrimPrefix(name, table.AllValuesPrefix)
+	switch name {
 	case "host", "http_host", "best_http_host", "server_name":
 		return q.host
 	case "request_uri", table.RawRequestURIVariable:
@@ -35,7 +40,8 @@ func (q *question) value(name string) string {
 		return on
 	}
 	passedOn := name == "is_args" || name == "and_args" || name == "args" && q.last == "is_args" // by every rewrite
-	if q.last = name; !passedOn && !slices.Contains(q.assumed, "$"+name) {
+	q.last = name
+	if !passedOn && !slices.Contains(q.assumed, "$"+name) {
 		q.assumed = append(q.assumed, "$"+name)
 	}
 	return table.DefaultVariables(name)

@@ -27,7 +27,8 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 		for _, stream := range class.Streams {
 			next := Stream{Stream: stream, Class: class, service: s.Service(stream.Service), node: s.Node}
 			if n := len(all); n < len(last) {
-				if next.Pool = last[n].Pool; next == *last[n] {
+				next.Pool = last[n].Pool
+				if next == *last[n] {
 					all = append(all, last[n])
 					continue
 				}
@@ -64,7 +65,8 @@ func (s *Stream) String() string {
 func (p *Plan) writeStreams(b *strings.Builder) {
 	for _, s := range p.Streams(nil) {
 		fmt.Fprintf(b, "stream %s\n", s)
-		if s.Pool.writeBackends(b); s.Pool.Problem != nil {
+		s.Pool.writeBackends(b)
+		if s.Pool.Problem != nil {
 			fmt.Fprintf(b, "  problem: %s\n", s.Pool.Problem)
 		}
 	}

@@ -20,7 +20,8 @@ func (p *Plan) TLSOptions(number uint16, sni string) (settings model.TLSOptions,
 	if t == nil {
 		t = &model.HostTLS{}
 	}
-	class, known := port.Controller, host != nil && host.Name != ""
+	class := port.Controller
+	known := host != nil && host.Name != ""
 	if known {
 		class = t.ProxyConfig
 	}

@@ -269,7 +269,8 @@ func (u *up) startKubelets() error {
 }
 
 func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
-	api, ns := u.api.Load(), netns.FromPath(n.Netns)
+	api := u.api.Load()
+	ns := netns.FromPath(n.Netns)
 	cfg, err := api.NodeConfig(n.Name)
 	if err != nil {
 		return err
@@ -291,7 +292,8 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	for _, p := range n.PodCIDRs {
 		podCIDRs = append(podCIDRs, p.String())
 	}
-	core, dir := api.Informers().Core().V1(), u.inst.NodeDir(n.Name)
+	core := api.Informers().Core().V1()
+	dir := u.inst.NodeDir(n.Name)
 	n.Kubelet, err = kubelet.New(kubelet.Config{
 		NodeName: n.Name, Addresses: n.Addrs, Netns: ns, PodCIDRs: podCIDRs,
 		Listen: func(ctx context.Context, address string) (net.Listener, error) {
@@ -349,7 +351,8 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 		Fleet: u.fleet, Network: u.network, ExcludedServices: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
 		Policies: u.policies.Enforcer, Log: u.opt.Log})
 	answers.PausePodSync = u.holdKubelets
-	answers.Images, answers.LoadImages = loader.ListImages, loader.Load
+	answers.Images = loader.ListImages
+	answers.LoadImages = loader.Load
 	answers.RemoveImage = imagegc.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
 		Untag: u.containerd.Untag}.Remove
 	answers.Backup = func(ctx context.Context, w io.Writer) error {

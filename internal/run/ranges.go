@@ -51,9 +51,11 @@ func (u *up) startRanges() error {
 	var services, guarded []netip.Prefix
 	var servers []netip.Addr
 	update := func(ctx context.Context) {
-		now, asked := serviceCIDRs(), resolvers(u.cfg)
+		now := serviceCIDRs()
+		asked := resolvers(u.cfg)
 		if !slices.Equal(now, services) || !slices.Equal(asked, servers) {
-			services, servers = now, asked
+			services = now
+			servers = asked
 			u.network.SetServiceRanges(ctx, services, servers)
 		}
 		if wanted := u.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
@@ -87,7 +89,8 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 				Text: fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err)})
 		}
 	}
-	if u.board.SetFindings("Service ranges", failed...); len(failed) > 0 {
+	u.board.SetFindings("Service ranges", failed...)
+	if len(failed) > 0 {
 		return nil
 	}
 	return ranges
@@ -102,7 +105,8 @@ func (u *up) followClusterIPs(ctx context.Context) error {
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
 		for _, c := range model.Diff(seen, next).Services {
-			before, now := seen.Service(c.Name).ClusterAddrs(), next.Service(c.Name).ClusterAddrs()
+			before := seen.Service(c.Name).ClusterAddrs()
+			now := next.Service(c.Name).ClusterAddrs()
 			if !slices.Equal(before, now) {
 				removed = append(removed, before...)
 				for _, a := range now {
@@ -110,7 +114,8 @@ func (u *up) followClusterIPs(ctx context.Context) error {
 				}
 			}
 		}
-		if seen = next; len(removed)+len(added) > 0 {
+		seen = next
+		if len(removed)+len(added) > 0 {
 			u.network.UpdateClusterIPs(removed, added)
 		}
 		select {

@@ -131,7 +131,8 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	u.Process = lifecycle.New(ctx, u.sockets, opt.Log)
 	u.OnClose(unlock)
 	u.Run("log rotation", u.rotateLogs)
-	failed, podsRan := false, containerd.InUse(u.containerdConfig())
+	failed := false
+	podsRan := containerd.InUse(u.containerdConfig())
 	u.OnClose(func() {
 		if failed && !podsRan {
 			if err := teardown.RemoveRuntimeState(context.WithoutCancel(ctx), inst, progress.New(nil)); err != nil {

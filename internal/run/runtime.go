@@ -54,7 +54,8 @@ func (u *up) startRuntime() (err error) {
 			ServiceRanges: u.cfg.ServiceCIDRs(), WaitForEnforcer: u.policies.await}, u.opt.Log))
 	c := u.containerdConfig()
 	c.RegistryHostsDir = u.cfg.RegistryHostsDir
-	c.MirrorURL, c.MirrorAuth = "http://"+mirror.Addr().String(), authorization
+	c.MirrorURL = "http://" + mirror.Addr().String()
+	c.MirrorAuth = authorization
 	if err := cni.Install(c.CNIBinDir(), c.CNIConfDir(), "minato-"+u.inst.Name, u.inst.CNISocket()); err != nil {
 		return err
 	}

@@ -89,9 +89,11 @@ func askedAddrs(field, list string) (addrs []netip.Addr, problem string) {
 	if list == "" && field == "" {
 		return nil, ""
 	}
-	what, given := "loadBalancerIP", []string{field}
+	what := "loadBalancerIP"
+	given := []string{field}
 	if list != "" {
-		what, given = "annotation loadBalancerIPs", strings.Split(list, ",")
+		what = "annotation loadBalancerIPs"
+		given = strings.Split(list, ",")
 	}
 	for _, s := range given {
 		a, ok := parseAddr(s)

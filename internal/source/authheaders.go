@@ -35,5 +35,6 @@ func (w *world) joinAuthHeaders(i *model.Ingress) {
 	}
 	access, external := *i.Policy().Access, *i.Policy().Access.External
 	external.RequestHeaders = append(headers, external.RequestHeaders...)
-	i.EditPolicy().Access, access.External = &access, &external
+	i.EditPolicy().Access = &access
+	access.External = &external
 }

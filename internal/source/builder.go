@@ -95,7 +95,8 @@ func (b *Builder) publish(s *model.Snapshot) {
 	for _, h := range b.held {
 		aside = append(aside, h.objects...)
 	}
-	last, next := b.Current(), s.Edit(func(e *model.Editor) { e.SetQuarantined(aside) })
+	last := b.Current()
+	next := s.Edit(func(e *model.Editor) { e.SetQuarantined(aside) })
 	if next.SameContent(last) {
 		return
 	}

@@ -28,7 +28,8 @@ func (s *SecretObject) readAuthorities() (*model.CABundle, error) {
 	}
 	a := &model.CABundle{All: x509.NewCertPool()}
 	for _, ca := range cas {
-		if a.All.AddCert(ca); !bytes.Equal(ca.RawIssuer, ca.RawSubject) {
+		a.All.AddCert(ca)
+		if !bytes.Equal(ca.RawIssuer, ca.RawSubject) {
 			a.Intermediates = append(a.Intermediates, ca)
 			continue
 		}
@@ -123,7 +124,8 @@ func (w *world) joinClientCAs(i *model.Ingress) {
 }
 
 func (w *world) joinBackendSecret(i *model.Ingress) {
-	b, adopted := *i.Policy().TLS.BackendTLS, i.TakenOverConfig != nil
+	b := *i.Policy().TLS.BackendTLS
+	adopted := i.TakenOverConfig != nil
 	i.EditPolicy().TLS.BackendTLS = &b
 	var err error
 	b.CAs, b.ClientCertificate, err = w.authoritiesFor(i, b.Secret)

@@ -52,7 +52,8 @@ func MissingSecret(name model.ObjectName, refused error) *SecretObject {
 func ConvertNamedSecret(o *corev1.Secret) *SecretObject {
 	out := &SecretObject{Name: model.NameOf(o), cas: withoutBOMs(o.Data["ca.crt"]), revoked: withoutBOMs(o.Data["ca.crl"])}
 	out.authorities = sync.OnceValues(out.readAuthorities)
-	cert, key := withoutBOMs(o.Data[corev1.TLSCertKey]), withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
+	cert := withoutBOMs(o.Data[corev1.TLSCertKey])
+	key := withoutBOMs(o.Data[corev1.TLSPrivateKeyKey])
 	switch {
 	case len(bytes.TrimSpace(cert)) == 0:
 		out.Problem = "its tls.crt is empty"

@@ -115,7 +115,8 @@ func (c *claims) remove(r *record) {
 			waiting = slices.Delete(waiting, 0, 1)
 		}
 		c.contested = true
-		if c.rivals[k] = waiting; len(waiting) == 0 {
+		c.rivals[k] = waiting
+		if len(waiting) == 0 {
 			delete(c.rivals, k)
 		}
 	}

@@ -68,7 +68,9 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 			continue
 		}
 		for _, p := range ports {
-			b.Addr, b.Protocol, b.PortName = netip.AddrPortFrom(addr, p.number), p.protocol, p.name
+			b.Addr = netip.AddrPortFrom(addr, p.number)
+			b.Protocol = p.protocol
+			b.PortName = p.name
 			sl.Backends = append(sl.Backends, b)
 		}
 	}

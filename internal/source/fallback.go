@@ -54,11 +54,13 @@ func lastOrNothing(known bool) string {
 
 // specialFallback returns a value of the same type as last, or nil if the last good version, or else nothing, is right.
 func specialFallback(o metav1.Object, last any, known bool) (fallback any, instead string) {
-	name, instead := model.NameOf(o), lastOrNothing(known)
+	name := model.NameOf(o)
+	instead = lastOrNothing(known)
 	switch last := last.(type) {
 	case *ServiceObject:
 		api := o.(*corev1.Service)
-		newest, w := &model.Service{Name: name}, new(model.Warnings)
+		newest := &model.Service{Name: name}
+		w := new(model.Warnings)
 		loadBalancers(newest, api.Status.LoadBalancer.Ingress, w)
 		if !known {
 			return &ServiceObject{*bareService(newest)}, instead
@@ -171,7 +173,8 @@ func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) [
 	}
 	switch p.Kind {
 	case model.ServicePart:
-		switch s, last := newest.Service(p.Name), good.Service(p.Name); {
+		s, last := newest.Service(p.Name), good.Service(p.Name)
+		switch {
 		case s != nil && last == nil:
 			return service(bareService(s), withoutEffect)
 		case s != nil && mayExclude(s, last):

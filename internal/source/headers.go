@@ -73,7 +73,8 @@ func (w *world) joinHeaders(i *model.Ingress) {
 	}
 	found := cmp.Or(w.Headers.known[i.Policy().HeadersConfigMap],
 		MissingHeadersConfigMap(i.Policy().HeadersConfigMap, nil))
-	headers, problem := found.headers, found.problem
+	headers := found.headers
+	problem := found.problem
 	if i.Policy().HeadersConfigMap.Namespace != i.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))

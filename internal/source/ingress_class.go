@@ -26,7 +26,8 @@ func (w *world) settingsOf(class string, configMap *nginx.GlobalConfig) *nginx.G
 		configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx")
 	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Restrictions.TakeOverAll {
 		s := w.secret(name)
-		if g.DefaultCertificate = s.Certificate; s.Certificate == nil {
+		g.DefaultCertificate = s.Certificate
+		if s.Certificate == nil {
 			g.Findings.Add(model.SecretUnusable.Sharedf("%s", unusableDefault(s)))
 		}
 	}
@@ -64,7 +65,8 @@ func (c *controllers) forgetSettings(classes, configMaps, secrets func(model.Obj
 		if s := known.settings; classes(model.ObjectName{Name: class}) ||
 			slices.ContainsFunc(s.ReferencedConfigMaps, configMaps) ||
 			secrets(s.Flags.DefaultCertificate) {
-			known.settings, forgot = nil, true
+			known.settings = nil
+			forgot = true
 			c.byClass[class] = known
 		}
 	}

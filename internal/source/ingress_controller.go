@@ -131,7 +131,8 @@ func (w *world) renewControllers(classes, configMaps, secrets func(model.ObjectN
 		list.all()
 	}
 	if stale {
-		c.before, c.byClass = c.byClass, nil
+		c.before = c.byClass
+		c.byClass = nil
 		for class, was := range c.before {
 			changed = w.controllerOf(class) != was || changed
 		}
@@ -174,7 +175,9 @@ func (w *world) joinController(i *model.Ingress) {
 		return
 	}
 	everybody := func(p netip.Prefix) bool { return p.Bits() == 0 }
-	if a, e := i.Policy().Access, i.TakenOverConfig.TrustedProxies; a != nil &&
+	a := i.Policy().Access
+	e := i.TakenOverConfig.TrustedProxies
+	if a != nil &&
 		len(a.Allow)+len(a.Deny) > 0 && e.UseRealIP &&
 		slices.ContainsFunc(e.Ranges, everybody) {
 		i.Findings.Add(model.ProtectionWeak.Sharedf("as in ingress-nginx, any client can pass its lists of addresses with "+
@@ -215,7 +218,8 @@ func (w *world) controllerOf(class string) controller {
 	} else {
 		found.settings = w.settingsOf(class, found.global)
 	}
-	if c.byClass[class] = found; found.unknown == "" {
+	c.byClass[class] = found
+	if found.unknown == "" {
 		c.last[class] = found.global
 	}
 	return found
@@ -274,7 +278,8 @@ func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectNa
 	var certain, trusted, others, otherReleases []*nginx.GlobalConfig
 	for _, name := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
 		m := all[name]
-		g, release := m.global, m.labels[labelInstance]
+		g := m.global
+		release := m.labels[labelInstance]
 		switch {
 		case !strings.Contains(fmt.Sprint(name, m.labels), "nginx"):
 		case len(g.AccessControlKeys)+len(g.ClientIPKeys) == 0 && !strings.HasSuffix(name.Name, "controller"):
@@ -293,7 +298,8 @@ func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectNa
 		}
 	}
 	if len(certain) > 0 {
-		trusted, others = certain, nil
+		trusted = certain
+		others = nil
 	}
 	switch {
 	case len(trusted) > 1:

@@ -23,7 +23,8 @@ func (p AdminRestrictions) placement(class string) model.ClassPlacement {
 
 // placeController completes the new settings of a class by its placement.
 func (p AdminRestrictions) placeController(c *model.ProxyConfig) {
-	if c.Placement = p.placement(c.Class); c.Placement != model.AtSharedAddress {
+	c.Placement = p.placement(c.Class)
+	if c.Placement != model.AtSharedAddress {
 		return
 	}
 	if p.IngressClass != "" && len(p.TakenOverClasses()) > 1 {

@@ -48,7 +48,8 @@ func (w *world) staleIngresses() map[model.IngressName]struct{} {
 			maps.Copy(stale, w.adopted.referrers[reference{kind, name}])
 		}
 	}
-	classes, secrets := w.IngressClasses.changes(), w.Secrets.changes()
+	classes := w.IngressClasses.changes()
+	secrets := w.Secrets.changes()
 	maps.Copy(secrets, w.NamedSecrets.changes())
 	addReferrers(toClass, maps.Keys(classes))
 	addReferrers(toCertificate, maps.Keys(secrets))
@@ -132,8 +133,10 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	c := w.IngressClasses.known[model.ObjectName{Name: out.Class}]
 	foreign := c == nil || !c.Served
 	out.TakenOver = w.Restrictions.TakeOverAll || w.Restrictions.TakesOver(out.Class) && foreign
-	if out.Served = out.TakenOver || !foreign && w.Restrictions.serves(i.Class); !out.Served {
-		out.Findings, out.Passthrough = w.Restrictions.unserved(i, c), false
+	out.Served = out.TakenOver || !foreign && w.Restrictions.serves(i.Class)
+	if !out.Served {
+		out.Findings = w.Restrictions.unserved(i, c)
+		out.Passthrough = false
 		return &out
 	}
 	out.TLS = slices.Clone(i.TLS)
@@ -186,7 +189,8 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		i.TakenOverConfig != nil && i.TakenOverConfig.DefaultCertificate != nil
 	_, problem := w.defaultCertificate()
 	if c := i.TakenOverConfig; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
-		if problem = ""; c.DefaultCertificate == nil {
+		problem = ""
+		if c.DefaultCertificate == nil {
 			problem = unusableDefault(w.secret(c.Flags.DefaultCertificate))
 		}
 	}
@@ -200,7 +204,8 @@ func (w *world) joinCertificates(i *model.Ingress) {
 		}
 		name := model.ObjectName{Namespace: i.Name.Namespace, Name: t.Secret}
 		s := w.secret(name)
-		t.Certificate, t.LookupByName = s.Certificate, w.Secrets.known[name] == nil
+		t.Certificate = s.Certificate
+		t.LookupByName = w.Secrets.known[name] == nil
 		switch {
 		case s.Certificate != nil && hasDefault && len(t.Hosts) == 0 && !slices.ContainsFunc(i.Rules, namesHost):
 			i.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before Secret "+
@@ -244,7 +249,9 @@ const DefaultIngressClass = "minato"
 // unserved warns about an Ingress that no controller serves. Other problems of an Ingress with a foreign class are left
 // to the controller of that class. If each class has its own processes, those of the default class speak for all.
 func (p AdminRestrictions) unserved(i *model.Ingress, c *IngressClassObject) model.Findings {
-	switch class, own := i.Class, p.IngressClass == "" || p.IngressClass == i.Class; {
+	class := i.Class
+	own := p.IngressClass == "" || p.IngressClass == i.Class
+	switch {
 	case !own && (p.IngressClass != DefaultIngressClass || len(i.Addrs)+len(i.Hostnames) > 0):
 		// With an address, its class is probably taken over by other pods.
 	case p.IngressClass == class && c != nil:

@@ -35,7 +35,8 @@ func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) [
 	namespaces := Input{Kind: NamespaceKind,
 		Converter: every(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces })}
 	if !j.DNS && !j.LoadBalancing {
-		namespaces.Omitted, namespaces.OnForbidden = !j.Gateways, ForbiddenIgnore
+		namespaces.Omitted = !j.Gateways
+		namespaces.OnForbidden = ForbiddenIgnore
 	}
 	all := []Input{
 		{Kind: ServiceKind, Converter: every(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
@@ -196,7 +197,8 @@ func namedBy(ofIngress func(*model.Ingress) []model.ObjectName,
 	class func(*model.ProxyConfig) []model.ObjectName) func(_, _ *model.Snapshot) (_, _ []model.ObjectName) {
 	return func(last, next *model.Snapshot) (added, removed []model.ObjectName) {
 		for _, c := range model.Diff(last, next).Ingresses {
-			added, removed = append(added, ofIngress(c.New)...), append(removed, ofIngress(c.Old)...)
+			added = append(added, ofIngress(c.New)...)
+			removed = append(removed, ofIngress(c.Old)...)
 		}
 		before := slices.Concat(last.TakenOverConfigs, last.ClassParameters)
 		now := slices.Concat(next.TakenOverConfigs, next.ClassParameters)

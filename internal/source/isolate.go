@@ -57,7 +57,8 @@ type hold struct {
 // admit goes from good to next, and returns next with fallbacks for the parts that do not pass the trial. It finds them
 // by halving the changes, so it also finds an object that panics only together with another one.
 func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
-	parts, found := model.ChangedParts(good, next), false
+	parts := model.ChangedParts(good, next)
+	found := false
 	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(good, parts...) })
 	if !t.passes(admitted) {
 		return next // none of the changes is the cause
@@ -72,10 +73,12 @@ func (h held) admit(t *trial, good, next *model.Snapshot) *model.Snapshot {
 			add(parts[:len(parts)/2])
 			add(parts[len(parts)/2:])
 		case len(parts) == 1:
-			admitted, found = h.setAside(t, parts[0], admitted, next, failure), true
+			admitted = h.setAside(t, parts[0], admitted, next, failure)
+			found = true
 		}
 	}
-	if add(parts); !found {
+	add(parts)
+	if !found {
 		return next // a new revision would make the caller try again at once
 	}
 	return admitted
@@ -86,10 +89,12 @@ func (h held) setAside(
 	t *trial, p model.SnapshotPart, good, next *model.Snapshot, failure *guard.PanicError,
 ) *model.Snapshot {
 	objects, known := objectsOf(p, good, next)
-	instead, result := lastOrNothing(known), good
+	instead := lastOrNothing(known)
+	result := good
 	for _, fallback := range fallbacksForUnplanned(p, next, good) {
 		if s := good.Edit(fallback.set); t.passes(s) {
-			result, instead = s, fallback.instead
+			result = s
+			instead = fallback.instead
 			break
 		}
 	}
@@ -106,7 +111,8 @@ func (h held) setAside(
 func (h held) follow(published, last, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(last, next)
 	all := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
-	trials, good := map[*trial]bool{}, published
+	trials := map[*trial]bool{}
+	good := published
 	for p, hold := range h {
 		if all || slices.Contains(changed, p) {
 			trials[hold.trial] = true
@@ -144,7 +150,8 @@ func objectsOf(p model.SnapshotPart, good, next *model.Snapshot) (all []model.Co
 		}
 		known = good.DNSSynced
 	case model.LoadBalancingPart:
-		all, known = changedPools(good.LoadBalancing, next.LoadBalancing), good.LoadBalancing != nil
+		all = changedPools(good.LoadBalancing, next.LoadBalancing)
+		known = good.LoadBalancing != nil
 	}
 	if len(all) == 0 {
 		all = []model.ConfigObject{{}}

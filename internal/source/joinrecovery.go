@@ -16,14 +16,17 @@ import (
 func (w *world) next(last *model.Snapshot) (next *model.Snapshot) {
 	failure := w.failure
 	if !w.stuck {
-		if w.failure = guard.Run(func() { next = last.Edit(w.commit) }); w.failure == nil {
+		w.failure = guard.Run(func() { next = last.Edit(w.commit) })
+		if w.failure == nil {
 			return next
 		}
 		failure = w.failure
 	}
 	w.reset()
 	again := guard.Run(func() { next = model.EmptySnapshot().Edit(w.commit) })
-	if w.failure, w.stuck = cmp.Or(again, failure), again != nil; w.stuck {
+	w.failure = cmp.Or(again, failure)
+	w.stuck = again != nil
+	if w.stuck {
 		return last
 	}
 	return next

@@ -33,7 +33,8 @@ const (
 func CheckSize(o metav1.Object) error {
 	switch o := o.(type) {
 	case *corev1.Service:
-		ports, balancers := len(o.Spec.Ports), len(o.Status.LoadBalancer.Ingress)
+		ports := len(o.Spec.Ports)
+		balancers := len(o.Status.LoadBalancer.Ingress)
 		addrs := 2*max(1, len(o.Spec.ClusterIPs)) + len(o.Spec.ExternalIPs) + balancers // with those of NodePorts
 		return cmp.Or(atMost(maxFrontends, "pairs of a port and an address", ports, addrs),
 			atMost(maxSourceRanges, "source ranges for all ports and load balancer addresses", ports, balancers,
@@ -73,7 +74,9 @@ func atMost(limit int, what string, factors ...int) error {
 }
 
 func checkIngressSize(o *networkingv1.Ingress) error {
-	aliases, hosts, paths := ingress.CountAliases(o.Annotations), len(o.Spec.Rules), 0
+	aliases := ingress.CountAliases(o.Annotations)
+	hosts := len(o.Spec.Rules)
+	paths := 0
 	size := regexsize.Estimate(o.Annotations[nginx.AnnotationPrefix+"canary-by-header-pattern"])
 	for _, t := range o.Spec.TLS {
 		hosts += max(1, len(t.Hosts))

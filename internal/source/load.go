@@ -29,9 +29,12 @@ const maxRequests = 16
 // Load reads the Inputs of some jobs, then the objects that these name, until none is missing. Objects that cannot be
 // seen count as absent, or get the stand-in of their Input; the caller decides whether that is an error.
 func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unread []*UnreadableError, err error) {
-	b, inputs := NewBuilder(), Inputs(o.Components, o.Restrictions, o.LoadBalancing)
+	b := NewBuilder()
+	inputs := Inputs(o.Components, o.Restrictions, o.LoadBalancing)
 	b.Update(func(b *Batch) {
-		b.Restrictions, b.LoadBalancing, b.AssumeBGPSecrets = o.Restrictions, o.LoadBalancing, o.SkipSecrets
+		b.Restrictions = o.Restrictions
+		b.LoadBalancing = o.LoadBalancing
+		b.AssumeBGPSecrets = o.SkipSecrets
 	})
 	for i, in := range inputs {
 		inputs[i].Omitted = in.Omitted || o.SkipSecrets && in.IsOneOf(SecretKind) || o.Omit != nil && o.Omit(in)
@@ -39,7 +42,8 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 	asked := map[lookup]bool{}
 	for last, amend := b.Current(), o.EditBatch; ; amend = nil {
 		due := dueLookups(inputs, asked, last, b.Current())
-		if last = b.Current(); len(due) == 0 {
+		last = b.Current()
+		if len(due) == 0 {
 			break
 		}
 		results := lookUp(ctx, r, due)
@@ -107,12 +111,14 @@ type result struct {
 }
 
 func lookUp(ctx context.Context, r Reader, all []lookup) []result {
-	results, turns := make([]result, len(all)), make(chan struct{}, maxRequests)
+	results := make([]result, len(all))
+	turns := make(chan struct{}, maxRequests)
 	var running sync.WaitGroup
 	var failed atomic.Bool // then no other result is used
 	for i, l := range all {
 		to := &results[i]
-		if to.lookup = l; l.input.Omitted || failed.Load() {
+		to.lookup = l
+		if l.input.Omitted || failed.Load() {
 			continue
 		}
 		turns <- struct{}{}

@@ -165,7 +165,8 @@ func (w *world) withoutSpeaker() (nodes []string) {
 
 // bgpState reports whether all BGPKinds were read, and whether they or the Secrets have changed since the last join.
 func (b *Batch) bgpState() (listed, changed bool) {
-	listed, changed = true, b.BGPSecrets.dirty()
+	listed = true
+	changed = b.BGPSecrets.dirty()
 	for _, s := range []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities} {
 		listed, changed = listed && s.listed, changed || s.dirty()
 	}

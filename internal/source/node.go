@@ -42,7 +42,8 @@ func ConvertNode(o *corev1.Node) *model.Node {
 	for _, c := range o.Status.Conditions {
 		switch c.Type {
 		case corev1.NodeReady:
-			n.Ready, n.Unknown = c.Status == corev1.ConditionTrue, c.Status == corev1.ConditionUnknown
+			n.Ready = c.Status == corev1.ConditionTrue
+			n.Unknown = c.Status == corev1.ConditionUnknown
 		case corev1.NodeNetworkUnavailable:
 			n.NoNetwork = c.Status == corev1.ConditionTrue
 		}

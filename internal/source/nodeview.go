@@ -56,7 +56,8 @@ func (v *NodeView) Current() *model.Snapshot {
 // newest is Current. The mutex is held.
 func (v *NodeView) newest() *model.Snapshot {
 	if base := v.from.Current(); !v.frozen && base != v.base {
-		v.base, v.stale = base, true
+		v.base = base
+		v.stale = true
 	}
 	if v.stale {
 		v.current = v.base.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.node, v.peers), v.current)
@@ -70,7 +71,8 @@ func (v *NodeView) SetPeers(p []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.newest()
-	v.peers, v.stale = p, true
+	v.peers = p
+	v.stale = true
 	v.subscribers.notify()
 }
 

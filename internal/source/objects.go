@@ -95,7 +95,8 @@ func newBatch() Batch {
 // any object is known: an agent that a Service cuts off from the API would never learn that the Service is gone.
 func (b *Batch) ReserveAPIAddr(at netip.AddrPort) {
 	if !slices.Contains(b.api, at) {
-		b.api, b.reserved = append(b.api, at), false
+		b.api = append(b.api, at)
+		b.reserved = false
 	}
 }
 
@@ -161,7 +162,9 @@ func (s *Objects[T]) Sorted() []T {
 // are unknown until the next Replace.
 func (s *Objects[T]) setRefused(refused bool) {
 	if refused != s.refused {
-		s.refused, s.rightsChanged, s.listed = refused, true, false
+		s.refused = refused
+		s.rightsChanged = true
+		s.listed = false
 	}
 }
 

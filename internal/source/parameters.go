@@ -87,7 +87,8 @@ func (w *world) unreadMap(to model.ObjectRef) bool {
 
 // readParameters returns the settings of a class.
 func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
-	p, to := w.Restrictions, c.parameters
+	p := w.Restrictions
+	to := c.parameters
 	main := p.TakeOverAll || c.Name == cmp.Or(p.IngressClass, DefaultIngressClass)
 	var all []nginx.ParameterMap
 	if to.Kind == ConfigMapKind.Name && to.Namespace != "" {
@@ -108,7 +109,8 @@ func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
 		all = append(all, m)
 	}
 	settings := nginx.ParseParameters(all...)
-	if settings.Class = c.Name; !main {
+	settings.Class = c.Name
+	if !main {
 		settings.Placement = model.AtSharedAddress
 	}
 	if len(all) == 0 && to.Kind != "" {
@@ -131,7 +133,8 @@ func (w *world) classParameters() (all []*model.ProxyConfig) {
 // joinParameters gives an Ingress the parameters of its class, which may have none.
 func (w *world) joinParameters(i *model.Ingress) {
 	c := w.parameters[i.Class]
-	if i.Parameters = c; c == nil {
+	i.Parameters = c
+	if c == nil {
 		return
 	}
 	if u := i.Policy().Upstream.WithDefaultTimeouts(c.BackendTimeouts()); u != i.Policy().Upstream {

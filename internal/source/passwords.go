@@ -101,7 +101,8 @@ func (r *remembered) match(user, password string) bool {
 	if !r.check(user, password) {
 		return false
 	}
-	if r.size++; r.size > maxRemembered {
+	r.size++
+	if r.size > maxRemembered {
 		r.known.Clear()
 		r.size = 1
 	}
@@ -119,14 +120,16 @@ func (w *world) joinPasswords(i *model.Ingress) {
 		return
 	}
 	access, basic := *i.Policy().Access, *i.Policy().Access.Basic
-	i.EditPolicy().Access, access.Basic = &access, &basic
+	i.EditPolicy().Access = &access
+	access.Basic = &basic
 	name := model.ObjectName{Namespace: i.Name.Namespace, Name: basic.Secret}
 	s := cmp.Or(w.Passwords.known[name], MissingPasswordSecret(name, nil))
 	found := s.file
 	if basic.KeyPerUser {
 		found = s.mapped
 	}
-	if basic.Passwords = found.passwords; found.problem != "" && basic.Secret != "" { // no name: closed already
+	basic.Passwords = found.passwords
+	if found.problem != "" && basic.Secret != "" { // no name: closed already
 		i.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, found.problem))
 	}
 	if found.warning != "" {

@@ -57,7 +57,8 @@ type referrers map[reference]map[model.IngressName]struct{}
 // replace records that an Ingress has changed. old and now are nil where it does not exist.
 func (r referrers) replace(old, now *model.Ingress) {
 	for _, to := range referencesOf(old) {
-		if delete(r[to], old.Name); len(r[to]) == 0 {
+		delete(r[to], old.Name)
+		if len(r[to]) == 0 {
 			delete(r, to)
 		}
 	}
@@ -84,7 +85,8 @@ func (a adopted) set(name model.IngressName, i *model.Ingress) {
 		i = nil
 	}
 	a.referrers.replace(a.joined[name], i)
-	if a.joined[name] = i; i == nil {
+	a.joined[name] = i
+	if i == nil {
 		delete(a.joined, name)
 	}
 }

@@ -46,7 +46,8 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 	s.Created = o.CreationTimestamp.UTC() // UTC, so that equal times compare equal however they were read
 	s.Name = model.NameOf(o)
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && owner.Kind == model.KindGateway {
-		s.GatewayUID, s.GatewayAnnotations = string(owner.UID), o.Annotations
+		s.GatewayUID = string(owner.UID)
+		s.GatewayAnnotations = o.Annotations
 	}
 	s.HasKongPlugins = strings.TrimSpace(o.Annotations[model.KongPluginsAnnotation]) != ""
 	s.Type = serviceType(spec.Type)
@@ -70,7 +71,8 @@ func ConvertService(o *corev1.Service) *ServiceObject {
 	}
 	balancers := loadBalancers(s, o.Status.LoadBalancer.Ingress, &w)
 	_, other := o.Labels[labelProxyName]
-	if s.Proxied = len(s.ClusterIPs) > 0 && !other; s.Proxied {
+	s.Proxied = len(s.ClusterIPs) > 0 && !other
+	if s.Proxied {
 		s.Frontends = frontends(s, balancers, externalIPs(s, spec.ExternalIPs, &w))
 	}
 	w.Add(ignored...)

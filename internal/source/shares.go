@@ -100,7 +100,8 @@ func (x sharers) add(r *record, target model.ServiceName) {
 
 func (x sharers) remove(r *record) {
 	for _, target := range x.targets[r] {
-		if delete(x.of[target], r); len(x.of[target]) == 0 {
+		delete(x.of[target], r)
+		if len(x.of[target]) == 0 {
 			delete(x.of, target)
 		}
 	}

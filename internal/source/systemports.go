@@ -37,7 +37,8 @@ func newMachines() machines {
 
 // count adds step to the number of a key, and keeps no zeros.
 func count[K comparable](in map[K]int, key K, step int) {
-	if in[key] += step; in[key] == 0 {
+	in[key] += step
+	if in[key] == 0 {
 		delete(in, key)
 	}
 }
@@ -155,8 +156,11 @@ func (w *world) systemClaims() map[claim]string {
 // reserveSystem updates the reserved addresses after a change of nodes, of the API's endpoints, or of the Services that
 // ask for system ports.
 func (w *world) reserveSystem() {
-	if m := &w.machines; w.machinesChanged() {
-		m.unknown, m.policy, m.api = w.LocalNodeOnly, w.Restrictions.MachineAddrs, w.APIAddrs
+	m := &w.machines
+	if w.machinesChanged() {
+		m.unknown = w.LocalNodeOnly
+		m.policy = w.Restrictions.MachineAddrs
+		m.api = w.APIAddrs
 		for at := range m.external {
 			w.touchBalancers(at)
 		}
@@ -209,9 +213,11 @@ func fromElsewhere(s *model.Service) bool {
 
 // followPools marks the frontends anew whose addresses have come into a pool, or have left it.
 func (w *world) followPools(e *model.Editor, next *model.LoadBalancing) {
-	m, sameRanges := &w.machines, func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
+	m := &w.machines
+	sameRanges := func(a, b model.Pool) bool { return slices.Equal(a.Ranges, b.Ranges) }
 	last := m.pools
-	if m.pools = next; last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
+	m.pools = next
+	if last != nil && slices.EqualFunc(last.Pools, next.Pools, sameRanges) {
 		return
 	}
 	for at := range m.external {

@@ -66,18 +66,21 @@ func (a API) WatchSnapshots(ctx context.Context, woken <-chan struct{},
 		case <-timer.C:
 			due = true
 		}
-		s, again := a.Source.Current(), time.Duration(0)
+		s := a.Source.Current()
+		again := time.Duration(0)
 		if !s.Complete {
 			continue
 		}
 		if failure := guard.Run(func() { again = round(s, due) }); failure == nil {
-			good, due = s, false
+			good = s
+			due = false
 		} else {
 			a.Log.Error("a bug in minato interrupted the writing of statuses and Events; trying again", "error", failure)
 			if source, ok := a.Source.(apply.Isolator); ok {
 				source.Isolate(good, dryrun.NewPlanner(dryrun.Config{}))
 			}
-			again, due = retryAfter, true
+			again = retryAfter
+			due = true
 		}
 		if again > 0 {
 			timer.Reset(again)

@@ -12,12 +12,17 @@ import (
 
 // RecordBGPSession records an Event on the object that configures a BGP peer. It does not block.
 func (r *EventRecorder) RecordBGPSession(peer model.ConfigObject, s status.BGPSession) {
-	kind, reason, state := corev1.EventTypeWarning, "BGPSessionDown", "is down: "+s.Reason
+	kind := corev1.EventTypeWarning
+	reason := "BGPSessionDown"
+	state := "is down: " + s.Reason
 	switch {
 	case s.Up && s.Reason == "":
-		kind, reason, state = corev1.EventTypeNormal, "BGPSessionUp", "is up"
+		kind = corev1.EventTypeNormal
+		reason = "BGPSessionUp"
+		state = "is up"
 	case s.Up:
-		reason, state = "BGPSessionImpaired", "is up, but "+s.Reason
+		reason = "BGPSessionImpaired"
+		state = "is up, but " + s.Reason
 	}
 	r.api.Events.Event(events.ObjectReference(peer), kind, reason,
 		fmt.Sprintf("The session of node %s with %s %s", s.Node, s.Address, state))

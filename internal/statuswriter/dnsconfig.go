@@ -37,9 +37,11 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 func (w DNSConfigWriter) problems(c *model.DNSConfig) events.ProblemsByObject {
 	all := events.ProblemsByObject{}
 	for _, p := range w.Check(c) {
-		reason, text := "NotSupported", p.String()
+		reason := "NotSupported"
+		text := p.String()
 		if p.Invalid {
-			reason, text = "InvalidCorefile", p.Text+". The earlier DNS settings stay in force"
+			reason = "InvalidCorefile"
+			text = p.Text + ". The earlier DNS settings stay in force"
 		}
 		name := model.ObjectName{
 			Namespace: source.DNSConfigNamespace,

@@ -77,7 +77,8 @@ func (w *AddressWriter) tellConfig(l *model.LoadBalancing, notes []model.ConfigN
 		if !exists(o) {
 			continue
 		}
-		if w.cfg.logConfig(o, reason, text); o.Kind != "" {
+		w.cfg.logConfig(o, reason, text)
+		if o.Kind != "" {
 			w.cfg.Events.Event(events.ObjectReference(o), corev1.EventTypeNormal, reason, text)
 		}
 	}

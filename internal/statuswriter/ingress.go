@@ -95,7 +95,8 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 			return 0
 		}
 		if problem := s.DefaultCertificateProblem; problem != w.logged {
-			if w.logged = problem; problem != "" {
+			w.logged = problem
+			if problem != "" {
 				w.cfg.Log.Warn("the default certificate of Ingresses is missing", "error", problem)
 			}
 		}
@@ -156,7 +157,8 @@ func (w *IngressWriter) round(ctx context.Context, s *model.Snapshot, due bool) 
 func (w *IngressWriter) follow(s *model.Snapshot) {
 	only := *s
 	only.GatewayAPI.Routes = model.EmptySnapshot().GatewayAPI.Routes
-	if w.plan = w.plan.Next(&only); w.cfg.ProxyPlan != nil {
+	w.plan = w.plan.Next(&only)
+	if w.cfg.ProxyPlan != nil {
 		w.plan = w.plan.ShareIngresses(w.cfg.ProxyPlan())
 	}
 }
@@ -164,7 +166,8 @@ func (w *IngressWriter) follow(s *model.Snapshot) {
 // locateShared returns the address that classes share. wait is how long a load balancer still has to give one.
 func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxy) (at location, wait time.Duration) {
 	at.status.addrs, wait = w.addresses(s, nodes)
-	switch at.keep = wait > 0; {
+	at.keep = wait > 0
+	switch {
 	case !at.status.empty() || at.keep:
 	case w.cfg.ProxyPorts == nil:
 		at.nowhere = fmt.Sprintf("it has no address, because Service %s has no ready endpoint; install the manifests of "+
@@ -192,7 +195,8 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, at
 		case !i.Served && !ours:
 			continue
 		case !i.Served: // its class has changed: what was given is taken back, what others gave is not
-			if given[i.Name] = had; !has.equal(had) {
+			given[i.Name] = had
+			if !has.equal(had) {
 				continue
 			}
 		case !want.empty():
@@ -245,7 +249,8 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 		w.wanted = time.Now()
 	}
 	if f := s.Service(ProxyService); f != nil && len(nodes) > 0 {
-		if addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f); len(addrs) > 0 {
+		addrs = w.withoutStranded(s, f.LoadBalancerAddrs, f)
+		if len(addrs) > 0 {
 			return addrs, 0
 		}
 	}

@@ -22,7 +22,8 @@ type location struct {
 func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at location, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
-	if at.nowhere = w.plan.UnreachableReason(class); at.nowhere != "" {
+	at.nowhere = w.plan.UnreachableReason(class)
+	if at.nowhere != "" {
 		at.keep = svc != nil // it may lead to Ingress pods, which write the status
 	} else if svc.HasReadyBackend() {
 		at.status = (&IngressPods{Service: name}).status(s)
@@ -35,7 +36,8 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (at locatio
 	if w.lostAt[class].IsZero() {
 		w.lostAt[class] = time.Now()
 	}
-	if wait = w.cfg.ReportDelay - time.Since(w.lostAt[class]); wait > 0 {
+	wait = w.cfg.ReportDelay - time.Since(w.lostAt[class])
+	if wait > 0 {
 		return location{keep: true}, wait
 	}
 	if at.nowhere == "" {
@@ -75,7 +77,8 @@ func (w *IngressWriter) logClasses(s *model.Snapshot) {
 	for _, c := range s.TakenOverConfigs {
 		for _, text := range w.plan.ClassProblems(c).Texts() {
 			p := classProblem{c.Class, text}
-			if now[p] = true; !w.classProblems[p] {
+			now[p] = true
+			if !w.classProblems[p] {
 				w.cfg.Log.Warn("a setting of ingress-nginx does not work as it is written", "class", c.Class, "error", text)
 			}
 		}

@@ -39,7 +39,8 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 			return 0
 		}
 		for _, c := range model.Diff(last, s).Services {
-			if delete(moved, c.Name); hasSliceOf(c.New, w.ProxyService.Name) {
+			delete(moved, c.Name)
+			if hasSliceOf(c.New, w.ProxyService.Name) {
 				moved[c.Name] = true
 			}
 		}
@@ -56,7 +57,8 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return 0
 		}
-		if w.Board.Report("", MigratedServiceComponent, s.Revision, err); err != nil {
+		w.Board.Report("", MigratedServiceComponent, s.Revision, err)
+		if err != nil {
 			w.Log.Warn("cannot lead a Service of ingress-nginx to these pods; trying again", "error", err)
 			return retryAfter
 		}

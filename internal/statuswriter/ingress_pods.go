@@ -104,7 +104,8 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 		w.cfg.Log.Info("agents still serve Ingresses, and write their status; to finish the move, delete this Service "+
 			"or let it select the Ingress pods", "service", ProxyService)
 	}
-	want, nowhere := w.cfg.Pods.status(s), ""
+	want := w.cfg.Pods.status(s)
+	nowhere := ""
 	if !want.empty() {
 		w.pods.lostAt = time.Time{}
 	} else if w.pods.lostAt.IsZero() {
@@ -146,7 +147,8 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 				status = want
 			}
 			pause, err := w.claim(ctx, i, o, status)
-			again, errs = earlier(again, pause), append(errs, err)
+			again = earlier(again, pause)
+			errs = append(errs, err)
 		}
 	}
 	w.pods.owned = owned
@@ -190,6 +192,7 @@ func (w *IngressWriter) claim(ctx context.Context, i *model.Ingress, o *ownedSta
 	if err := w.writeStatus(ctx, i, want); err != nil {
 		return 0, err
 	}
-	o.over, o.at = i, time.Now()
+	o.over = i
+	o.at = time.Now()
 	return leastRepairPause, nil // if the write is undone at once, no snapshot may show it
 }

@@ -31,7 +31,8 @@ func (all inherited) of(i *model.Ingress) (status ingressStatus, ok bool) {
 
 // statuses looks at the Services of ingress-nginx. again is the time after which the result changes by itself.
 func (p *predecessors) statuses(s *model.Snapshot, own model.ServiceName) (byClass inherited, again time.Duration) {
-	if byClass = (inherited{}); p.lostAt == nil {
+	byClass = (inherited{})
+	if p.lostAt == nil {
 		p.lostAt = map[string]time.Time{}
 	}
 	for _, c := range s.TakenOverConfigs {

@@ -170,7 +170,8 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 	used := map[uint16]bool{0: true}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
-			if number, _ := strconv.ParseUint(p.TargetPort, 10, 16); svc.Name != model.ClassService(class) {
+			number, _ := strconv.ParseUint(p.TargetPort, 10, 16)
+			if svc.Name != model.ClassService(class) {
 				used[uint16(number)] = true
 			}
 		}
@@ -194,12 +195,15 @@ func (fs *ingressFronts) chooseTargets(s *model.Snapshot, plan *routes.Plan, cla
 // write writes a front where it differs from have, which may be nil. In an existing Service it changes only the ports,
 // so that the settings of users stay.
 func (fs *ingressFronts) write(ctx context.Context, f ingressFront, have *model.Service) error {
-	current, had := have != nil && f.portsCurrent(have), fs.writer.ManagedSlices(have)
+	current := have != nil && f.portsCurrent(have)
+	had := fs.writer.ManagedSlices(have)
 	var want []*discoveryv1.EndpointSlice
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		slice := fs.writer.NewSlice(f.name, sliceNames(f.name)[i], family)
-		if f.fill(slice); len(slice.Endpoints) > 0 || had[slice.Name] != nil {
-			want, current = append(want, slice), current && proxyservice.IsSliceUpToDate(had[slice.Name], slice)
+		f.fill(slice)
+		if len(slice.Endpoints) > 0 || had[slice.Name] != nil {
+			want = append(want, slice)
+			current = current && proxyservice.IsSliceUpToDate(had[slice.Name], slice)
 		}
 	}
 	if current {

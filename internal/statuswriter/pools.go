@@ -67,7 +67,8 @@ func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]p
 		s := poolStatus{AvailableIPv4: pool.Size(false), AvailableIPv6: pool.Size(true)}
 		s.AssignedIPv4 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object}])
 		s.AssignedIPv6 = int64(p.AssignedCounts[ipam.PoolFamily{Object: pool.Object, IPv6: true}])
-		s.AvailableIPv4, s.AvailableIPv6 = s.AvailableIPv4-s.AssignedIPv4, s.AvailableIPv6-s.AssignedIPv6
+		s.AvailableIPv4 = s.AvailableIPv4 - s.AssignedIPv4
+		s.AvailableIPv6 = s.AvailableIPv6 - s.AssignedIPv6
 		all[pool.Object] = s
 	}
 	return all

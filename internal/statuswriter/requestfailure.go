@@ -13,9 +13,11 @@ func (a API) RecordRequestFailure(f model.BackendFailure) {
 	s := a.Source.Current()
 	about := model.ConfigObject{Kind: f.Route.Kind, Name: f.Route.ObjectName}
 	if r := s.GatewayAPI.Route(f.Route); r != nil {
-		about.APIVersion, about.UID = model.GatewayGroup+"/v1", r.UID
+		about.APIVersion = model.GatewayGroup + "/v1"
+		about.UID = r.UID
 	} else if i := s.Ingress(about.Name); i != nil && about.Kind == "Ingress" {
-		about.APIVersion, about.UID = "networking.k8s.io/v1", i.UID
+		about.APIVersion = "networking.k8s.io/v1"
+		about.UID = i.UID
 	} else {
 		return
 	}

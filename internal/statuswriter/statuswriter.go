@@ -255,7 +255,8 @@ func (w *AddressWriter) conclude(write *pendingWrite) {
 		return
 	}
 	b := w.backoff[n]
-	b.err, b.delay = write.err, min(max(2*b.delay, w.cfg.MinRetryDelay), w.cfg.MaxRetryDelay)
+	b.err = write.err
+	b.delay = min(max(2*b.delay, w.cfg.MinRetryDelay), w.cfg.MaxRetryDelay)
 	b.until = time.Now().Add(b.delay)
 	w.backoff[n] = b
 	w.cfg.Log.Warn("the addresses of a Service were not written; trying again", "service", n, "in", b.delay,

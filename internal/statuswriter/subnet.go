@@ -19,7 +19,8 @@ func (a API) outside(l *model.LoadBalancing, addrs []netip.Addr) (text string, s
 	var all []string
 	for _, addr := range addrs {
 		if why, advice, moved := ipam.ExplainOutsideSubnet(l, a.FormerNetworks, addr); why != "" {
-			all, stranded = append(all, why, advice), stranded || moved
+			all = append(all, why, advice)
+			stranded = stranded || moved
 		}
 	}
 	return strings.Join(all, "; "), stranded

@@ -77,7 +77,9 @@ func (r *UnreachableRecorder) read(s *model.Snapshot) {
 			r.problems.Set(noTraffic, events.ServiceObject(name), r.settle, unreached(plan, s.Service(name))...)
 		}
 	}
-	r.last, r.plan = s, plan // last, so that the next call repeats the work after a panic
+	// last, so that the next call repeats the work after a panic
+	r.last = s
+	r.plan = plan
 }
 
 // isAtRisk reports whether a node without the pods of a Service may announce its address. s may be nil.

@@ -98,7 +98,9 @@ func (all *Timers) Update(next *model.Snapshot, now time.Time) {
 // say whose the removed ones were, and an address may still have the connections of its former Service. So external
 // addresses and new Services count only at the start of a process, which has no other way to finish a drain.
 func (d *drain) watch(c model.ServiceChange, starting bool, now time.Time) {
-	d.annotated, d.unused, d.used = now, map[model.BackendKey]departure{}, map[model.BackendKey]*model.Backend{}
+	d.annotated = now
+	d.unused = map[model.BackendKey]departure{}
+	d.used = map[model.BackendKey]*model.Backend{}
 	for b := range c.New.AllBackends() {
 		d.used[b.Key()] = b
 	}
@@ -121,7 +123,10 @@ func (d *drain) watch(c model.ServiceChange, starting bool, now time.Time) {
 func (d *drain) updateUnused(s *model.Service, n *model.Node, now time.Time) {
 	switch {
 	case s.DrainTimeout == nil:
-		d.timeout, d.used, d.unused, d.newAt = nil, nil, nil, nil
+		d.timeout = nil
+		d.used = nil
+		d.unused = nil
+		d.newAt = nil
 		return
 	case d.timeout == nil || *d.timeout != *s.DrainTimeout:
 		d.retimed = now
@@ -135,7 +140,8 @@ func (d *drain) updateUnused(s *model.Service, n *model.Node, now time.Time) {
 	for key := range used {
 		delete(d.unused, key)
 	}
-	d.timeout, d.used = s.DrainTimeout, used
+	d.timeout = s.DrainTimeout
+	d.used = used
 }
 
 // isDown reports whether a backend is not serving. Slices that mirror Endpoints only have the condition Ready.

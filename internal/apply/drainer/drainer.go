@@ -86,7 +86,8 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.round)
-	d.round, d.held = nil, held
+	d.round = nil
+	d.held = held
 	before := d.drains.NextDeadline()
 	d.drains.Update(next, time.Now())
 	if !d.drains.NextDeadline().Equal(before) {

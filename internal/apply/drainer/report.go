@@ -75,12 +75,14 @@ func (d *Drainer) History() []ClosedConnection {
 // OldBackends counts the connections of a Service that stay with backends which get no new ones, or were ended lately.
 func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBackend, err error) {
 	d.mu.Lock()
-	s, node := d.drains.Snapshot().Service(service), d.drains.Snapshot().Node
+	s := d.drains.Snapshot().Service(service)
+	node := d.drains.Snapshot().Node
 	d.mu.Unlock()
 	if s == nil {
 		return nil, nil
 	}
-	used, old := s.ActiveBackends(node), map[netip.AddrPort]model.DrainingBackend{}
+	used := s.ActiveBackends(node)
+	old := map[netip.AddrPort]model.DrainingBackend{}
 	for _, t := range d.cfg.Tables {
 		err = errors.Join(err, t.List(map[model.ServiceName]*model.Service{s.Name: s}, node, func(c model.Connection) {
 			if c.Protocol == model.TCP && used[c.BackendKey] == nil {

@@ -47,7 +47,10 @@ func (b *Board) Report(node, component string, revision uint64, err error) {
 		e.Seen = revision
 		switch {
 		case err == nil && (e.Applied != revision || e.Error != "" || e.Since.IsZero()):
-			e.Applied, e.Error, e.Failures, e.Since = revision, "", 0, time.Now()
+			e.Applied = revision
+			e.Error = ""
+			e.Failures = 0
+			e.Since = time.Now()
 		case err != nil:
 			if e.Error == "" {
 				e.Since = time.Now()

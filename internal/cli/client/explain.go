@@ -102,7 +102,8 @@ func explainCommand(o *Options) *cobra.Command {
 // read takes the destination, and checks that the flags fit together.
 func (e *explainFlags) read(args []string) error {
 	e.all = e.all || e.everywhere || e.calls
-	switch args = e.files.takePaths(args, !e.all); {
+	args = e.files.takePaths(args, !e.all)
+	switch {
 	case len(args) > 1 && !e.all:
 		return fmt.Errorf("explain takes one destination, but got %d: %s", len(args), strings.Join(args, " "))
 	case !e.all && (len(e.exceptions) > 0 || e.output == outputSARIF || e.output == outputGitHub):

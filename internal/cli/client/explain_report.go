@@ -41,14 +41,17 @@ func (e *explainFlags) printReport(c *cobra.Command, r check.Report) error {
 	if !e.calls {
 		r.Calls = nil
 	}
-	output, text := e.output, e.screen.report
+	output := e.output
+	text := e.screen.report
 	switch output {
 	case outputSARIF:
-		output, text = controlsocket.OutputText, func(w io.Writer, r check.Report) error {
+		output = controlsocket.OutputText
+		text = func(w io.Writer, r check.Report) error {
 			return printer.WriteSARIF(w, r, version.Release)
 		}
 	case outputGitHub:
-		output, text = controlsocket.OutputText, printer.WriteGitHub
+		output = controlsocket.OutputText
+		text = printer.WriteGitHub
 	}
 	return printAnswer(c.OutOrStdout(), output, r, text, r.ExitCode(e.strict))
 }

@@ -87,7 +87,9 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 }
 
 func (m *manifestFlags) input(c *cobra.Command, namespace string) manifest.Input {
-	m.Stdin, m.NonRecursive, m.Namespace = c.InOrStdin(), !m.recursive, namespace
+	m.Stdin = c.InOrStdin()
+	m.NonRecursive = !m.recursive
+	m.Namespace = namespace
 	return m.Input
 }
 

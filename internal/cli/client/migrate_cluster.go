@@ -98,9 +98,11 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 	case m.values && (m.switched != nil || m.reverted != nil):
 		return errors.New("--values has no effect with --switch or --revert")
 	case m.switched != nil:
-		m.Direction, m.Components = cutover.Switch, m.switched
+		m.Direction = cutover.Switch
+		m.Components = m.switched
 	case m.reverted != nil:
-		m.Direction, m.Components = cutover.Revert, m.reverted
+		m.Direction = cutover.Revert
+		m.Components = m.reverted
 	default:
 		for _, name := range []string{"node", "force", "skip-verify", "timeout"} {
 			if c.Flags().Changed(name) {
@@ -128,11 +130,15 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 	if err != nil {
 		return err
 	}
-	api.QPS, api.Burst, api.Timeout = 100, 200, 30*time.Second // ten nodes are moved at a time
+	// ten nodes are moved at a time
+	api.QPS = 100
+	api.Burst = 200
+	api.Timeout = 30 * time.Second
 	if m.Client, err = kube.NewCommandClient(api); err != nil {
 		return err
 	}
-	if m.Progress = progress; !m.skipVerify {
+	m.Progress = progress
+	if !m.skipVerify {
 		agents, err := installed.New(api, "")
 		if err != nil {
 			return err

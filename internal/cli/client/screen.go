@@ -30,7 +30,8 @@ func (s *screen) open(c *cobra.Command, output string) {
 		return
 	}
 	out := c.OutOrStdout()
-	if s.Width = columns(out); s.IsTerminal() {
+	s.Width = columns(out)
+	if s.IsTerminal() {
 		c.SetOut(paintLines(out, Colorizer(out)))
 	}
 }
@@ -83,7 +84,8 @@ func (p *linePainter) line(text string) string {
 		p.column = -1
 		return p.label(text)
 	}
-	state, c := text[p.column:], Red
+	state := text[p.column:]
+	c := Red
 	switch {
 	case state == "ok", state == "up":
 		c = Green

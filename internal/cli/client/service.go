@@ -68,7 +68,8 @@ func serviceCommand(o *Options) *cobra.Command {
 func serviceName(arg string) (string, error) {
 	kind, name, found := strings.Cut(arg, "/")
 	if !found {
-		kind, name = "service", arg
+		kind = "service"
+		name = arg
 	}
 	if name != "" && !strings.Contains(name, "/") {
 		switch kind {
@@ -132,7 +133,8 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	var urls []string
 	for _, p := range ports {
 		to := f.to
-		to.Port, to.Protocol = p.Port, p.Protocol
+		to.Port = p.Port
+		to.Protocol = p.Protocol
 		at, port, err := listenLocally(forwarder, p.Protocol, locals[p.Port], func(context.Context) (net.Conn, error) {
 			conn, err := api.Dial(c.Context(), to) // Ctrl-C ends it before the ports are closed
 			if err != nil {
@@ -176,7 +178,8 @@ func parseLocalPort(text string) (localPort, error) {
 	var ports [2]uint16
 	for i, part := range strings.SplitN(text, ":", len(ports)) {
 		n, err := strconv.ParseUint(part, 10, 16)
-		if ports[i] = uint16(n); err != nil || n == 0 {
+		ports[i] = uint16(n)
+		if err != nil || n == 0 {
 			return localPort{}, errors.New("must be LOCAL or LOCAL:PORT, such as 8080:80")
 		}
 	}

@@ -24,7 +24,8 @@ type Target struct {
 
 // AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. verb begins their help.
 func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
-	t.options, t.command = o, c
+	t.options = o
+	t.command = c
 	c.Flags().Var(SingleValue(&t.Kubeconfig, "", flagfile.ExpandFilePath), "kubeconfig",
 		verb+" the cluster of this kubeconfig file")
 	c.Flags().StringVar(&t.Context, "context", "", verb+" the cluster of this kubeconfig context")

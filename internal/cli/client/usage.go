@@ -13,7 +13,8 @@ import (
 // usageErrors makes c and its subcommands answer every invalid command line with exit code 2 and a hint.
 func usageErrors(c *cobra.Command) {
 	if c.HasSubCommands() {
-		c.Args, c.SuggestionsMinimumDistance = knownCommand, 2
+		c.Args = knownCommand
+		c.SuggestionsMinimumDistance = 2
 		c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
 		c.DisableFlagsInUseLine = true
 	} else if check := c.Args; check != nil {
@@ -80,7 +81,8 @@ func FlagError(c *cobra.Command, err error) error {
 
 // wrongValue says which values a flag accepts.
 func wrongValue(e *pflag.InvalidValueError) error {
-	flag, accepts := e.GetFlag(), errors.Unwrap(e)
+	flag := e.GetFlag()
+	accepts := errors.Unwrap(e)
 	switch flag.Value.Type() {
 	case "bool":
 		accepts = errors.New("must be true or false")
@@ -125,7 +127,8 @@ func groupCommands(root *cobra.Command) {
 			if !slices.Contains(strings.Fields(group.commands), c.Name()) {
 				continue
 			}
-			if c.GroupID = group.title; !root.ContainsGroup(c.GroupID) {
+			c.GroupID = group.title
+			if !root.ContainsGroup(c.GroupID) {
 				root.AddGroup(&cobra.Group{ID: c.GroupID, Title: group.title})
 			}
 		}

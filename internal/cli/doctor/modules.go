@@ -34,9 +34,11 @@ var nfTables = module{name: "nf_tables", option: "NF_TABLES", chain: "filter"}
 // modules lists the modules that minato's rules need. One without a rule brings the type of chain for those after it.
 func modules(f nfnl.Family) []module {
 	r := nfnl.R(0)
-	ip, addr := "ipv4", nfnl.Immediate(r, make([]byte, 4))
+	ip := "ipv4"
+	addr := nfnl.Immediate(r, make([]byte, 4))
 	if f == nfnl.IPv6 {
-		ip, addr = "ipv6", nfnl.Immediate(r, make([]byte, 16))
+		ip = "ipv6"
+		addr = nfnl.Immediate(r, make([]byte, 16))
 	}
 	const iptables = "minato cannot open the firewall of iptables, ufw or Docker"
 	return []module{
@@ -70,7 +72,8 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		b.AddChain(chain)
 		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.rule})
 		if err := c.Commit(b); err != nil {
-			if missing = append(missing, m.tried(err)); m.rule == nil {
+			missing = append(missing, m.tried(err))
+			if m.rule == nil {
 				return missing
 			}
 		}
@@ -86,7 +89,8 @@ func tryModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 
 // tryRules installs every kind of rule for Services, unless a module for them is missing.
 func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
-	b, name := nfnl.NewBatch(), "rules for Services"
+	b := nfnl.NewBatch()
+	name := "rules for Services"
 	var noNumgen, noFib bool
 	for _, f := range families {
 		for _, m := range tryModules(c, f.ID) {
@@ -95,7 +99,8 @@ func tryRules(c *nfnl.Conn, families []*rules.Family) (tried []Feature) {
 			}
 		}
 		table := rules.Table{Family: f, Name: "services", MaxAffinityClients: 1, NodePortsOnAllAddrs: true}.AdaptToKernel(c)
-		noNumgen, noFib = noNumgen || table.NoNumgen, noFib || table.NoFib
+		noNumgen = noNumgen || table.NoNumgen
+		noFib = noFib || table.NoFib
 		table.Install(b)
 		table.AddSampleClasses(b)
 	}

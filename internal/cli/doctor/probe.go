@@ -58,7 +58,8 @@ func (h Host) ProbeNodeFeatures() []Feature {
 			return []Feature{{Name: "netlink", Err: err}}
 		}
 		defer nl.Close()
-		bridge, one := netlink.NewLinkAttrs(), netlink.NewLinkAttrs()
+		bridge := netlink.NewLinkAttrs()
+		one := netlink.NewLinkAttrs()
 		bridge.Name, one.Name = "br", "one"
 		if !h.IsNode {
 			tried = append(tried, Feature{Name: "bridge", Module: "bridge", KernelOption: "BRIDGE",

@@ -172,7 +172,8 @@ func (c names) Mismatch(l Lang, a CommandResult) string {
 	}
 	var addrs []string
 	for line := range strings.Lines(a.Stdout) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasSuffix(line, ".") && !strings.HasPrefix(line, ";") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasSuffix(line, ".") && !strings.HasPrefix(line, ";") {
 			addrs = append(addrs, line)
 		}
 	}

@@ -14,7 +14,8 @@ func Parse(name string, text []byte) (Lesson, error) {
 	l := Lesson{Name: name, MinNodes: 1}
 	archive := txtar.Parse(text)
 	for line := range strings.Lines(string(archive.Comment)) {
-		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		key, value, ok := strings.Cut(line, ": ")
@@ -54,7 +55,8 @@ func (l *Lesson) set(key, value string) (err error) {
 		l.Images = strings.Fields(value)
 	case "examples":
 		words := strings.Fields(value)
-		l.ExampleDir, l.Files = words[0], words[1:]
+		l.ExampleDir = words[0]
+		l.Files = words[1:]
 	case "adapt":
 		words := strings.Fields(value)
 		if len(words) != 2 {
@@ -102,7 +104,8 @@ func parseStep(id, text string) (Step, error) {
 			outcome = append(outcome, line)
 		}
 	}
-	s.Intro, s.Outcome = strings.Trim(strings.Join(intro, "\n"), "\n"), strings.Trim(strings.Join(outcome, "\n"), "\n")
+	s.Intro = strings.Trim(strings.Join(intro, "\n"), "\n")
+	s.Outcome = strings.Trim(strings.Join(outcome, "\n"), "\n")
 	if s.Title == "" || s.Intro == "" || len(s.Commands) == 0 {
 		return s, errors.New("a title, an introduction or a command is missing")
 	}

@@ -49,7 +49,8 @@ func (s *Server) admit(ctx context.Context, authz authorizer.Authorizer) (admiss
 	if err != nil {
 		return nil, err
 	}
-	plugins, late := admission.NewPlugins(), lateAdmission{s, ctx, init}
+	plugins := admission.NewPlugins()
+	late := lateAdmission{s, ctx, init}
 	var names []string
 	for _, p := range []struct {
 		name         string

@@ -50,7 +50,8 @@ func (t tokens) audiences() authenticator.Audiences { return authenticator.Audie
 // system:anonymous. A request with an invalid token is refused.
 func authenticate(ca dynamiccertificates.CAContentProvider, t tokens, client kubernetes.Interface,
 	inf informers.SharedInformerFactory, expiring *expiringClients) (authenticator.Request, error) {
-	core, webhooks := inf.Core().V1(), inf.Admissionregistration().V1()
+	core := inf.Core().V1()
+	webhooks := inf.Admissionregistration().V1()
 	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
 	// one. With an empty lister, the getter asks the API.
 	secrets := corelisters.NewSecretLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{}))

@@ -77,7 +77,8 @@ func (s *Server) build(ctx context.Context) (*genericapiserver.GenericAPIServer,
 	if cfg.AdmissionControl, err = s.admit(ctx, authz); err != nil {
 		return nil, err
 	}
-	cfg.AuditBackend, cfg.AuditPolicyRuleEvaluator = auditLog{s.cfg.Log}, auditLog{}
+	cfg.AuditBackend = auditLog{s.cfg.Log}
+	cfg.AuditPolicyRuleEvaluator = auditLog{}
 	s.describe(cfg)
 	checkFeatures(ctx, s.etcd)
 	if s.newPolicy, err = (seeder{s.etcd, cfg.RESTOptionsGetter, s.cfg.ServiceCIDRs}).seed(ctx); err != nil {

@@ -93,7 +93,8 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 		return nil, err
 	}
 	cfg := rest.CopyConfig(c.loopback)
-	cfg.BearerToken, cfg.UserAgent = "", user
+	cfg.BearerToken = ""
+	cfg.UserAgent = user
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
 		return &renewingTransport{

@@ -63,7 +63,8 @@ func (v *version2) document(r *http.Request, tag string, crds []*apiextensionsv1
 	}
 	e := v.documents.encode(r, "v2", handler.ToProtoBinary, func() (any, error) { return v.build(crds) })
 	if wantsBinary(r) && e.err == nil {
-		v.kept, v.tag = e, tag
+		v.kept = e
+		v.tag = tag
 	}
 	return e
 }
@@ -80,7 +81,8 @@ func version2Tag(crds []*apiextensionsv1.CustomResourceDefinition) string {
 
 func (v *version2) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spec.Swagger, error) {
 	config := genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, v.namer)
-	config.Info.Title, config.Info.Version = "Kubernetes", kubeversion.Version
+	config.Info.Title = "Kubernetes"
+	config.Info.Version = kubeversion.Version
 	static, err := builder.BuildOpenAPISpecFromRoutes(restfuladapter.AdaptWebServices(v.services), config)
 	if err != nil {
 		return nil, err

@@ -130,7 +130,8 @@ func (k kubeletConnections) GetConnectionInfo(ctx context.Context,
 	node types.NodeName) (*kubeletclient.ConnectionInfo, error) {
 	info, err := k.ConnectionInfoGetter.GetConnectionInfo(ctx, node)
 	if err == nil {
-		info.Transport, info.InsecureSkipTLSVerifyTransport = k.secure, k.insecure
+		info.Transport = k.secure
+		info.InsecureSkipTLSVerifyTransport = k.insecure
 	}
 	return info, err
 }

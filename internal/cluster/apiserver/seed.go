@@ -197,7 +197,8 @@ func (s seeder) firstObjects() []seeded {
 
 // defaultClass returns the StorageClass of claims that name none. Its name is the same as in kind and minikube.
 func defaultClass() *storagev1.StorageClass {
-	later, expands := storagev1.VolumeBindingWaitForFirstConsumer, true
+	later := storagev1.VolumeBindingWaitForFirstConsumer
+	expands := true
 	return &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: "standard",
 			Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}},

@@ -36,7 +36,8 @@ type storageOptions struct {
 func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
 	gr = storedAs(gr)
 	if gr.Group == apiregistration.GroupName {
-		o.scheme, o.codecs = aggregatorscheme.Scheme, aggregatorscheme.Codecs
+		o.scheme = aggregatorscheme.Scheme
+		o.codecs = aggregatorscheme.Codecs
 	}
 	versions := o.scheme.PrioritizedVersionsForGroup(gr.Group)
 	if len(versions) == 0 {
@@ -50,7 +51,8 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	if err != nil {
 		return generic.RESTOptions{}, fmt.Errorf("store %s: %w", gr, err)
 	}
-	cfg.Codec, cfg.EncodeVersioner = codec, encodeVersioner
+	cfg.Codec = codec
+	cfg.EncodeVersioner = encodeVersioner
 	rest := restOptions(o.store, gr, cfg)
 	if !busy.Has(gr.Resource) {
 		rest.Decorator = backend{o.store}.direct
@@ -61,7 +63,8 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 // busy are the kinds with a watch cache, because they change often or many programs watch them. A cache for each of the
 // other forty would cost ten goroutines and some memory, and time at every start. Upstream does not cache Events
 // either: they are written often and watched seldom.
-var busy = sets.New("configmaps", "customresourcedefinitions", "deployments", "endpoints", "endpointslices", "ingresses",
+var busy = sets.New("configmaps", "customresourcedefinitions", "deployments", "endpoints",
+	"endpointslices", "ingresses",
 	"jobs", "leases", "namespaces", "nodes", "persistentvolumeclaims", "pods", "replicasets", "secrets", "serviceaccounts",
 	"services", "statefulsets")
 

@@ -69,7 +69,8 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		}
 		pid = 0
 	}
-	start, adopted := time.Now(), pid != 0
+	start := time.Now()
+	adopted := pid != 0
 	if !adopted {
 		if err := f.removeDownloads(); err != nil { // other images can still be pulled
 			cfg.Log.Warn("removing unfinished downloads failed", "error", err)

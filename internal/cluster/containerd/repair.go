@@ -89,7 +89,8 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 			return err
 		}
 		damaged, err := d.check(ctx, all, named)
-		if found = len(damaged) > 0; found {
+		found = len(damaged) > 0
+		if found {
 			err = errors.Join(err, d.discard(ctx, runtime, images, withChildren(damaged, all)))
 		}
 		d.checked = err == nil
@@ -129,7 +130,8 @@ func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]boo
 
 // layersOf returns the names of all layers of some images.
 func layersOf(ctx context.Context, images ImageService, refs []string, all []snapshot) (map[string]bool, error) {
-	parents, names := map[string]string{}, map[string]bool{}
+	parents := map[string]string{}
+	names := map[string]bool{}
 	for _, s := range all {
 		parents[s.Name] = s.Parent
 	}
@@ -226,7 +228,8 @@ func (d *Daemon) discard(ctx context.Context, runtime internalapi.RuntimeService
 func (d *Daemon) repair(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveCorruptImages does the rest
 	defer cancel()
-	results, blobs := d.removeBrokenResults(ctx), d.forgetLostBlobs(ctx)
+	results := d.removeBrokenResults(ctx)
+	blobs := d.forgetLostBlobs(ctx)
 	_, err := d.RemoveCorruptImages(ctx, nil)
 	if err := errors.Join(results, blobs, err); err != nil {
 		d.cfg.Log.Warn("looking for the damage of a power cut failed", "error", err)

@@ -31,7 +31,8 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 			d.cfg.Log.Warn("a sandbox cannot be read; with NetworkPolicies, its pod has no network", "error", err)
 			continue
 		}
-		pod, network := listed.GetMetadata(), answer.GetStatus().GetNetwork()
+		pod := listed.GetMetadata()
+		network := answer.GetStatus().GetNetwork()
 		s := model.Sandbox{ID: listed.Id, UID: pod.GetUid(),
 			Pod: model.ObjectName{Namespace: pod.GetNamespace(), Name: pod.GetName()}}
 		texts := []string{network.GetIp()}

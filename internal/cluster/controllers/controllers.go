@@ -118,7 +118,8 @@ func (b *builder) run(ctx context.Context) error {
 
 func newBuilder(cfg Config) (*builder, error) {
 	api := rest.CopyConfig(cfg.RESTConfig)
-	api.QPS, api.UserAgent = -1, "kube-controller-manager"
+	api.QPS = -1
+	api.UserAgent = "kube-controller-manager"
 	cfg.RESTConfig = api
 	b := &builder{cfg: cfg, inf: late{cfg.Informers, &gate{}}, started: make(chan struct{})}
 	var err error
@@ -176,7 +177,10 @@ func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInform
 	build func(*builder, context.Context)) {
 	b.addWhenNeeded(name, needs, func(ctx context.Context) {
 		own := *b
-		own.inf.gate, own.loops, own.errs, own.started = &gate{}, nil, nil, make(chan struct{})
+		own.inf.gate = &gate{}
+		own.loops = nil
+		own.errs = nil
+		own.started = make(chan struct{})
 		build(&own, ctx)
 		if err := own.run(ctx); err != nil {
 			klog.FromContext(ctx).Error(err, "cannot start controllers", "for", name)

@@ -18,7 +18,8 @@ const (
 // services adds the controllers that decide where the traffic of a Service goes. None of them delays updates to batch
 // them, so a ready pod becomes an endpoint at once.
 func (b *builder) services(ctx context.Context) {
-	core, slices := b.inf.Core().V1(), b.inf.Discovery().V1().EndpointSlices()
+	core := b.inf.Core().V1()
+	slices := b.inf.Discovery().V1().EndpointSlices()
 
 	endpoints := endpoint.NewEndpointController(ctx, core.Pods(), core.Services(), core.Endpoints(), b.client, 0)
 	b.add("endpoint", nil, func(ctx context.Context) { endpoints.Run(ctx, workers) })

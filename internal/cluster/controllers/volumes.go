@@ -41,8 +41,11 @@ func hasEphemeralClaim(pod any) bool {
 }
 
 func (b *builder) volumeControllers(ctx context.Context) {
-	core, plugins := b.inf.Core().V1(), []volume.VolumePlugin{localpv.Plugin{Dir: b.cfg.VolumeDir}}
-	claims, volumes, pods := core.PersistentVolumeClaims(), core.PersistentVolumes(), core.Pods()
+	core := b.inf.Core().V1()
+	plugins := []volume.VolumePlugin{localpv.Plugin{Dir: b.cfg.VolumeDir}}
+	claims := core.PersistentVolumeClaims()
+	volumes := core.PersistentVolumes()
+	pods := core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
 		KubeClient: advising{b.client}, SyncPeriod: claimsResync, VolumePlugins: plugins, VolumeInformer: volumes,

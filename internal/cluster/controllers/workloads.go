@@ -22,7 +22,9 @@ const workers = 2
 
 // workloads adds the controllers of workloads, such as Deployments and Jobs.
 func (b *builder) workloads(ctx context.Context) {
-	apps, batch, pods := b.inf.Apps().V1(), b.inf.Batch().V1(), b.inf.Core().V1().Pods()
+	apps := b.inf.Apps().V1()
+	batch := b.inf.Batch().V1()
+	pods := b.inf.Core().V1().Pods()
 
 	deployments, err := deployment.NewDeploymentController(ctx, apps.Deployments(), apps.ReplicaSets(), pods, b.client)
 	b.add("deployment", err, func(ctx context.Context) { deployments.Run(ctx, workers) })

@@ -49,9 +49,11 @@ func (s *spec) UnmarshalJSON(data []byte) error {
 		} `json:"versions"`
 	}
 	err := json.Unmarshal(data, &fields)
-	s.raw, s.names = bytes.Clone(data), fields.Names
+	s.raw = bytes.Clone(data)
+	s.names = fields.Names
 	for _, v := range fields.Versions {
-		if s.versions = append(s.versions, v.Name); v.Storage {
+		s.versions = append(s.versions, v.Name)
+		if v.Storage {
 			s.storage = v.Name
 		}
 	}
@@ -99,9 +101,13 @@ func (d *definition) canReplace(old *definition) bool {
 func (d *definition) establish(old *definition) {
 	// Upstream delays the creation of objects by 2 s if their CRD was established in the last 2 s.
 	now := metav1.NewTime(time.Now().Add(-2 * time.Second))
-	d.UID, d.CreationTimestamp, d.Generation = uuid.NewUUID(), now, 1
+	d.UID = uuid.NewUUID()
+	d.CreationTimestamp = now
+	d.Generation = 1
 	if old != nil {
-		d.UID, d.CreationTimestamp, d.Generation = old.UID, old.CreationTimestamp, old.Generation+1
+		d.UID = old.UID
+		d.CreationTimestamp = old.CreationTimestamp
+		d.Generation = old.Generation + 1
 		d.Status.StoredVersions = old.Status.StoredVersions
 	}
 	if !slices.Contains(d.Status.StoredVersions, d.Spec.storage) {
@@ -122,7 +128,8 @@ func (d *definition) establish(old *definition) {
 		{Type: apiextensionsv1.Established, Reason: "InitialNamesAccepted",
 			Message: "the initial names have been accepted"},
 	} {
-		c.Status, c.LastTransitionTime = apiextensionsv1.ConditionTrue, now
+		c.Status = apiextensionsv1.ConditionTrue
+		c.LastTransitionTime = now
 		d.Status.Conditions = append(d.Status.Conditions, c)
 	}
 }

@@ -156,7 +156,8 @@ func pauseImage() (v1.Image, error) {
 		return nil, err
 	}
 	config = config.DeepCopy()
-	config.Architecture, config.OS = runtime.GOARCH, "linux"
+	config.Architecture = runtime.GOARCH
+	config.OS = "linux"
 	config.Config = v1.Config{Entrypoint: []string{"/pause"}, User: fmt.Sprintf("%d:%[1]d", PauseUID)}
 	return mutate.ConfigFile(image, config)
 }

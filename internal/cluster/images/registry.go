@@ -178,7 +178,8 @@ func (g *Registry) serveTags(w http.ResponseWriter, r *http.Request, t target) e
 
 	repository := g.Host + "/" + t.repository
 	query := r.URL.Query()
-	tags, exists := []string{}, false
+	tags := []string{}
+	exists := false
 	for _, image := range images {
 		tag, ok := strings.CutPrefix(image.Ref, repository+":")
 		exists = exists || ok || strings.HasPrefix(image.Ref, repository+"@")

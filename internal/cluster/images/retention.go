@@ -13,8 +13,10 @@ func (s *Store) PinnedRefs() (map[string]bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
-	keep, newest := map[string]bool{}, map[string]string{} // newest is by repository
-	for _, d := range index.Manifests {                    // the image that got its name last comes last
+	// newest is by repository
+	keep := map[string]bool{}
+	newest := map[string]string{}
+	for _, d := range index.Manifests { // the image that got its name last comes last
 		ref := d.Annotations[refAnnotation]
 		if strings.HasPrefix(ref, "localhost:") { // see Registry.Host
 			repository, _, _ := strings.Cut(Image{ref, d.Digest.String()}.DigestRef(), "@")

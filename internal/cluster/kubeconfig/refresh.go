@@ -26,7 +26,8 @@ func UpdateClientCert(file, name string, certPEM, keyPEM []byte) error {
 		!bytes.Equal(old.Leaf.AuthorityKeyId, renewed.Leaf.AuthorityKeyId) {
 		return nil
 	}
-	user.ClientCertificateData, user.ClientKeyData = certPEM, keyPEM
+	user.ClientCertificateData = certPEM
+	user.ClientKeyData = keyPEM
 	data, err := clientcmd.Write(*config)
 	if err == nil {
 		err = replace(file, data, fs.ModePerm)

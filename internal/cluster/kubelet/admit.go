@@ -73,7 +73,8 @@ func (a *admission) judgeNew(ctx context.Context, pod *v1.Pod) (result lifecycle
 		if err != nil {
 			return result, err
 		}
-		if result = a.judge(ctx, pod, a.admitted(), node); result.Admit {
+		result = a.judge(ctx, pod, a.admitted(), node)
+		if result.Admit {
 			break
 		}
 	}

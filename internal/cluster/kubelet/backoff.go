@@ -36,10 +36,12 @@ func (b *restartBackOff) take(last *kubecontainer.Status) (due time.Time, ok boo
 	if b.ended.Sub(b.restarted) > 2*backOffLimit {
 		b.delay = 0
 	}
-	if due = b.ended.Add(b.delay); time.Now().Before(due) {
+	due = b.ended.Add(b.delay)
+	if time.Now().Before(due) {
 		return due, false
 	}
-	b.delay, b.restarted = min(max(2*b.delay, backOffBase), backOffLimit), time.Now()
+	b.delay = min(max(2*b.delay, backOffBase), backOffLimit)
+	b.restarted = time.Now()
 	return due, true
 }
 

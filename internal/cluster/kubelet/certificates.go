@@ -43,8 +43,8 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 			informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = field + "=" + node }))
 	}
 	c.issuer = sync.OnceValue(func() podcertificate.Manager {
-		requests, nodes := own("spec.nodeName").Certificates().V1().PodCertificateRequests(),
-			own("metadata.name").Core().V1().Nodes()
+		requests := own("spec.nodeName").Certificates().V1().PodCertificateRequests()
+		nodes := own("metadata.name").Core().V1().Nodes()
 		m := podcertificate.NewIssuingManager(client, c, events, requests, nodes, types.NodeName(node), clock.RealClock{})
 		c.running.Go(func() { requests.Informer().RunWithContext(c.ctx) })
 		c.running.Go(func() { nodes.Informer().RunWithContext(c.ctx) })

@@ -126,7 +126,8 @@ func target(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, names
 		if s == nil || s.State != kubecontainer.ContainerStateRunning {
 			return fmt.Errorf("target container %s of ephemeral container %s is not running", e.TargetContainerName, c.Name)
 		}
-		namespaces.Pid, namespaces.TargetId = cri.NamespaceMode_TARGET, s.ID.ID
+		namespaces.Pid = cri.NamespaceMode_TARGET
+		namespaces.TargetId = s.ID.ID
 	}
 	return nil
 }
@@ -207,7 +208,9 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 		}
 	}
 	if image, ok := p.images[m.Name]; ok {
-		mount.Image, mount.ImageSubPath, mount.Readonly = &cri.ImageSpec{Image: image}, sub, true
+		mount.Image = &cri.ImageSpec{Image: image}
+		mount.ImageSubPath = sub
+		mount.Readonly = true
 		return mount, nil
 	}
 	if sub == "" {

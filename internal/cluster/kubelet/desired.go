@@ -59,7 +59,8 @@ func (d *desiredPod) untilDeleted(ctx context.Context) (context.Context, context
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	synced := make(chan struct{})
-	d.cancel, d.synced = cancel, synced
+	d.cancel = cancel
+	d.synced = synced
 	if d.gone || d.newest.DeletionTimestamp != nil {
 		cancel()
 	}
@@ -69,7 +70,8 @@ func (d *desiredPod) untilDeleted(ctx context.Context) (context.Context, context
 // interrupt cancels the current sync, and waits until it or ctx has ended.
 func (d *desiredPod) interrupt(ctx context.Context) {
 	d.mu.Lock()
-	cancel, synced := d.cancel, d.synced
+	cancel := d.cancel
+	synced := d.synced
 	d.mu.Unlock()
 	if cancel == nil {
 		return

@@ -208,7 +208,8 @@ func (d podDisk) layers(ctx context.Context, pod *v1.Pod) (map[string]*stats.FsS
 	}
 	layers := make(map[string]*stats.FsStats)
 	for _, s := range list {
-		name, used := s.GetAttributes().GetMetadata().GetName(), s.GetWritableLayer()
+		name := s.GetAttributes().GetMetadata().GetName()
+		used := s.GetWritableLayer()
 		if layers[name] == nil {
 			layers[name] = fsStats(0, 0)
 		}

@@ -52,10 +52,12 @@ func (s *containerStarter) imageVolumes(ctx context.Context, pod *v1.Pod, c *v1.
 
 // checkMountsImages returns an error if containerd cannot mount these images, which are volumes, into a container.
 func (r *nodeRuntime) checkMountsImages(ctx context.Context, c *v1.Container, images map[string]string) error {
-	needed, what := mountsImages, "volumes that are images"
+	needed := mountsImages
+	what := "volumes that are images"
 	for _, m := range c.VolumeMounts {
 		if images[m.Name] != "" && (m.SubPath != "" || m.SubPathExpr != "") {
-			needed, what = mountsSubPaths, "subPaths of images"
+			needed = mountsSubPaths
+			what = "subPaths of images"
 		}
 	}
 	response, err := r.Version(ctx, "")

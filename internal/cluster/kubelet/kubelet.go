@@ -134,14 +134,19 @@ func New(cfg Config) (*Kubelet, error) {
 	if err != nil {
 		cfg.Log.Warn("cannot read cgroup usage; `kubectl top` will be empty", "error", err)
 	}
-	begun, recorder, mirrors := time.Now(), newRecorder(cfg.NodeName), newMirrorPods()
+	begun := time.Now()
+	recorder := newRecorder(cfg.NodeName)
+	mirrors := newMirrorPods()
 	runtime := &nodeRuntime{cfg.Runtime, cfg.NodeName, cfg.PodLogsDir, cfg.CgroupRoot}
 	node := newNodeObject(cfg, capacity, recorder)
 	// A static pod may start when the last pod of its name has ended.
 	pods := &podWorkers{ended: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
-	admission.node, admission.admitted = node.get, pods.admitted
+	admission.node = node.get
+	admission.admitted = pods.admitted
 	pods.services = newPodServices(cfg, runtime, capacity, recorder, begun)
-	pods.services.admission, pods.services.mirrors, pods.services.leaving = admission, mirrors, &node.leaving
+	pods.services.admission = admission
+	pods.services.mirrors = mirrors
+	pods.services.leaving = &node.leaving
 	pods.services.cgroups = &podCgroups{cgroup.SetLimits, cgroup.GetLimits, meter.Read}
 	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.sync(pod.UID) }
 	return &Kubelet{
@@ -187,7 +192,8 @@ func (cfg *Config) complete() error {
 func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
 	begun time.Time) *podServices {
 	memory := *capacity.Memory()
-	tokens, certificates := newTokens(cfg.Client), newCertificates(cfg.Client, cfg.NodeName, recorder)
+	tokens := newTokens(cfg.Client)
+	certificates := newCertificates(cfg.Client, cfg.NodeName, recorder)
 	volumes := volumes.Volumes{
 		Dir:            podsDir(cfg.StateDir),
 		RequestToken:   tokens.get,
@@ -304,7 +310,8 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 		AddFunc: func(o any) { k.update(ctx, o.(*v1.Pod)) },
 		UpdateFunc: func(old, o any) {
 			// the watch missed that the pod was deleted and created again
-			if was, is := old.(*v1.Pod), o.(*v1.Pod); was.UID != is.UID {
+			was, is := old.(*v1.Pod), o.(*v1.Pod)
+			if was.UID != is.UID {
 				k.gone(was)
 			}
 			k.update(ctx, o.(*v1.Pod))

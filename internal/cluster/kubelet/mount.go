@@ -62,6 +62,8 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, runtime *kubecontain
 		v.renew = time.Now().Add(retryFirst)
 		return nil
 	}
-	v.mounted, v.renew, v.shown = mounted, time.Now().Add(volumesPeriod), pod
+	v.mounted = mounted
+	v.renew = time.Now().Add(volumesPeriod)
+	v.shown = pod
 	return nil
 }

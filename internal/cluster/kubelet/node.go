@@ -196,7 +196,8 @@ func (n *nodeObject) specify(node *v1.Node) {
 	}
 	maps.Copy(node.Labels, n.labels)
 	if node.Spec.PodCIDR == "" && len(n.podCIDRs) > 0 {
-		node.Spec.PodCIDR, node.Spec.PodCIDRs = n.podCIDRs[0], n.podCIDRs
+		node.Spec.PodCIDR = n.podCIDRs[0]
+		node.Spec.PodCIDRs = n.podCIDRs
 	}
 }
 

@@ -121,7 +121,9 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 	if s.State != cri.ContainerState_CONTAINER_EXITED {
 		return status
 	}
-	status.Reason, status.ExitCode, status.FinishedAt = s.Reason, int(s.ExitCode), time.Unix(0, s.FinishedAt)
+	status.Reason = s.Reason
+	status.ExitCode = int(s.ExitCode)
+	status.FinishedAt = time.Unix(0, s.FinishedAt)
 	status.Message = terminationMessage(ctx, runtime, s)
 	if s.Message != "" && status.Message != "" {
 		status.Message = s.Message + ": " + status.Message

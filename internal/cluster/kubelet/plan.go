@@ -77,7 +77,9 @@ func plan(pod *v1.Pod, status *kubecontainer.PodStatus, probes states) actions {
 		}
 	}
 	if keep == 0 && !startsRegular(a.start) {
-		a.killPod, a.start = true, nil // all have ended: sidecars do not keep a pod alive
+		// all have ended: sidecars do not keep a pod alive
+		a.killPod = true
+		a.start = nil
 	}
 	return a
 }
@@ -173,7 +175,8 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		if !restart {
 			return true
 		}
-		message, changed = fmt.Sprintf("Container %s resize requires restart", c.Name), true
+		message = fmt.Sprintf("Container %s resize requires restart", c.Name)
+		changed = true
 	}
 	if changed || restarts(pod, c) {
 		message += ", will be restarted"
@@ -288,14 +291,16 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 			return false, true
 		}
 		if !kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, c, pod, status) {
-			a.killPod, a.start = true, nil
+			a.killPod = true
+			a.start = nil
 			return false, false
 		}
 		return true, false
 	}
 	// In state unknown it may be running. Restart rules for exit codes do not apply.
 	if !sidecar && !restarts(pod, c) {
-		a.killPod, a.start = true, nil
+		a.killPod = true
+		a.start = nil
 		return false, false
 	}
 	a.kill = append(a.kill, killAction{s.ID, c,

@@ -20,7 +20,8 @@ type PodNetwork struct {
 
 // PodNetwork finds the network of a pod that runs on this node.
 func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNetwork, error) {
-	runtime, id := k.watcher.runtime, identity{namespace: namespace, name: name}
+	runtime := k.watcher.runtime
+	id := identity{namespace: namespace, name: name}
 	labels := runtime.labels(id)
 	for key, value := range labels {
 		if value == "" { // the UID

@@ -154,14 +154,16 @@ func (r *podResizer) actuate(ctx context.Context, pod *v1.Pod, all []resizeActio
 			r.recorder.Event(pod, v1.EventTypeNormal, events.ResizeCompleted,
 				events.PodResizeCompletedMsg(klog.Logger{}, pod, pod.Generation))
 		}
-		r.failure, r.retry = "", time.Time{}
+		r.failure = ""
+		r.retry = time.Time{}
 		return 0
 	}
 	if r.failure != err.Error() {
 		r.recorder.Event(pod, v1.EventTypeWarning, events.ResizeError,
 			events.PodResizeErrorMsg(klog.Logger{}, pod, pod.Generation, err.Error()))
 	}
-	r.failure, r.retry = err.Error(), time.Now().Add(resizeRetry)
+	r.failure = err.Error()
+	r.retry = time.Now().Add(resizeRetry)
 	return resizeRetry
 }
 
@@ -173,7 +175,8 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, all []re
 			return err
 		}
 		next := *r.allocation.Load()
-		if next.Actuated = maps.Clone(next.Actuated); next.Actuated == nil {
+		next.Actuated = maps.Clone(next.Actuated)
+		if next.Actuated == nil {
 			next.Actuated = make(map[string]v1.ResourceRequirements)
 		}
 		actuated := containerResources(pod, a.container)
@@ -235,7 +238,8 @@ func (r report) resizeConditions() (all []v1.PodCondition) {
 		progress := v1.PodCondition{Type: v1.PodResizeInProgress, Status: v1.ConditionTrue,
 			ObservedGeneration: r.pod.Generation}
 		if r.resizing.failure != "" {
-			progress.Reason, progress.Message = v1.PodReasonError, r.resizing.failure
+			progress.Reason = v1.PodReasonError
+			progress.Message = r.resizing.failure
 		}
 		all = append(all, progress)
 	}

@@ -146,7 +146,8 @@ func shownBy(pod, mirror *v1.Pod) *v1.Pod {
 		return pod
 	}
 	pod = pod.DeepCopy()
-	pod.Status, pod.ResourceVersion = mirror.Status, mirror.ResourceVersion
+	pod.Status = mirror.Status
+	pod.ResourceVersion = mirror.ResourceVersion
 	pod.CreationTimestamp = mirror.CreationTimestamp
 	pod.Generation = mirror.Generation
 	return pod
@@ -163,7 +164,8 @@ func (s *staticPods) end(ctx context.Context, pod, mirror *v1.Pod) error {
 	s.ending[pod.UID] = true
 	now := metav1.Now()
 	pod = shownBy(pod, mirror).DeepCopy()
-	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = &now, pod.Spec.TerminationGracePeriodSeconds
+	pod.DeletionTimestamp = &now
+	pod.DeletionGracePeriodSeconds = pod.Spec.TerminationGracePeriodSeconds
 	s.workers.update(ctx, identify(pod), pod)
 	return nil
 }
@@ -205,7 +207,8 @@ func (s *staticPods) deleteMirror(ctx context.Context, mirror *v1.Pod, grace *in
 // createMirror makes the mirror pod of a static pod. If the API rejects it, the other static pods still get theirs.
 func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Node) error {
 	mirror := pod.DeepCopy()
-	mirror.UID, mirror.Status = "", v1.PodStatus{}
+	mirror.UID = ""
+	mirror.Status = v1.PodStatus{}
 	mirror.Annotations[kubetypes.ConfigMirrorAnnotationKey] = string(pod.UID)
 	controller := true
 	mirror.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID,

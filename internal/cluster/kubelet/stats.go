@@ -157,7 +157,9 @@ func diskStats(dir string) *stats.FsStats {
 		return nil
 	}
 	block := uint64(fs.Bsize)
-	available, capacity, used := fs.Bavail*block, fs.Blocks*block, (fs.Blocks-fs.Bfree)*block
+	available := fs.Bavail * block
+	capacity := fs.Blocks * block
+	used := (fs.Blocks - fs.Bfree) * block
 	inodesUsed := fs.Files - fs.Ffree
 	return &stats.FsStats{
 		Time: metav1.Now(), AvailableBytes: &available, CapacityBytes: &capacity, UsedBytes: &used,

@@ -69,7 +69,9 @@ func (r report) status() v1.PodStatus {
 		s.Phase = r.old.Phase // never left
 	}
 	if r.verdict != nil {
-		s.Phase, s.Reason, s.Message = v1.PodFailed, r.verdict.reason, r.verdict.message
+		s.Phase = v1.PodFailed
+		s.Reason = r.verdict.reason
+		s.Message = r.verdict.message
 	} else if s.Phase == r.old.Phase {
 		s.Reason, s.Message = r.old.Reason, r.old.Message
 	}
@@ -107,7 +109,9 @@ func (r report) conditions(s *v1.PodStatus) {
 	}
 	for _, c := range own {
 		if r.leaving && c.Type == v1.PodReady {
-			c.Status, c.Reason, c.Message = v1.ConditionFalse, "NodeShutdown", "The node is being stopped"
+			c.Status = v1.ConditionFalse
+			c.Reason = "NodeShutdown"
+			c.Message = "The node is being stopped"
 		}
 		c.LastTransitionTime = metav1.Now()
 		_, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type)
@@ -263,7 +267,8 @@ func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v
 		if old.State.Terminated != nil {
 			status = *old
 		} else {
-			status.RestartCount, status.LastTerminationState = old.RestartCount, old.LastTerminationState
+			status.RestartCount = old.RestartCount
+			status.LastTerminationState = old.LastTerminationState
 		}
 		if old.State.Running != nil && status.LastTerminationState.Terminated == nil {
 			// It did run, so the pod must not fall back to Pending.

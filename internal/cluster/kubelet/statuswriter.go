@@ -74,7 +74,8 @@ func (w *statusWriter) set(pod *v1.Pod, object types.UID, s v1.PodStatus) {
 // any order.
 func (p *written) observe(pod *v1.Pod) {
 	if v := versionOf(pod); v > p.version {
-		p.api, p.version = ownStatus(pod.Status), v
+		p.api = ownStatus(pod.Status)
+		p.version = v
 	}
 }
 
@@ -173,7 +174,9 @@ func (w *statusWriter) next() *written {
 // compare again: the node controller, for example, may have written the same conditions meanwhile.
 func (w *statusWriter) write(ctx context.Context, p *written) error {
 	w.mu.Lock()
-	id, sent, version := p.id, p.wanted, p.version
+	id := p.id
+	sent := p.wanted
+	version := p.version
 	patch, err := statusPatch(p.object, p.api, sent)
 	if err != nil || patch == nil {
 		p.release()
@@ -197,7 +200,8 @@ func (w *statusWriter) write(ctx context.Context, p *written) error {
 	case err != nil:
 		return fmt.Errorf("patch the status of pod %s: %w", id, err)
 	}
-	if p.observe(answer); p.version == version {
+	p.observe(answer)
+	if p.version == version {
 		p.api = sent // the patch changed nothing, so both statuses mean the same
 	}
 	return nil

@@ -176,7 +176,8 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 	previous := first
 	for _, c := range slices.Backward(pod.Spec.InitContainers) {
 		if kill, ok := sidecars[c.Name]; ok {
-			before, ended := previous, make(chan struct{})
+			before := previous
+			ended := make(chan struct{})
 			all.Go(func() { errs <- s.stop(ctx, pod, kill, status.IPs, before); close(ended) })
 			previous = ended
 		}

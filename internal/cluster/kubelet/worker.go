@@ -162,7 +162,8 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	}
 	if !w.saved {
 		err := saveStopSpec(w.volumes.PodDir(w.id.uid), w.pod)
-		if w.saved = err == nil; !w.saved {
+		w.saved = err == nil
+		if !w.saved {
 			w.log.Warn("cannot save the pod's hooks and grace period for `minato down`", "pod", w.id, "error", err)
 		}
 	}
@@ -177,7 +178,8 @@ func (w *worker) sync(ctx context.Context) (next time.Duration, err error) {
 	todo := plan(w.pod, runtime, w.monitor.State)
 	todo.limits = !todo.killPod && w.resizer.differs(w.pod)
 	if wait := time.Until(w.resizer.retry); wait > 0 {
-		todo.resize, todo.limits = nil, false
+		todo.resize = nil
+		todo.limits = false
 		again = earlier(again, wait)
 	}
 	next, err = w.execute(ctx, runtime, todo)
@@ -305,7 +307,9 @@ func (w *worker) kill(ctx context.Context, runtime *kubecontainer.PodStatus, why
 	if why == nil || why.reason != eviction.Reason {
 		return w.stopper.stopAll(ctx, w.pod, runtime)
 	}
-	pod, grace, stopped := w.pod.DeepCopy(), int64(evictionGrace.Seconds()), make(chan error, 1)
+	pod := w.pod.DeepCopy()
+	grace := int64(evictionGrace.Seconds())
+	stopped := make(chan error, 1)
 	pod.DeletionGracePeriodSeconds = &grace
 	go func() { stopped <- w.stopper.stopAll(ctx, pod, runtime) }() // waited for below
 	tick := time.NewTicker(2 * evictionGrace)
@@ -334,7 +338,8 @@ func (w *worker) watch(runtime *kubecontainer.PodStatus) {
 			PodIP: podIP(w.pod, runtime.IPs, w.hostIPs[0].String())}
 		all := slices.Concat(w.pod.Status.ContainerStatuses, w.pod.Status.InitContainerStatuses)
 		if before := find(all, s.Name); before != nil && before.ContainerID == s.ID.String() {
-			c.WasStarted, c.WasReady = isTrue(before.Started), before.Ready
+			c.WasStarted = isTrue(before.Started)
+			c.WasReady = before.Ready
 		}
 		w.monitor.Watch(c)
 		probed = append(probed, c.ID)
@@ -362,6 +367,7 @@ func (w *worker) report(runtime *kubecontainer.PodStatus, stopped bool, why *ver
 }
 
 func (w *worker) setStatus(s v1.PodStatus) {
-	w.status, w.reported = s, true
+	w.status = s
+	w.reported = true
 	w.statuses.set(w.pod, w.mirrors.objectUID(w.pod), s)
 }

@@ -58,7 +58,8 @@ func (p *podWorkers) gone(uid types.UID) {
 // removeOrphans finds what an earlier process has left of pods that the API no longer has, and starts workers to remove
 // it.
 func (p *podWorkers) removeOrphans(ctx context.Context) {
-	runtime, log := p.services.runtime, p.services.log
+	runtime := p.services.runtime
+	log := p.services.log
 	sandboxes, err := runtime.sandboxes(ctx)
 	for ; err != nil && ctx.Err() == nil; sandboxes, err = runtime.sandboxes(ctx) {
 		log.Warn("looking for deleted pods failed; trying again", "error", err)

@@ -164,7 +164,8 @@ func affinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.VolumeNo
 	where := v1.NodeSelectorRequirement{Key: v1.LabelHostname, Operator: v1.NodeSelectorOpExists}
 	shared := slices.Contains(modes, v1.ReadWriteMany) || slices.Contains(modes, v1.ReadOnlyMany)
 	if node != nil && !shared {
-		where.Operator, where.Values = v1.NodeSelectorOpIn, []string{node.Labels[v1.LabelHostname]}
+		where.Operator = v1.NodeSelectorOpIn
+		where.Values = []string{node.Labels[v1.LabelHostname]}
 	}
 	return &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{
 		{MatchExpressions: []v1.NodeSelectorRequirement{where}}}}}

@@ -75,8 +75,9 @@ func (a API) Drain(ctx context.Context, d DrainOptions) error {
 		Timeout: d.Timeout, EvictErrorRetryDelay: time.Second, Out: d.Out, ErrOut: d.Out}
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) { // the user has deleted the Node first
-		node, err = &v1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
-			Spec: v1.NodeSpec{Unschedulable: true}}, nil
+		node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
+			Spec: v1.NodeSpec{Unschedulable: true}}
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("read the Node: %w", err)
@@ -140,14 +141,16 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 		if !has(pods) {
 			continue
 		}
-		if checked = append(checked, p); !has(controlled) {
+		checked = append(checked, p)
+		if !has(controlled) {
 			lost = append(lost, "a pod with no controller: "+name)
 		}
 		if !has(stateless) {
 			lost = append(lost, "a pod with emptyDir volumes: "+name)
 		}
 	}
-	if slices.Sort(lost); len(lost) > 0 {
+	slices.Sort(lost)
+	if len(lost) > 0 {
 		return nil, fmt.Errorf("node %s has pods or data that would be lost; to delete them, add --force:\n  %s", d.Node,
 			strings.Join(lost, "\n  "))
 	}

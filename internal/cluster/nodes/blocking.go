@@ -29,9 +29,12 @@ type crossing struct {
 
 // crossings returns the connections of a border. Those to the outside are left out while the machine is offline.
 func (h *host) crossings(b border) (all []crossing, err error) {
-	inside, from, api := ruleeval.Link{Name: podLink(""), Index: math.MaxInt32}, b.NodeCIDR, b.HostAddr
+	inside := ruleeval.Link{Name: podLink(""), Index: math.MaxInt32}
+	from := b.NodeCIDR
+	api := b.HostAddr
 	if b.onHost != nil {
-		from, api = b.onHost.pods, b.onHost.addr
+		from = b.onHost.pods
+		api = b.onHost.addr
 	} else if link, err := h.link(b.link); err != nil {
 		return nil, err
 	} else if link == nil { // before the start
@@ -196,11 +199,14 @@ func (h *host) blocks(b border, ch nfnl.Chain, crossings []crossing) (f HostProb
 			if at, err := ruleeval.NewEvaluator(h.nft, b.nft(), ch, p).DropsAt(ch); err != nil {
 				return HostProblem{}, err
 			} else if at != "" {
-				place, problems, f.BlockedPaths = at, append(problems, c.problem), f.BlockedPaths|c.way
+				place = at
+				problems = append(problems, c.problem)
+				f.BlockedPaths = f.BlockedPaths | c.way
 			}
 		}
 	}
-	if f.Broken = f.BlockedPaths != 0; f.Broken {
+	f.Broken = f.BlockedPaths != 0
+	if f.Broken {
 		f.Text = blockingText(place, ch, strings.Join(problems, ", and "), keepAdvice(ch), b.cure(ch, f.BlockedPaths))
 	}
 	return f, nil

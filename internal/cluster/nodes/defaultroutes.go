@@ -22,10 +22,13 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
 		return comparePrefixes(prefixOf(a.Dst), prefixOf(b.Dst))
 	})
-	last, covered, nested := map[way]netip.Prefix{}, map[way]float64{}, make([]bool, len(routes))
+	last := map[way]netip.Prefix{}
+	covered := map[way]float64{}
+	nested := make([]bool, len(routes))
 	for i, r := range routes {
 		w, dst := way{r.Family, r.Table, r.LinkIndex}, prefixOf(r.Dst)
-		if nested[i] = last[w].Overlaps(dst); !nested[i] && dst.Bits() > 0 {
+		nested[i] = last[w].Overlaps(dst)
+		if !nested[i] && dst.Bits() > 0 {
 			last[w] = dst
 			covered[w] += shareOfInternet(dst)
 		}

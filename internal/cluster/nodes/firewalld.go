@@ -34,7 +34,8 @@ func openFirewalld(c Config) string {
 	}
 	changes := []string{trust + " --add-interface=" + link}
 	if c.LANAccess { // only a policy lets packets pass from one zone to another
-		policy, rules := "--policy="+link, ""
+		policy := "--policy=" + link
+		rules := ""
 		for _, f := range c.Families {
 			family := "ipv4"
 			if f.ipv6() {

@@ -65,7 +65,10 @@ func (f forwarding) recordOriginal(j *journal, borders []border, outside []strin
 	if err != nil {
 		return err
 	}
-	return j.record(func() { j.Sysctls, j.GuestLinks = sysctls, links })
+	return j.record(func() {
+		j.Sysctls = sysctls
+		j.GuestLinks = links
+	})
 }
 
 // originalSysctls returns the parameters of a family that have to be restored later. If minato has turned forwarding on
@@ -122,9 +125,11 @@ func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
 // net/ipv6/addrconf.c). So parameters with other values are recorded too, except those of the instance's own link,
 // which will be deleted.
 func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
-	forwarding, conf := forwarding4, "net/ipv4/conf/"
+	forwarding := forwarding4
+	conf := "net/ipv4/conf/"
 	if ipv6 {
-		forwarding, conf = forwarding6, "net/ipv6/conf/"
+		forwarding = forwarding6
+		conf = "net/ipv6/conf/"
 	}
 	now, err := readSysctl(forwarding)
 	if err != nil || now == "1" {

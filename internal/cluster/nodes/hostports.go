@@ -62,7 +62,8 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 		return err
 	}
 	b := nfnl.NewBatch()
-	changed, next := slices.Clone(ports), m.known
+	changed := slices.Clone(ports)
+	next := m.known
 	for i := range m.addrs {
 		t := m.table(i)
 		t.addRules(b)
@@ -77,14 +78,17 @@ func (m *portMap) set(link string, pod []netip.Prefix, ports []PortMapping) erro
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("map ports: %w", err)
 	}
-	m.used, m.known = true, next
+	m.used = true
+	m.known = next
 	return m.forgetFlows(changed)
 }
 
 // repair restores the rules, and the lost mappings of pods that still exist. It keeps mappings that it does not know,
 // because a predecessor may have added them during a replacement. The caller holds the node's mutex.
 func (m *portMap) repair() error {
-	b, next, own := nfnl.NewBatch(), m.known, m.own
+	b := nfnl.NewBatch()
+	next := m.known
+	own := m.own
 	var restored []PortMapping
 	var rewritten []int
 	for i := range m.addrs {
@@ -125,7 +129,8 @@ func (m *portMap) repair() error {
 	if err := m.commit(b); err != nil {
 		return fmt.Errorf("restore mapped ports: %w", err)
 	}
-	m.known, m.own = next, own
+	m.known = next
+	m.own = own
 	for _, i := range rewritten {
 		rules, _ := m.nft.Rules(m.table(i).Family, m.name, "") // after an error, the next repair writes them again
 		m.written[i] = fingerprint(rules)
@@ -186,7 +191,8 @@ func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) 
 // mapped returns the node's ports that lead to the pod behind a link.
 func (t portTable) mapped(old map[string][]nfnl.Element, link string) (all []PortMapping) {
 	for _, e := range old[portsSet] {
-		if after := e.Key[t.node.BitLen()/8:]; e.Comment == link {
+		after := e.Key[t.node.BitLen()/8:]
+		if e.Comment == link {
 			all = append(all, PortMapping{Protocol: after[0], HostPort: binary.BigEndian.Uint16(after[4:])})
 		}
 	}
@@ -285,7 +291,8 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	guard := t.sourceRules(made)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
-		fromLoopback := all(within(nfnl.SourceOffset(addr), nfnl.Equal, loopback), throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
+		fromLoopback := all(within(nfnl.SourceOffset(addr), nfnl.Equal, loopback),
+			throughLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
 		rules = append(rules, all(fromLoopback, asNode))
 		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
 		guard = append(guard, all(within(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),

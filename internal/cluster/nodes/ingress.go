@@ -82,9 +82,12 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 		e := ruleeval.NewEvaluator(conn, b.nft(), ch, p)
 		at, err := e.DropsAt(ch)
 		if at != "" {
-			place, passed = at, e.Visited()
-			names, passages = append(names, fmt.Sprintf("%d/tcp", port)), append(passages, passage{tcpPort: port})
-			if p.Translated = in.HasLoadBalancer; p.Translated {
+			place = at
+			passed = e.Visited()
+			names = append(names, fmt.Sprintf("%d/tcp", port))
+			passages = append(passages, passage{tcpPort: port})
+			p.Translated = in.HasLoadBalancer
+			if p.Translated {
 				at, err = ruleeval.NewEvaluator(conn, b.nft(), ch, p).DropsAt(ch)
 			}
 		}
@@ -105,11 +108,13 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 // chains that a dropped packet has passed.
 func openPorts(b border, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
 	passages []passage) (advice, cure string) {
-	advice, cure = keepAdvice(ch), acceptCommands(b, ch, passages)
+	advice = keepAdvice(ch)
+	cure = acceptCommands(b, ch, passages)
 	if isFirewalld(ch.Table) {
 		cure = firewallCmd(zoneFlag(passed) + "--add-port=" + strings.Join(names, " --add-port="))
 	} else if passed["ufw-user-input"] != (ruleeval.Outcome{}) || passed["ufw6-user-input"] != (ruleeval.Outcome{}) {
-		advice, cure = "", "ufw allow "+strings.Join(names, "; ufw allow ")
+		advice = ""
+		cure = "ufw allow " + strings.Join(names, "; ufw allow ")
 	}
 	return advice, cure
 }

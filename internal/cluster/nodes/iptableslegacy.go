@@ -61,7 +61,9 @@ func (l legacy) run(ctx context.Context, input, name string, args ...string) (st
 	defer cancel()
 	var out, complaint strings.Builder
 	cmd := exec.CommandContext(ctx, name, append(args, "--wait")...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), &out, &complaint
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stdout = &out
+	cmd.Stderr = &complaint
 	if err := l.ns.Do(cmd.Run); err != nil {
 		return "", fmt.Errorf("run %s: %w: %s", name, err, strings.TrimSpace(complaint.String()))
 	}
@@ -126,12 +128,16 @@ func (l legacy) open(ctx context.Context, b border, anew bool) (found []HostProb
 
 // findBlocking names a rule before ours that drops everything, or everything from the cluster.
 func (l legacy) findBlocking(b border, chain string, rules []string) []HostProblem {
-	hook, way, problem := nfnl.Forward, PodsToOutside|LANToServices, "pods do not reach the outside"
+	hook := nfnl.Forward
+	way := PodsToOutside | LANToServices
+	problem := "pods do not reach the outside"
 	if b.onHost != nil {
 		way |= PodsToPods
 	}
 	if chain == inputChain {
-		hook, way, problem = nfnl.Input, PodsToHost, "pods do not reach the API"
+		hook = nfnl.Input
+		way = PodsToHost
+		problem = "pods do not reach the API"
 	}
 	cluster := b.passagesAt(hook)
 	for _, r := range rules {
@@ -160,7 +166,8 @@ func (l legacy) findBlocking(b border, chain string, rules []string) []HostProbl
 func (w firewall) openLegacy(ctx context.Context, anew bool) (found []HostProblem, err error) {
 	for _, b := range w.borders {
 		some, failed := legacy{w.space, w.instance, b.ipv6()}.open(ctx, b, anew)
-		found, err = append(found, some...), errors.Join(err, failed)
+		found = append(found, some...)
+		err = errors.Join(err, failed)
 	}
 	return found, err
 }

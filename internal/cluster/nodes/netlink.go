@@ -208,7 +208,9 @@ func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 	r := netlink.Route{Dst: ipNet(addr.Masked()), LinkIndex: l.Attrs().Index, Protocol: unix.RTPROT_KERNEL,
 		Priority: connectedMetric6}
 	if addr.Addr().Is4() {
-		r.Src, r.Scope, r.Priority = addr.Addr().AsSlice(), netlink.SCOPE_LINK, 0
+		r.Src = addr.Addr().AsSlice()
+		r.Scope = netlink.SCOPE_LINK
+		r.Priority = 0
 	}
 	if err := s.RouteAppend(&r); err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("add the route to %s on %s in %s: %w", addr.Masked(), l.Attrs().Name, s.ns, err)
@@ -267,7 +269,9 @@ const (
 // route turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it with
 // existing routes.
 func route(dst netip.Prefix, r netlink.Route) netlink.Route {
-	r.Dst, r.Protocol, r.Table = ipNet(dst), routeProtocol, unix.RT_TABLE_MAIN
+	r.Dst = ipNet(dst)
+	r.Protocol = routeProtocol
+	r.Table = unix.RT_TABLE_MAIN
 	if r.Type == 0 {
 		r.Type = unix.RTN_UNICAST
 	}

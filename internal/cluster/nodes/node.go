@@ -86,7 +86,8 @@ func (n *node) staticRoutes(nodes []Node, link int) (all []netlink.Route) {
 func (n *node) setEgress(nodes []Node) error {
 	b := nfnl.NewBatch()
 	for i, f := range n.families {
-		pods, addr := n.PodCIDRs[i], n.Addrs[i]
+		pods := n.PodCIDRs[i]
+		addr := n.Addrs[i]
 		length := uint32(addr.BitLen() / 8)
 		var addrs []nfnl.Element
 		for _, other := range nodes {
@@ -98,7 +99,8 @@ func (n *node) setEgress(nodes []Node) error {
 			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
 		}
-		outside := all(within(nfnl.SourceOffset(addr), nfnl.Equal, pods), within(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
+		outside := all(within(nfnl.SourceOffset(addr), nfnl.Equal, pods),
+			within(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
 		t.chain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
 		n.checkSources(t)

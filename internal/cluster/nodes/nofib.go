@@ -81,7 +81,8 @@ func (n *node) recallSources() error {
 			all = append(all, sourceElement(link.Attrs().Name, addr))
 		}
 	}
-	n.ports.used, n.ports.known[i] = true, map[string][]nfnl.Element{sourcesSet: all}
+	n.ports.used = true
+	n.ports.known[i] = map[string][]nfnl.Element{sourcesSet: all}
 	return err
 }
 

@@ -53,7 +53,8 @@ func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
 	if p.failures == nil {
 		p.failures = map[TrafficPath]int{}
 	}
-	p.last, p.found = time.Now(), nil
+	p.last = time.Now()
+	p.found = nil
 	p.next++
 	if n.lan == nil {
 		p.judge(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.suspects)
@@ -64,7 +65,8 @@ func (n *Network) probe(ctx context.Context) ([]HostProblem, error) {
 		clear(p.failures)
 		return nil, nil
 	}
-	node, b := linked[p.next%len(linked)], n.host.borders[0]
+	node := linked[p.next%len(linked)]
+	b := n.host.borders[0]
 	p.judge(HostToNodes, n.reachNode(ctx, node), "this machine does not reach the nodes", n.host.suspects)
 	if len(b.hostPorts) > 0 {
 		p.judge(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.api().String(),
@@ -94,7 +96,8 @@ func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
 	if err != nil && b.onHost != nil && tryTCP(ctx, from, service) == nil {
 		err = nil
 	}
-	if p.served = p.served || err == nil; !p.served && errors.Is(err, unix.ECONNREFUSED) {
+	p.served = p.served || err == nil
+	if !p.served && errors.Is(err, unix.ECONNREFUSED) {
 		return nil
 	}
 	return err
@@ -103,8 +106,11 @@ func (p *prober) tryAPI(ctx context.Context, from netns.NS, b border) error {
 func (p *prober) judge(way TrafficPath, err error, problem string, cause func() string) {
 	if err == nil {
 		p.failures[way] = 0
-	} else if p.failures[way]++; p.failures[way] >= probeFailures {
-		p.found = append(p.found, HostProblem{Broken: true, BlockedPaths: way, guess: true, Text: problem + "; " + cause()})
+	} else {
+		p.failures[way]++
+		if p.failures[way] >= probeFailures {
+			p.found = append(p.found, HostProblem{Broken: true, BlockedPaths: way, guess: true, Text: problem + "; " + cause()})
+		}
 	}
 }
 

@@ -32,9 +32,11 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 		if link == nil || link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 {
 			continue
 		}
-		state, cure := "has no carrier", "check its cable or wireless connection"
+		state := "has no carrier"
+		cure := "check its cable or wireless connection"
 		if link.Attrs().Flags&net.FlagUp == 0 {
-			state, cure = "is down", "run: ip link set "+link.Attrs().Name+" up"
+			state = "is down"
+			cure = "run: ip link set " + link.Attrs().Name + " up"
 		}
 		f := HostProblem{Broken: true, BlockedPaths: LANToServices, Text: fmt.Sprintf(
 			"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure)}
@@ -99,7 +101,8 @@ func (n *Network) isPlainPod(ns netns.NS, b border) bool {
 // probeFromPod tries the way from a pod of a Host node to the API. It keeps to one pod while that works, so that the
 // cost does not grow with the pods.
 func (n *Network) probeFromPod(ctx context.Context) error {
-	p, b := &n.keeper.prober, n.host.borders[0]
+	p := &n.keeper.prober
+	b := n.host.borders[0]
 	if len(b.hostPorts) == 0 {
 		return nil
 	}

@@ -74,7 +74,8 @@ func checkRanges(host *space, c Config) error {
 					(!c.RangesFixed || u.address && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr()))
 			}
 			if i := slices.IndexFunc(uses, refused); i >= 0 {
-				wanted.UsedBy, wanted.RangesFixed = uses[i].user, c.RangesFixed
+				wanted.UsedBy = uses[i].user
+				wanted.RangesFixed = c.RangesFixed
 				return &wanted
 			}
 		}

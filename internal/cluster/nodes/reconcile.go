@@ -153,7 +153,8 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if generation, err := n.host.nft.Generation(); err != nil || generation != k.generation {
-		k.generation, changed = generation, changed|rulesetChanged
+		k.generation = generation
+		changed = changed | rulesetChanged
 	}
 	if k.ingress.refresh() { // the same rules now meet other packets
 		changed |= rulesetChanged
@@ -195,7 +196,10 @@ func (r *stepResult) update(ctx context.Context, s step) {
 	findings, err := s.run(ctx)
 	if err == nil {
 		*r = stepResult{findings: findings}
-	} else if r.failures++; r.failures > tolerated {
-		r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
+	} else {
+		r.failures++
+		if r.failures > tolerated {
+			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.what, err), Broken: true})
+		}
 	}
 }

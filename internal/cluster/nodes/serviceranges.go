@@ -47,7 +47,8 @@ func (h *host) claims() *claims { return h.borders[0].claims }
 func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix, resolvers []netip.Addr) {
 	c := n.host.claims()
 	n.keeper.mu.Lock()
-	c.added, c.resolvers = services, resolvers
+	c.added = services
+	c.resolvers = resolvers
 	n.keeper.mu.Unlock()
 	n.reconcile(ctx, routesChanged|policyChanged)
 }
@@ -69,7 +70,8 @@ func (n *Network) ServiceRanges() (all []netip.Prefix) {
 func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]string) {
 	n.keeper.mu.Lock()
 	defer n.keeper.mu.Unlock()
-	c, batch := n.host.claims(), nfnl.NewBatch()
+	c := n.host.claims()
+	batch := nfnl.NewBatch()
 	spared := c.extent.Load().spared()
 	for _, b := range n.host.borders {
 		var gone, fresh []nfnl.Element
@@ -84,7 +86,8 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 		}
 		for a, service := range added {
 			if b.has(a) {
-				if c.clusterIPs[a] = service; contains(spared, a) {
+				c.clusterIPs[a] = service
+				if contains(spared, a) {
 					c.contested[a] = true
 				}
 				if b.lists(a) {
@@ -110,7 +113,8 @@ func (n *Network) observeExtent() error {
 	if err != nil {
 		return err
 	}
-	c, next := n.host.claims(), &extent{}
+	c := n.host.claims()
+	next := &extent{}
 	for _, b := range n.host.borders {
 		added := slices.DeleteFunc(slices.Clone(c.added), func(p netip.Prefix) bool { return !b.has(p.Addr()) })
 		added = without(added, []netip.Prefix{b.ServiceCIDR, b.PodCIDR, b.NodeCIDR})

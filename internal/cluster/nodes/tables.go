@@ -39,7 +39,8 @@ func (t table) chain(name, kind string, hook nfnl.Hook, priority int32, rules ..
 
 // set adds a set with its elements.
 func (t table) set(s nfnl.Set, elements ...nfnl.Element) {
-	s.Family, s.Table = t.Family, t.Name
+	s.Family = t.Family
+	s.Table = t.Name
 	t.AddSet(s)
 	t.AddElements(t.Family, t.Name, s.Name, elements...)
 }

@@ -50,9 +50,13 @@ func connect(a, b end) (atA, atB netlink.Link, err error) {
 		return nil, nil, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = a.name, mtu, a.mac
+	attrs.Name = a.name
+	attrs.MTU = mtu
+	attrs.HardwareAddr = a.mac
 	veth := netlink.NewVeth(attrs)
-	veth.PeerName, veth.PeerMTU, veth.PeerHardwareAddr = b.name, mtu, b.mac
+	veth.PeerName = b.name
+	veth.PeerMTU = mtu
+	veth.PeerHardwareAddr = b.mac
 	veth.PeerNamespace = netlink.NsFd(file.Fd())
 	if err := a.LinkAdd(veth); err != nil {
 		return nil, nil, err

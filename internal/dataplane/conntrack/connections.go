@@ -24,7 +24,8 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 		service model.ServiceName
 		via     model.Frontend
 	}
-	t, to := portFilter{conn, map[uint16]bool{}}, map[destination]port{}
+	t := portFilter{conn, map[uint16]bool{}}
+	to := map[destination]port{}
 	for _, s := range services {
 		for _, f := range s.Frontends {
 			t.ports[f.Addr.Port()] = true
@@ -34,7 +35,8 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 		}
 	}
 	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
-		if protocol := model.Protocol(f.Protocol); f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {
+		protocol := model.Protocol(f.Protocol)
+		if f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {
 			yield(model.Connection{Service: p.service, Via: p.via, ID: f.ID, Client: f.Src, Frontend: f.Dst,
 				BackendKey: model.BackendKey{Backend: f.ReplySrc, Protocol: protocol}, TranslatedClient: f.ReplyDst,
 				Established: protocol == model.TCP && f.State != nfnl.SYNSent})

@@ -67,7 +67,8 @@ func (c *Cleaner) noteTerminated(change model.ServiceChange) {
 func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	taken, left := map[netip.AddrPort]bool{}, map[netip.AddrPort]time.Time{}
+	taken := map[netip.AddrPort]bool{}
+	left := map[netip.AddrPort]time.Time{}
 	for e, gone := range c.terminated {
 		if time.Since(gone) > quiet {
 			taken[e] = true
@@ -83,7 +84,8 @@ func (c *Cleaner) takeTerminated() map[netip.AddrPort]bool {
 // deleteTerminated has its own pause, so that rollouts do not delay the search after a node has died.
 func (c *Cleaner) deleteTerminated(ctx context.Context, t Table) {
 	searchRarely(ctx, c.termination, c.takeTerminated, func(gone map[netip.AddrPort]bool) {
-		timeout, families := c.busyTimeout(), map[nfnl.Family]bool{}
+		timeout := c.busyTimeout()
+		families := map[nfnl.Family]bool{}
 		for e := range gone {
 			families[nfnl.FamilyOf(e.Addr())] = true
 		}

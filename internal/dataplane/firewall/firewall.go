@@ -108,11 +108,13 @@ func (k *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 			port = c.New.HealthCheckNodePort
 		}
 		changed = changed || k.ports[c.Name] != port
-		if delete(k.ports, c.Name); port != 0 {
+		delete(k.ports, c.Name)
+		if port != 0 {
 			k.ports[c.Name] = port
 		}
 	}
-	if k.seen = next; changed {
+	k.seen = next
+	if changed {
 		k.checked = 0
 		k.repair()
 	}

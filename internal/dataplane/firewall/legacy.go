@@ -16,7 +16,8 @@ func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 			continue
 		}
 		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.RuleHasMatch) {
-			c.Rules, changed = nil, true
+			c.Rules = nil
+			changed = true
 			for _, m := range o.accepts {
 				c.Rules = append(c.Rules, t.AcceptRule(o.protocol, m))
 			}
@@ -26,7 +27,8 @@ func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 			jumps = append(jumps, r.JumpTarget)
 		}
 		if !slices.Contains(jumps, o.chain) {
-			from.Rules, changed = slices.Insert(from.Rules, position(jumps), t.JumpRule(o.chain)), true
+			from.Rules = slices.Insert(from.Rules, position(jumps), t.JumpRule(o.chain))
+			changed = true
 		}
 	}
 	return changed

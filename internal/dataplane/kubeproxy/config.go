@@ -60,7 +60,8 @@ func ParseConfig(text string) (Config, error) {
 	}
 	on := func(key string) bool { value := take[*bool](f, key); return value == nil || *value }
 	gate := take[*bool](f, "featureGates."+localhostGate)
-	inIPTables, inNFTables := on("iptables.localhostNodePorts"), gate != nil && *gate
+	inIPTables := on("iptables.localhostNodePorts")
+	inNFTables := gate != nil && *gate
 	c.LocalhostNodePorts = mode == "iptables" && inIPTables ||
 		mode == "nftables" && inNFTables && c.Proxy.NodePorts.IncludesLoopback()
 	if !on("featureGates.AllowServiceExternalIPs") {

@@ -33,7 +33,8 @@ func ParseFlags(words []string) map[string]string {
 	for i, word := range words {
 		name, value, joined := strings.Cut(strings.Trim(word, `"'`), "=")
 		if !joined {
-			if value = "true"; i+1 < len(words) && !strings.HasPrefix(words[i+1], "-") {
+			value = "true"
+			if i+1 < len(words) && !strings.HasPrefix(words[i+1], "-") {
 				value = words[i+1]
 			}
 		}

@@ -103,8 +103,10 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 	removed := 0
 	for _, response := range all {
 		server := nfnl.Attr(response, ipvsServer)
-		family, protocol := nfnl.Attr(server, ipvsAddressFamily), nfnl.Attr(server, ipvsProtocol)
-		raw, port := nfnl.Attr(server, ipvsAddr), nfnl.Attr(server, ipvsPort)
+		family := nfnl.Attr(server, ipvsAddressFamily)
+		protocol := nfnl.Attr(server, ipvsProtocol)
+		raw := nfnl.Attr(server, ipvsAddr)
+		port := nfnl.Attr(server, ipvsPort)
 		if len(family) != 2 || len(protocol) != 2 || len(raw) != 16 || len(port) != 2 {
 			continue // it is selected by a firewall mark
 		}

@@ -172,7 +172,8 @@ func (s *Server) closeBut(name model.ServiceName, keep []address) {
 		delete(s.ports, at)
 		return true
 	})
-	if s.of[name] = left; len(left) == 0 {
+	s.of[name] = left
+	if len(left) == 0 {
 		delete(s.of, name)
 	}
 }

@@ -46,7 +46,8 @@ func PlanNode(n *model.Node) NodePlan {
 			}
 		}
 	}
-	p.InsideCIDRs, p.PodInterfaces = model.DisjointPrefixes(p.InsideCIDRs), links
+	p.InsideCIDRs = model.DisjointPrefixes(p.InsideCIDRs)
+	p.PodInterfaces = links
 	return p
 }
 

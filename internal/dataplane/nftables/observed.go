@@ -36,7 +36,8 @@ func (h ObservedFrontend) Diff(f Frontend, p *Pool) (out []string) {
 		slots[e]++
 	}
 	for i, e := range p.Endpoints {
-		switch have, want := slots[e], p.SlotCount(i); {
+		have, want := slots[e], p.SlotCount(i)
+		switch {
 		case have == 0:
 			differ("does not have backend %s", e)
 		case have != want:

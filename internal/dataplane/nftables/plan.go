@@ -173,7 +173,8 @@ func (b *builder) pool(f model.Frontend, scope model.Scope) *Pool {
 	sel := model.Select(b.s, f, b.n, scope)
 	p := &Pool{Key: key, Class: Class{Verdict: sel.Verdict}}
 	if sel.Verdict == model.Forward {
-		p.Class.Slots, p.Class.Affinity = len(sel.Backends), b.s.SessionAffinity
+		p.Class.Slots = len(sel.Backends)
+		p.Class.Affinity = b.s.SessionAffinity
 	}
 	p.Endpoints = slices.Grow(p.Endpoints, len(sel.Backends))
 	for _, be := range sel.Backends {

@@ -102,7 +102,8 @@ func (p *ServicePlan) poolNames() []string {
 
 // text formats the key with the number of its port; 0 means that the number is unknown.
 func (k PoolKey) text(number uint16) string {
-	family, port := "ipv4", k.Protocol.String()
+	family := "ipv4"
+	port := k.Protocol.String()
 	if k.IPv6 {
 		family = "ipv6"
 	}

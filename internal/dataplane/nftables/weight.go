@@ -64,11 +64,14 @@ func divideSlots(shares []model.ShareSelection) (slots []int) {
 		endpoints += len(s.Backends)
 	}
 	size := 1 << bits.Len(uint(max(leastSlots, slotsPerEndpoint*endpoints, slotsPerShare*len(shares))-1))
-	total, weight, used := totalWeight(shares), 0, 0
+	total := totalWeight(shares)
+	weight := 0
+	used := 0
 	for _, s := range shares {
 		weight += s.Weight
 		n := max(1, scale(weight, total, size)-used)
-		slots, used = append(slots, n), used+n
+		slots = append(slots, n)
+		used = used + n
 	}
 	return slots
 }

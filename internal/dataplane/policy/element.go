@@ -56,7 +56,8 @@ func (o *output) remove(e Element) { o.step = append(o.step, Op{e, true}) }
 func (o *output) full() bool       { return o.size > MaxElements || o.work > maxWork }
 
 func (o *output) take() (s Step) {
-	s, o.step = o.step, nil
+	s = o.step
+	o.step = nil
 	return s
 }
 

@@ -87,7 +87,8 @@ func (g *grants) remove(s *subject, c *class) {
 	delete(s.grants, c)
 	g.out.remove(grantElement(s, c, l))
 	g.out.size--
-	if l.users--; l.users == 0 {
+	l.users--
+	if l.users == 0 {
 		delete(g.lists, l.text)
 		for e := range l.ports.elements(l.id) {
 			g.out.remove(e)

@@ -31,7 +31,8 @@ func (x index[T]) add(keys []string, item T) {
 
 func (x index[T]) remove(keys []string, item T) {
 	for _, key := range keys {
-		if delete(x[key], item); len(x[key]) == 0 {
+		delete(x[key], item)
+		if len(x[key]) == 0 {
 			delete(x, key)
 		}
 	}
@@ -79,21 +80,25 @@ func selectorKeys(p model.PolicyPeer, namespace string, crowd func(key string) i
 	}
 	selectors := map[string]model.Selector{namespace: p.Pods}
 	if p.Namespaces != nil {
-		namespace, selectors = anywhere, map[string]model.Selector{anywhere: p.Pods, ofNamespace: *p.Namespaces}
+		namespace = anywhere
+		selectors = map[string]model.Selector{anywhere: p.Pods, ofNamespace: *p.Namespaces}
 	}
-	best, least := []string{namespace}, -1
+	best := []string{namespace}
+	least := -1
 	for scope, selector := range selectors {
 		for _, r := range selector {
 			if r.Not || len(r.Values) == 0 {
 				continue
 			}
-			keys, n := make([]string, len(r.Values)), 0
+			keys := make([]string, len(r.Values))
+			n := 0
 			for i, value := range r.Values {
 				keys[i] = labelKey(scope, r.Key, value)
 				n += crowd(keys[i])
 			}
 			if least < 0 || n < least {
-				best, least = keys, n
+				best = keys
+				least = n
 			}
 		}
 	}

@@ -43,8 +43,10 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 		peers, ports := 0, 0
 		for i := 0; isolates && i < len(rules) && weight <= maxWeight; i++ {
 			r := rules[i]
-			peers, ports = peers+max(len(r.Peers), 1), ports+len(r.Ports)
-			if weight += countPorts(r.Ports); len(r.Peers) == 0 {
+			peers = peers + max(len(r.Peers), 1)
+			ports = ports + len(r.Ports)
+			weight += countPorts(r.Ports)
+			if len(r.Peers) == 0 {
 				weight++
 			}
 			for _, peer := range r.Peers {
@@ -69,7 +71,8 @@ func (p *Plan) LargestPolicies(least int) (heaviest []*model.NetworkPolicy, most
 	})
 	excess := -MaxElements
 	for _, each := range all {
-		excess, most = excess+each.load(), max(most, each.load())
+		excess = excess + each.load()
+		most = max(most, each.load())
 	}
 	for _, each := range all {
 		if each.load() == 0 || 2*each.load() < most || excess <= 0 && len(heaviest) >= least {

@@ -26,7 +26,8 @@ type address struct {
 func (a *address) end() netpol.Endpoint {
 	e := netpol.Endpoint{Addrs: a.prefix, OutsideNarrowerBlocks: true}
 	if a.member != nil {
-		e.Pod, e.Aliases = a.member.Pod, a.member.OtherPods
+		e.Pod = a.member.Pod
+		e.Aliases = a.member.OtherPods
 	}
 	return e
 }
@@ -138,7 +139,8 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 
 // release removes a subject from the users of a term.
 func (p *peers) release(t *term, s *subject) {
-	if delete(t.subjects, s); len(t.subjects) == 0 {
+	delete(t.subjects, s)
+	if len(t.subjects) == 0 {
 		delete(p.terms, t.text)
 		p.termIndex.remove(t.keys, t)
 		p.count(t, -1)
@@ -173,7 +175,8 @@ func pieces(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 			return
 		}
 		for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
-			free, bytes := -r.Bits()&(PrefixStride-1), r.Masked().Addr().AsSlice()
+			free := -r.Bits() & (PrefixStride - 1)
+			bytes := r.Masked().Addr().AsSlice()
 			for i := range 1 << free {
 				if i > 0 {
 					bytes[r.Bits()/8]++
@@ -216,11 +219,13 @@ func (p *peers) classify() {
 		}
 		if a.class != nil {
 			p.out.remove(a.peerElement())
-			if a.class.users--; a.class.users == 0 {
+			a.class.users--
+			if a.class.users == 0 {
 				p.unused.add(a.class)
 			}
 		}
-		if a.class = next; next != nil {
+		a.class = next
+		if next != nil {
 			next.users++
 			p.out.add(a.peerElement())
 		}
@@ -237,7 +242,8 @@ func (p *peers) classOf(a *address) *class {
 	}
 	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
-	server, text := a.end().Pod, []byte(nil)
+	server := a.end().Pod
+	text := []byte(nil)
 	if len(terms) > 0 {
 		text = []byte(namedPorts(server))
 	}

@@ -70,7 +70,8 @@ func New() *Plan {
 func (p *Plan) Update(c Changes) (steps []Step, err error) {
 	p.out.work = 0
 	next := func() {
-		if p.peers.classify(); len(p.out.step) > 0 {
+		p.peers.classify()
+		if len(p.out.step) > 0 {
 			steps = append(steps, p.out.take())
 		}
 	}
@@ -107,7 +108,8 @@ func (p *Plan) Update(c Changes) (steps []Step, err error) {
 	for a, to := range final {
 		p.setSubjects(a, to)
 	}
-	if next(); p.out.full() {
+	next()
+	if p.out.full() {
 		return nil, ErrTooLarge
 	}
 	return steps, nil
@@ -173,7 +175,8 @@ func (p *Plan) setSubjects(a *address, to pair) {
 		return
 	}
 	p.removePod(a)
-	a.isPod, a.subjects = true, to
+	a.isPod = true
+	a.subjects = to
 	p.subjects.use(to, 1)
 	p.out.add(a.podElement())
 }
@@ -182,7 +185,8 @@ func (p *Plan) removePod(a *address) {
 	if a.isPod {
 		p.out.remove(a.podElement())
 		p.subjects.use(a.subjects, -1)
-		a.isPod, a.subjects = false, pair{}
+		a.isPod = false
+		a.subjects = pair{}
 	}
 }
 
@@ -194,7 +198,8 @@ func (p *Plan) Reap() ([]Step, error) {
 	p.out.work = 0
 	p.peers.reap()
 	p.subjects.reap()
-	if p.peers.classify(); p.out.full() {
+	p.peers.classify()
+	if p.out.full() {
 		return nil, ErrTooLarge
 	}
 	return []Step{p.out.take()}, nil

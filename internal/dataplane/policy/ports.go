@@ -75,7 +75,8 @@ func (all ports) elements(id uint32) iter.Seq[Element] {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
 				if n%pageSize == 0 && n+pageSize-1 <= s.last {
-					e.Set, n = SetPortPage, n+pageSize-1
+					e.Set = SetPortPage
+					n = n + pageSize - 1
 				}
 				if !yield(e) {
 					return

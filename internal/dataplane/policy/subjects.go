@@ -43,9 +43,12 @@ type rule struct {
 func (s *subject) ports(c *class) (open ports, by set[*rule]) {
 	open, by = allPorts(), set[*rule]{}
 	for _, side := range s.sides {
-		server, terms, rules := side.server, []*term{nil}, set[*rule]{}
+		server := side.server
+		terms := []*term{nil}
+		rules := set[*rule]{}
 		if c != nil {
-			server, terms = cmp.Or(server, c.server), append(terms, c.terms...)
+			server = cmp.Or(server, c.server)
+			terms = append(terms, c.terms...)
 		}
 		for _, t := range terms {
 			for _, r := range side.rules[t] {
@@ -77,13 +80,15 @@ func (x *subjects) of(d netpol.Direction, selecting set[*policy], pod *netpol.Po
 	var ids []uint32
 	for p := range selecting {
 		if _, isolates := d.Rules(*p.NetworkPolicy); isolates {
-			policies, ids = append(policies, p), append(ids, p.id)
+			policies = append(policies, p)
+			ids = append(ids, p.id)
 		}
 	}
 	if len(policies) == 0 {
 		return nil
 	}
-	if slices.Sort(ids); d == netpol.Egress {
+	slices.Sort(ids)
+	if d == netpol.Egress {
 		pod = nil
 	}
 	text := fmt.Sprint(d, ids, namedPorts(pod))
@@ -98,7 +103,8 @@ func (x *subjects) side(d netpol.Direction, policies []*policy, server *netpol.P
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
-			if x.out.spend(p, memberWork*len(r.Peers)); x.out.work > maxWork {
+			x.out.spend(p, memberWork*len(r.Peers))
+			if x.out.work > maxWork {
 				break
 			}
 			own := &rule{p, r.Ports}
@@ -150,7 +156,8 @@ func (x *subjects) create(text string, sides ...*side) *subject {
 	classes := set[*class]{}
 	for t := range s.terms {
 		t.subjects.add(s)
-		if x.out.spend(t.owner, memberWork+len(t.classes)); !x.out.full() {
+		x.out.spend(t.owner, memberWork+len(t.classes))
+		if !x.out.full() {
 			maps.Copy(classes, t.classes)
 		}
 	}
@@ -165,7 +172,8 @@ func (x *subjects) use(both pair, by int) {
 		if s == nil {
 			continue
 		}
-		if s.users += by; s.users == 0 {
+		s.users += by
+		if s.users == 0 {
 			x.unused.add(s)
 		}
 	}

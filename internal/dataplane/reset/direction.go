@@ -28,7 +28,8 @@ func (d direction) key() []byte {
 const portsLen = 8
 
 func decodeDirection(key []byte) direction {
-	addrs, ports := key[:len(key)-portsLen], key[len(key)-portsLen:]
+	addrs := key[:len(key)-portsLen]
+	ports := key[len(key)-portsLen:]
 	from, _ := netip.AddrFromSlice(addrs[:len(addrs)/2])
 	to, _ := netip.AddrFromSlice(addrs[len(addrs)/2:])
 	return direction{

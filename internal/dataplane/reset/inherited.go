@@ -150,7 +150,9 @@ func replaceInherited(before, after map[direction]uint32) *nfnl.Batch {
 		}
 
 		set := directionSet(f, InheritedTableName, setInherited)
-		set.Flags, set.DataType, set.DataLen = nfnl.Map, nfnl.TypeMark, 4
+		set.Flags = nfnl.Map
+		set.DataType = nfnl.TypeMark
+		set.DataLen = 4
 		b.AddTable(table)
 		b.AddSet(set)
 		b.AddElements(f, InheritedTableName, setInherited, some...)

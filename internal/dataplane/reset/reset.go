@@ -219,7 +219,8 @@ func (r *Resetter) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		begun := r.begun
 		if r.nextRound() {
-			again, begun = time.After(interval), nil
+			again = time.After(interval)
+			begun = nil
 		}
 		select {
 		case <-ctx.Done():

@@ -43,15 +43,19 @@ func rejections(all []model.Connection) *nfnl.Batch {
 
 // InstallTable writes the table of a family into a batch. If the table exists, it keeps its elements.
 func InstallTable(b *nfnl.Batch, f nfnl.Family) {
-	h, r := f.Header(), nfnl.R(0)
+	h := f.Header()
+	r := nfnl.R(0)
 	b.AddTable(nfnl.Table{Family: f, Name: TableName, Comment: "resets for connections whose backend is gone"})
 
 	lifetime := uint64((rounds * interval).Milliseconds())
 	ended := directionSet(f, TableName, setEnded)
-	ended.Flags, ended.DefaultTimeoutMS = nfnl.Timeout, lifetime
+	ended.Flags = nfnl.Timeout
+	ended.DefaultTimeoutMS = lifetime
 	b.AddSet(ended)
 	answered := directionSet(f, TableName, setAnswered)
-	answered.Flags, answered.DefaultTimeoutMS, answered.Size = nfnl.Timeout|nfnl.Dynamic, lifetime, maxAnswered
+	answered.Flags = nfnl.Timeout | nfnl.Dynamic
+	answered.DefaultTimeoutMS = lifetime
+	answered.Size = maxAnswered
 	b.AddSet(answered)
 
 	addChain := func(name string, hook nfnl.Hook, priority int32, rules ...[]nfnl.Expr) {

@@ -62,13 +62,15 @@ func New(c *net.UDPConn, size int) (*Conn, error) {
 	}
 	m.receive = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&m.in[0])), MaxMessages, 0, 0, 0)
-		m.n, m.errno = int(n), errno
+		m.n = int(n)
+		m.errno = errno
 		return errno != unix.EAGAIN
 	}
 	m.transmit = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&m.sending[0])),
 			uintptr(len(m.sending)), 0, 0, 0)
-		m.n, m.errno = int(n), errno
+		m.n = int(n)
+		m.errno = errno
 		return errno != unix.EAGAIN
 	}
 	return m, nil

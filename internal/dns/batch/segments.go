@@ -28,19 +28,24 @@ type segmentControl struct {
 // and the last may be shorter. This is common, because clients ask for A and AAAA at the same time.
 func (m *Conn) pack() []mmsghdr {
 	o := &m.out
-	count, vec, packed := 0, 0, [MaxMessages]bool{}
+	count := 0
+	vec := 0
+	packed := [MaxMessages]bool{}
 	for i := range m.count {
 		if packed[i] {
 			continue
 		}
-		first, size := vec, len(m.replies[i])
+		first := vec
+		size := len(m.replies[i])
 		o.set(&vec, m.replies[i])
 		for j, full := i+1, false; j < m.count && !full; j++ {
-			l, alone := len(m.replies[j]), vec == first+1
+			l := len(m.replies[j])
+			alone := vec == first+1
 			if packed[j] || !m.sameClient(m.to[i], m.to[j]) || l > size && !alone {
 				continue
 			}
-			packed[j], full = true, l != size
+			packed[j] = true
+			full = l != size
 			o.set(&vec, m.replies[j])
 			if l > size { // the longer one goes first
 				o.vecs[first], o.vecs[first+1], size = o.vecs[first+1], o.vecs[first], l
@@ -68,7 +73,8 @@ func (o *outgoingMessages) message(k int, datagrams []unix.Iovec, to *unix.Msghd
 		return
 	}
 	c := &o.controls[k]
-	c.hdr.Level, c.hdr.Type = unix.IPPROTO_UDP, unix.UDP_SEGMENT
+	c.hdr.Level = unix.IPPROTO_UDP
+	c.hdr.Type = unix.UDP_SEGMENT
 	c.hdr.SetLen(unix.CmsgLen(2))
 	binary.NativeEndian.PutUint16(c.size[:], uint16(size))
 	h.Control = (*byte)(unsafe.Pointer(c))

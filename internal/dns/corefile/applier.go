@@ -136,7 +136,8 @@ func (a *Applier) apply(d *model.DNSConfig) error {
 	if err := a.Server.Configure(c.Server); err != nil {
 		return err
 	}
-	c.Cluster.PodExists, c.Cluster.PodsSynced = a.PodExists, a.PodsSynced
+	c.Cluster.PodExists = a.PodExists
+	c.Cluster.PodsSynced = a.PodsSynced
 	a.Table.SetOptions(c.Cluster)
 	a.process = c.Process
 	a.note = summary(slices.Concat(c.Warnings, c.Notes))

@@ -37,7 +37,8 @@ func (r *reader) cache(l *line) error {
 		if c.Success.Max, err = r.maxTTL(l, args[0]); err != nil {
 			return err
 		}
-		c.Denial.Max, args = c.Success.Max, args[1:]
+		c.Denial.Max = c.Success.Max
+		args = args[1:]
 	}
 	if c.Zones, err = r.origins(l, args); err != nil {
 		return err
@@ -55,7 +56,9 @@ func (r *reader) cache(l *line) error {
 
 func (r *reader) cacheOption(s *line, c *forward.CacheConfig) (err error) {
 	kinds := map[string]*forward.TTLLimits{"success": &c.Success, "denial": &c.Denial}
-	switch name, args := s.words[0], s.words[1:]; name {
+	name := s.words[0]
+	args := s.words[1:]
+	switch name {
 	case "success", "denial":
 		return r.lifetime(s, kinds[name])
 	case "disable":
@@ -68,7 +71,8 @@ func (r *reader) cacheOption(s *line, c *forward.CacheConfig) (err error) {
 		}
 		kinds[args[0]].DisabledZones, err = s.zones(zones) // as with CoreDNS, a second line replaces the first
 	case "servfail":
-		if c.FailureTTL, err = oneDuration(s); c.FailureTTL > maxFailureLifetime {
+		c.FailureTTL, err = oneDuration(s)
+		if c.FailureTTL > maxFailureLifetime {
 			return s.errorf("servfail can be at most 5m")
 		}
 	case "keepttl":
@@ -79,8 +83,9 @@ func (r *reader) cacheOption(s *line, c *forward.CacheConfig) (err error) {
 	case "serve_stale":
 		return serveStale(s, &c.ServeStale)
 	case "serve_stale_policy":
-		if c.ServeStale.PreferPositive = strings.EqualFold(strings.Join(args, " "),
-			"prefer_positive"); !c.ServeStale.PreferPositive {
+		c.ServeStale.PreferPositive = strings.EqualFold(strings.Join(args, " "),
+			"prefer_positive")
+		if !c.ServeStale.PreferPositive {
 			return s.errorf("serve_stale_policy must be prefer_positive")
 		}
 	default:
@@ -160,7 +165,8 @@ func serveStale(s *line, stale *forward.ServeStale) (err error) {
 	args := s.words[1:]
 	values := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
-		if stale.Verify = strings.EqualFold(args[1], "verify"); stale.Verify {
+		stale.Verify = strings.EqualFold(args[1], "verify")
+		if stale.Verify {
 			values = []*time.Duration{&stale.MaxAge, &stale.VerifyTimeout, &stale.TTL, &stale.RecheckInterval}
 		} else if !strings.EqualFold(args[1], "immediate") {
 			return s.errorf("serve_stale: the mode must be immediate or verify, not %q", args[1])

@@ -61,7 +61,8 @@ func Parse(text string, custom map[string]string, host Environment) (*Config, er
 	}
 	r.c.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
 	if r.builtin {
-		text, r.c.Cluster.Pods = builtin, dns.PodsInsecure
+		text = builtin
+		r.c.Cluster.Pods = dns.PodsInsecure
 	}
 	tree, err := caddytree.Parse(text, custom)
 	if err != nil {
@@ -150,7 +151,8 @@ func (r *reader) server(b serverBlock) error {
 
 // spend counts words against maxWork.
 func (r *reader) spend(l *line, words int) error {
-	if r.work += words; r.work > maxWork {
+	r.work += words
+	if r.work > maxWork {
 		return l.errorf("the Corefile is too large: it has more than %d zones and directives or %d words, "+
 			"counted once for each zone of their server block", maxDirectives, maxWork)
 	}

@@ -92,7 +92,8 @@ func (r *reader) hidden(rule *forward.Rule) bool {
 func (f *forwardReader) upstream(l *line, to string) error {
 	scheme, rest, ok := strings.Cut(to, "://")
 	if !ok {
-		scheme, rest = "dns", to
+		scheme = "dns"
+		rest = to
 	}
 	switch scheme {
 	case "dns":
@@ -117,7 +118,8 @@ func (f *forwardReader) secureUpstream(l *line, to, addr string) error {
 		}
 		name, port, _ := strings.Cut(name, ":")
 		settings.ServerName = strings.TrimSuffix(name, "]")
-		if addr = host; strings.HasPrefix(host, "[") && !strings.Contains(host, "]") {
+		addr = host
+		if strings.HasPrefix(host, "[") && !strings.Contains(host, "]") {
 			addr += "]"
 		}
 		if port != "" {
@@ -168,11 +170,14 @@ func (f *forwardReader) file(l *line, name string) error {
 	var addrs []netip.AddrPort
 	switch text, found := f.files[path.Base(name)]; {
 	case path.Clean(name) == "/etc/resolv.conf":
-		if addrs = f.host.Resolvers.Upstreams; len(addrs) == 0 && f.rule.ResolvConf == "" {
-			f.rule.ResolvConf, f.rule.ResolvConfIndex = f.host.Resolvers.ResolvConf, len(f.rule.Upstreams)
+		addrs = f.host.Resolvers.Upstreams
+		if len(addrs) == 0 && f.rule.ResolvConf == "" {
+			f.rule.ResolvConf = f.host.Resolvers.ResolvConf
+			f.rule.ResolvConfIndex = len(f.rule.Upstreams)
 		}
 	case found:
-		if addrs = forward.ParseNameservers([]byte(text)); len(addrs) == 0 {
+		addrs = forward.ParseNameservers([]byte(text))
+		if len(addrs) == 0 {
 			f.warn(l, "file %s has no effect, because it has no line with a nameserver", name)
 		}
 	case strings.Contains(name, "/"):
@@ -213,7 +218,8 @@ func (f *forwardReader) certificates(s *line) error {
 		f.tls.Certificates = []tls.Certificate{pair}
 	}
 	if ca := len(args) - 1; len(args)%2 == 1 && texts[ca] != nil {
-		if f.tls.RootCAs = x509.NewCertPool(); !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {
+		f.tls.RootCAs = x509.NewCertPool()
+		if !f.tls.RootCAs.AppendCertsFromPEM(texts[ca]) {
 			return s.errorf("tls: file %s contains no certificate", args[ca])
 		}
 	}

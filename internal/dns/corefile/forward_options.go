@@ -31,7 +31,8 @@ func (f *forwardReader) options(l *line) error {
 	for _, s := range l.block {
 		for words := s.words; len(words) > 0; {
 			one := *s
-			if one.words = words; slices.Contains(oneArgument, words[0]) && len(words) > 2 {
+			one.words = words
+			if slices.Contains(oneArgument, words[0]) && len(words) > 2 {
 				one.words = words[:2]
 			}
 			if err := f.option(&one); err != nil {
@@ -47,7 +48,9 @@ func (f *forwardReader) options(l *line) error {
 }
 
 func (f *forwardReader) option(s *line) (err error) {
-	rule, name, args := &f.rule, s.words[0], s.words[1:]
+	rule := &f.rule
+	name := s.words[0]
+	args := s.words[1:]
 	switches := map[string]*bool{"force_tcp": &rule.ForceTCP, "prefer_udp": &rule.PreferUDP,
 		"next_on_nodata": &rule.NextOnNoData, "failfast_all_unhealthy_upstreams": &rule.Retries.FailFast}
 	if on := switches[name]; on != nil {
@@ -120,7 +123,8 @@ func healthCheck(s *line, r *forward.RetryConfig) error {
 	if err != nil {
 		return err
 	}
-	r.HealthCheckInterval, r.HealthCheckDomain = max(every, 1), ""
+	r.HealthCheckInterval = max(every, 1)
+	r.HealthCheckDomain = ""
 	for args := s.words[2:]; len(args) > 0; args = args[1:] {
 		switch {
 		case args[0] == "no_rec":

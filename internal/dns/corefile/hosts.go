@@ -56,7 +56,8 @@ func (r *reader) hosts(l *line) error {
 			if err != nil {
 				return err
 			}
-			h.Fallthrough, falls = append(h.Fallthrough, through...), true
+			h.Fallthrough = append(h.Fallthrough, through...)
+			falls = true
 		case "fallthrough_unsupported":
 			h.OnlyAddrs = true
 		case "ttl":
@@ -87,7 +88,8 @@ func (r *reader) missingHosts(l *line, file string) {
 	p := model.DNSProblem{Code: hostsFileMissing,
 		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count"}
 	if r.host.CoreDNSHasFile(file) {
-		p.Code, p.Advice = "", "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, "+
+		p.Code = ""
+		p.Advice = "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, " +
 			"and give hosts that file"
 	}
 	r.warnOf(l, p)
@@ -120,7 +122,8 @@ func addHosts(h *Hosts, words []string) bool {
 			valid = false
 			continue
 		}
-		if name = strings.ToLower(name); name != "." {
+		name = strings.ToLower(name)
+		if name != "." {
 			name = strings.TrimSuffix(name, ".")
 		}
 		if h.Addrs[name] == nil {
@@ -216,7 +219,8 @@ func (h *hosts) covers(name []byte) bool { return len(h.zones) == 0 || h.zones.C
 
 // fromHosts answers from the first list with the name. It returns nil if the name must be looked up elsewhere.
 func fromHosts(all []*hosts, q *directive.Query) directive.Action {
-	wire, reverse := q.Name.Wire(), q.Type == mdns.TypePTR
+	wire := q.Name.Wire()
+	reverse := q.Type == mdns.TypePTR
 	responsible, through := false, reverse
 	for _, h := range all {
 		if !h.covers(wire) && !reverse {
@@ -227,7 +231,8 @@ func fromHosts(all []*hosts, q *directive.Query) directive.Action {
 		if reverse && names != nil || !reverse && !passed && (own != nil || wild != nil) {
 			return h.reply(q, own, wild, names)
 		}
-		responsible, through = true, through || h.through.Contains(wire)
+		responsible = true
+		through = through || h.through.Contains(wire)
 	}
 	if !responsible || through {
 		return nil

@@ -69,7 +69,8 @@ func (r *reader) kubernetes(l *line) error {
 			if !ok {
 				return s.errorf("pods must be disabled, insecure or verified")
 			}
-			if o.Pods = mode; mode == dns.PodsVerified && r.host.PodsUnavailable {
+			o.Pods = mode
+			if mode == dns.PodsVerified && r.host.PodsUnavailable {
 				r.warnOf(s, model.DNSProblem{
 					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
 					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods"})
@@ -131,7 +132,8 @@ func (r *reader) domains(l *line, zones []string) error {
 		}
 		block.Primary = cmp.Or(block.Primary, z)
 		if wire, _ := dns.ParseName(z); z != r.host.Domain && !slices.Contains(o.ExtraDomains, wire) {
-			if o.ExtraDomains = append(o.ExtraDomains, wire); len(o.ExtraDomains) > maxDomains {
+			o.ExtraDomains = append(o.ExtraDomains, wire)
+			if len(o.ExtraDomains) > maxDomains {
 				return l.errorf("the kubernetes directives have more than %d further domains", maxDomains)
 			}
 		}
@@ -170,7 +172,8 @@ func (r *reader) sameOptions(l *line) {
 		}
 	}
 	slices.Sort(options)
-	if text := strings.Join(options, "; "); r.kubeOption == nil {
+	text := strings.Join(options, "; ")
+	if r.kubeOption == nil {
 		r.kubeOption = &text
 	} else if text != *r.kubeOption {
 		r.warnOf(l, model.DNSProblem{
@@ -185,7 +188,8 @@ func (r *reader) shareTTL(at *line) {
 	if !r.once["kubernetes"] {
 		return
 	}
-	block, cache := r.clusterZones(), r.caching()
+	block := r.clusterZones()
+	cache := r.caching()
 	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverse)
 	if len(zones) == 0 {
 		zones = block.Zones
@@ -210,7 +214,8 @@ func (r *reader) shareTTL(at *line) {
 		r.warnOf(at, model.DNSProblem{Code: clusterTTLShared,
 			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks"})
 	}
-	r.clusterTTL, r.c.Cluster.TTL = &lowest, cmp.Or(lowest, -1)
+	r.clusterTTL = &lowest
+	r.c.Cluster.TTL = cmp.Or(lowest, -1)
 }
 
 // completeServers decides who answers the cluster's names on a port. As with CoreDNS, only blocks with a kubernetes

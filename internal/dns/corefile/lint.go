@@ -55,7 +55,8 @@ func (r *reader) usable(lines []*line, parent string) (out []*line) {
 func (r *reader) imports(tree *caddytree.Tree) {
 	imported := map[string]bool{}
 	for _, i := range tree.Imports {
-		l, base := &line{file: i.File, number: i.LineNumber}, path.Base(i.Pattern)
+		l := &line{file: i.File, number: i.LineNumber}
+		base := path.Base(i.Pattern)
 		if v := caddytree.FirstEnvVar(base); v != "" {
 			r.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
 		} else if len(i.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
@@ -66,7 +67,9 @@ func (r *reader) imports(tree *caddytree.Tree) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
-		switch l, ext := (&line{file: name, number: 1}), path.Ext(name); {
+		l := (&line{file: name, number: 1})
+		ext := path.Ext(name)
+		switch {
 		case slices.Contains(tree.ImplicitImports, name):
 			r.note(l, "the Corefile has no import for this file: minato uses it, but CoreDNS does not")
 		case !imported[name] && (ext == ".server" || ext == ".override"):

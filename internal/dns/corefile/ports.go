@@ -53,7 +53,8 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 		}
 		i := slices.IndexFunc(out, func(s serverBlock) bool { return s.port == uint16(port) })
 		if i < 0 {
-			i, out = len(out), append(out, serverBlock{line: b, port: uint16(port)})
+			i = len(out)
+			out = append(out, serverBlock{line: b, port: uint16(port)})
 		}
 		out[i].zones = append(out[i].zones, zones...)
 	}
@@ -64,7 +65,8 @@ func (r *reader) keys(b *line) (out []serverBlock, err error) {
 // distributions use 5353 or 8053.
 func clientPort(blocks []serverBlock) uint16 {
 	rank := func(b serverBlock) int {
-		cluster, root := b.has("kubernetes"), slices.Contains(b.zones, ".")
+		cluster := b.has("kubernetes")
+		root := slices.Contains(b.zones, ".")
 		return slices.Index([]bool{b.port == 53 && (cluster || root), cluster, root, b.port == 53, true}, true)
 	}
 	return slices.MinFunc(blocks, func(a, b serverBlock) int { return cmp.Compare(rank(a), rank(b)) }).port
@@ -75,19 +77,24 @@ const maxPorts = 16
 
 // ports reads the server blocks that clients reach, and those on other ports to which forwards lead.
 func (r *reader) ports(blocks []serverBlock) error {
-	byPort, main := map[uint16][]serverBlock{}, clientPort(blocks)
+	byPort := map[uint16][]serverBlock{}
+	main := clientPort(blocks)
 	for _, b := range blocks {
-		if byPort[b.port] = append(byPort[b.port], b); len(byPort) > maxPorts {
+		byPort[b.port] = append(byPort[b.port], b)
+		if len(byPort) > maxPorts {
 			return b.errorf("the server blocks have more than %d ports", maxPorts)
 		}
 	}
-	read, asked := map[uint16]directive.Settings{}, map[uint16]bool{}
+	read := map[uint16]directive.Settings{}
+	asked := map[uint16]bool{}
 	for queue := []uint16{main}; len(queue) > 0; queue = queue[1:] {
 		port := queue[0]
 		if _, done := read[port]; done {
 			continue
 		}
-		r.c.Server, r.servers, r.steps = directive.Settings{}, map[string]int{}, map[stepKey]directive.Plugin{}
+		r.c.Server = directive.Settings{}
+		r.servers = map[string]int{}
+		r.steps = map[stepKey]directive.Plugin{}
 		for _, b := range byPort[port] {
 			if err := r.server(b); err != nil {
 				return err
@@ -107,7 +114,8 @@ func (r *reader) ports(blocks []serverBlock) error {
 		}
 	}
 	r.c.Server = read[main]
-	if maps.DeleteFunc(read, func(port uint16, _ directive.Settings) bool { return !asked[port] }); len(read) > 0 {
+	maps.DeleteFunc(read, func(port uint16, _ directive.Settings) bool { return !asked[port] })
+	if len(read) > 0 {
 		r.c.Server.Ports = read
 	}
 	return nil

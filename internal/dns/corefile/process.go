@@ -38,7 +38,9 @@ func servedAt(fallback string) func(*reader, *line) error {
 }
 
 func (r *reader) httpAddress(l *line, fallback string) {
-	name, p, address := l.words[0], &r.c.Process, fallback
+	name := l.words[0]
+	p := &r.c.Process
+	address := fallback
 	if len(l.words) > 1 {
 		address = l.words[1]
 	}

@@ -39,7 +39,8 @@ func (r *reader) rewrite(l *line) error {
 	}
 	if rule.Match.Kind == MatchPrefix || rule.Match.Kind == MatchSubstring {
 		// CoreDNS makes these end with a dot too, so they match only up to the end of a label.
-		if rule.Match.Text = mdns.Fqdn(rule.Match.Text); rule.Field == RewriteName {
+		rule.Match.Text = mdns.Fqdn(rule.Match.Text)
+		if rule.Field == RewriteName {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
@@ -95,7 +96,9 @@ func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 			return false, l.errorf("rewrite ttl needs a number of seconds, or a range such as 5-30, not %q", args[1])
 		}
 	case RewriteRcode:
-		rule.Match.Text, rule.From, rule.To = args[0], args[1], args[2]
+		rule.Match.Text = args[0]
+		rule.From = args[1]
+		rule.To = args[2]
 	default:
 		rule.Match.Text, rule.To = args[0], args[1]
 	}
@@ -136,7 +139,8 @@ func readAnswers(l *line, w []string, rule *Rewrite) error {
 		}
 		switch {
 		case len(w) > 0 && w[0] == "auto" && rule.Field == RewriteName:
-			rule.AnswerAuto, w = true, w[1:]
+			rule.AnswerAuto = true
+			w = w[1:]
 		case short: // for `answer name`
 			add(false, w[0], w[1])
 			w = w[2:]

@@ -158,7 +158,8 @@ func (t Template) compile() (out *answerTemplate, err error) {
 func responseCode(name string) (int, error) {
 	code, ok := mdns.StringToRcode[strings.ToUpper(name)]
 	if n, err := strconv.ParseUint(name, 10, 4); err == nil {
-		code, ok = int(n), true
+		code = int(n)
+		ok = true
 	}
 	if !ok || code > 15 {
 		return 0, fmt.Errorf("%q is not a response code", name)

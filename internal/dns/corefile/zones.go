@@ -24,7 +24,8 @@ func (l *line) zones(words []string) (out []string, err error) {
 		if err != nil {
 			return nil, l.errorf("%v", err)
 		}
-		if out = append(out, zones...); len(out) > maxZones {
+		out = append(out, zones...)
+		if len(out) > maxZones {
 			return nil, l.errorf("this line has more than %d zones", maxZones)
 		}
 	}
@@ -58,7 +59,8 @@ func zonesOf(word string) ([]string, error) {
 		}
 	}
 	zone, _, _ := strings.Cut(rest, ":")
-	if zone = strings.TrimSuffix(zone, "."); zone == "" {
+	zone = strings.TrimSuffix(zone, ".")
+	if zone == "" {
 		zone = "."
 	}
 	if _, ok := dns.ParseName(zone); !ok {

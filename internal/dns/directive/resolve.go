@@ -32,13 +32,16 @@ func (c *Blocks) resolve(cluster func(string) dns.Resolution, name string, clien
 	v6, replied := walk(chain, cluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
 	if replied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
-		v6.Addrs, v6.CNAME = append(slices.DeleteFunc(r.Addrs, netip.Addr.Is6), v6.Addrs...), cmp.Or(v6.CNAME, r.CNAME)
+		v6.Addrs = append(slices.DeleteFunc(r.Addrs, netip.Addr.Is6), v6.Addrs...)
+		v6.CNAME = cmp.Or(v6.CNAME, r.CNAME)
 		r = v6
 	}
 	if r.CNAME != "" && len(r.Addrs) == 0 && (r.NeedsUpstream || r.AnsweredBy != "") {
 		target := c.resolve(cluster, r.CNAME, client, aliases+1)
-		r.Addrs, r.NeedsUpstream, r.Upstreams, r.AnsweredBy = target.Addrs, target.NeedsUpstream,
-			target.Upstreams, cmp.Or(r.AnsweredBy, target.AnsweredBy)
+		r.Addrs = target.Addrs
+		r.NeedsUpstream = target.NeedsUpstream
+		r.Upstreams = target.Upstreams
+		r.AnsweredBy = cmp.Or(r.AnsweredBy, target.AnsweredBy)
 		r.CNAME = cmp.Or(target.CNAME, target.RewrittenName, r.CNAME)
 	}
 	return r
@@ -66,7 +69,8 @@ func walk(
 		case *Denial:
 			return dns.Resolution{AnsweredBy: link.Name}, false
 		case *Reply:
-			r.AnsweredBy, r.Exists = link.Name, action.Rcode == mdns.RcodeSuccess
+			r.AnsweredBy = link.Name
+			r.Exists = action.Rcode == mdns.RcodeSuccess
 			for _, rr := range action.Answer {
 				r.AddRecord(rr)
 			}

@@ -68,7 +68,8 @@ func newAnswer(m *mdns.Msg, c *CacheConfig) (*Answer, error) {
 		keepTTL: c.KeepTTL, positive: m.Rcode == mdns.RcodeSuccess && resolves(m),
 	}
 	for at, next := a.records, 0; at < len(wire); at = next {
-		if next = dns.NextRecordOffset(wire, at); next < 0 {
+		next = dns.NextRecordOffset(wire, at)
+		if next < 0 {
 			return nil, fmt.Errorf("the upstream's answer ends early, at byte %d", at)
 		}
 		a.ttls = append(a.ttls, dns.TTLOffset(wire, at))
@@ -100,7 +101,8 @@ func (a *Answer) Append(msg []byte) []byte {
 	for _, at := range a.ttls {
 		ttl := msg[moved+at:]
 		left := binary.BigEndian.Uint32(ttl)
-		if left -= min(age, left); a.stale {
+		left -= min(age, left)
+		if a.stale {
 			left = a.staleTTL
 		}
 		binary.BigEndian.PutUint32(ttl, left)

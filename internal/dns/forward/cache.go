@@ -55,7 +55,8 @@ func (i *item) stale(now time.Time) *Answer {
 	}
 	if i.expired == nil {
 		a := *i.a
-		a.stale, a.staleTTL = true, uint32(c.ServeStale.TTL/time.Second)
+		a.stale = true
+		a.staleTTL = uint32(c.ServeStale.TTL / time.Second)
 		if c.KeepTTL && c.ServeStale.TTL == 0 {
 			a.staleTTL = uint32(a.keep / time.Second)
 		}
@@ -73,7 +74,8 @@ func (c *cache) get(k key, now time.Time) (a *Answer, renew bool) {
 		return nil, false
 	}
 	c.used.MoveToFront(e)
-	i, caching := e.Value.(*item), k.pool.caching
+	i := e.Value.(*item)
+	caching := k.pool.caching
 	left := i.left(now)
 	if left <= 0 {
 		due := !now.Before(i.recheck)
@@ -87,7 +89,8 @@ func (c *cache) get(k key, now time.Time) (a *Answer, renew bool) {
 		if now.Sub(i.lastHit) > p.MaxHitInterval {
 			i.hits = 0
 		}
-		i.hits, i.lastHit = i.hits+1, now
+		i.hits = i.hits + 1
+		i.lastHit = now
 		renew = !i.renewed && i.hits >= p.MinHits && left <= caching.prefetchWindow(i.a.keep)
 		i.renewed = i.renewed || renew
 	}
@@ -111,7 +114,8 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 	defer c.mu.Unlock()
 	i := &item{key: k, a: a}
 	if e := c.items[k]; e != nil {
-		old, settings := e.Value.(*item), &k.pool.caching.ServeStale
+		old := e.Value.(*item)
+		settings := &k.pool.caching.ServeStale
 		stale := old.stale(now)
 		if stale != nil && (!a.usable() || a.Truncated || settings.PreferPositive && stale.positive && !a.positive) {
 			if old.left(now) > 0 {
@@ -121,7 +125,8 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 			return stale
 		}
 		if old.left(now) > 0 {
-			i.hits, i.lastHit = old.hits, old.lastHit
+			i.hits = old.hits
+			i.lastHit = old.lastHit
 		}
 		if a.keep > 0 || a.usable() && !a.Truncated { // an answer that is not cached still outdates the old one
 			c.remove(e)
@@ -160,6 +165,8 @@ func (c *cache) count(kind int) int {
 func (c *cache) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.items, c.bytes, c.kinds = nil, 0, [len(kinds)]int{}
+	c.items = nil
+	c.bytes = 0
+	c.kinds = [len(kinds)]int{}
 	c.used.Init()
 }

@@ -74,26 +74,30 @@ func (c *CacheConfig) ApplyTTLs(m *dns.Msg) time.Duration {
 	if !c.Covers(name) {
 		return 0
 	}
-	records, lowest := slices.Concat(m.Answer, m.Ns, m.Extra), unknownTTL
+	records := slices.Concat(m.Answer, m.Ns, m.Extra)
+	lowest := unknownTTL
 	for i, rr := range records {
 		if ttl := time.Duration(rr.Header().Ttl) * time.Second; i == 0 || ttl < lowest {
 			lowest = ttl
 		}
 	}
 	success, empty, soa := m.Rcode == dns.RcodeSuccess, len(m.Answer) == 0, hasType(m.Ns, dns.TypeSOA)
-	kind, cached := c.Success, true
+	kind := c.Success
+	cached := true
 	switch {
 	case m.Rcode == dns.RcodeServerFailure || m.Rcode == dns.RcodeNotImplemented:
 		kind = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
 	case success && resolves(m):
 	case success && soa, m.Rcode == dns.RcodeNameError && empty:
-		kind, cached = c.Denial, soa
+		kind = c.Denial
+		cached = soa
 	case success && empty && hasType(m.Ns, dns.TypeNS): // a delegation
 		lowest = unknownTTL
 	case success:
 		cached = empty // not aliases that lead nowhere
 	default:
-		lowest, cached = unknownTTL, false
+		lowest = unknownTTL
+		cached = false
 	}
 	lifetime := kind.Clamp(lowest)
 	for _, rr := range records {
@@ -111,7 +115,8 @@ func hasType(records []dns.RR, rrtype uint16) bool {
 
 // resolves reports whether a message has a record of the type that was asked for, for the name or one of its aliases.
 func resolves(m *dns.Msg) bool {
-	name, qtype := m.Question[0].Name, m.Question[0].Qtype
+	name := m.Question[0].Name
+	qtype := m.Question[0].Qtype
 	for range min(len(m.Answer), 32) { // aliases may form a loop
 		target := ""
 		for _, rr := range m.Answer {
@@ -125,7 +130,8 @@ func resolves(m *dns.Msg) bool {
 				target = alias.Target
 			}
 		}
-		if name = target; name == "" {
+		name = target
+		if name == "" {
 			break
 		}
 	}

@@ -41,7 +41,9 @@ func (q request) accepts(a *Answer) bool { return !a.Truncated || !q.overTCP }
 // to know (RFC 6840, 5.7). Some upstreams drop such queries, so a retry has the client's own bit.
 func (q request) message() *dns.Msg {
 	m := new(dns.Msg).SetQuestion(q.text(), q.Type)
-	m.CheckingDisabled, m.RecursionDesired, m.AuthenticatedData = q.CheckingDisabled, !q.noRecursion, q.ad || !q.again
+	m.CheckingDisabled = q.CheckingDisabled
+	m.RecursionDesired = !q.noRecursion
+	m.AuthenticatedData = q.ad || !q.again
 	if q.DNSSEC || q.edns {
 		m.SetEdns0(udpSize, q.DNSSEC)
 	}

@@ -137,7 +137,8 @@ func (r *race) await(ctx context.Context, wait time.Duration) *Answer {
 // start asks one upstream. If too many sockets are open, it cancels the oldest attempt of this question.
 func (r *race) start(ctx context.Context, u *upstream) {
 	ctx, cancel := context.WithCancel(ctx)
-	next, q := &attempt{u, cancel}, r.q
+	next := &attempt{u, cancel}
+	q := r.q
 	if r.pool.sockets.Add(1) > r.pool.maxSockets() && len(r.attempts) > 0 {
 		r.attempts[0].cancel()
 		r.attempts = r.attempts[1:]

@@ -24,19 +24,23 @@ const (
 // inTurn asks one upstream at a time, as CoreDNS does. The upstreams may know different names, so the next one sees the
 // question only if the one before has failed. It returns nil if none has answered.
 func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
-	list, retries := p.listed(), &p.rule.Retries
+	list := p.listed()
+	retries := &p.rule.Retries
 	attempts := cmp.Or(retries.MaxAttempts, 2*len(list)) // if negative, it never reaches 0
 	failovers, skipped := 0, 0
 	deadline := time.Now().Add(lastStart)
 	var partial *Answer
 	for i := 0; len(list) > 0 && attempts != 0 && ctx.Err() == nil && time.Now().Before(deadline); i++ {
 		if i == len(list) {
-			i, skipped, q.again = 0, 0, true
+			i = 0
+			skipped = 0
+			q.again = true
 			_ = wake.Sleep(ctx, minPause)
 		}
 		u := list[i]
 		if p.unhealthy(u) {
-			if skipped++; skipped < len(list) {
+			skipped++
+			if skipped < len(list) {
 				continue
 			}
 			if retries.FailFast {
@@ -47,7 +51,8 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 		a, err := p.try(ctx, u, q)
 		if err != nil {
 			p.checkHealth(u)
-			if attempts--; skipped == len(list) {
+			attempts--
+			if skipped == len(list) {
 				break
 			}
 			continue
@@ -57,7 +62,8 @@ func (p *Pool) inTurn(ctx context.Context, q request) *Answer {
 			attempts--
 			continue
 		}
-		if failovers++; failovers == len(list) || !slices.Contains(retries.FailoverRcodes, a.Rcode) {
+		failovers++
+		if failovers == len(list) || !slices.Contains(retries.FailoverRcodes, a.Rcode) {
 			return a
 		}
 	}

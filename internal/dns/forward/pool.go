@@ -83,14 +83,16 @@ func (p *Pool) load() {
 
 func (p *Pool) addrs() (addrs []netip.AddrPort, changed bool) {
 	if p.rule.ResolvConf == "" {
-		changed, p.contents = p.contents == nil, []byte{}
+		changed = p.contents == nil
+		p.contents = []byte{}
 		return p.rule.Upstreams, changed
 	}
 	b, err := os.ReadFile(p.rule.ResolvConf)
 	if err != nil && !p.unread {
 		p.f.cfg.Log.Warn("dns: reading the list of upstreams failed", "error", err)
 	}
-	if p.unread = err != nil; p.contents != nil && (p.unread || bytes.Equal(b, p.contents)) {
+	p.unread = err != nil
+	if p.contents != nil && (p.unread || bytes.Equal(b, p.contents)) {
 		return nil, false
 	}
 	p.contents = append([]byte{}, b...)

@@ -130,5 +130,6 @@ func (c *streams) close() {
 	for _, s := range c.idle {
 		s.Close()
 	}
-	c.idle, c.closed = nil, true
+	c.idle = nil
+	c.closed = true
 }

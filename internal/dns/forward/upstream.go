@@ -43,7 +43,8 @@ func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
 	u.connect = func(ctx context.Context, network string) (net.Conn, error) {
 		return f.dial(ctx, network, r.SourceAddr, a)
 	}
-	u.streams.connect, u.streams.reuse = u.connect, r.ConnReuse
+	u.streams.connect = u.connect
+	u.streams.reuse = r.ConnReuse
 	if secure {
 		u.streams.tls = &tls.Config{ServerName: cmp.Or(t.ServerName, a.Addr().String()), RootCAs: t.RootCAs,
 			Certificates: t.Certificates, MinVersion: tls.VersionTLS12}

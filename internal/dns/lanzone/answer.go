@@ -68,7 +68,8 @@ func (z *Zone) addrsOf(e *entry, name string, labels int) (addrs []netip.Addr, e
 			break
 		}
 		if c.by.Namespace == e.owner && c.covers(z.snapshot, name, labels) {
-			addrs, exists = append(addrs, c.addrs(z.snapshot)...), true
+			addrs = append(addrs, c.addrs(z.snapshot)...)
+			exists = true
 		}
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)

@@ -51,7 +51,8 @@ func New(name string, inherited map[string]string) (*Zone, error) {
 func keyOf(wire string) (key string) {
 	for wire[0] != 0 {
 		end := 1 + int(wire[0])
-		key, wire = wire[:end]+key, wire[end:]
+		key = wire[:end] + key
+		wire = wire[end:]
 	}
 	return key
 }
@@ -84,7 +85,8 @@ func (z *Zone) Next(s *model.Snapshot) *Zone {
 			edited[c.name] = append(edited[c.name], c)
 		}
 	}
-	changes, last := model.Diff(z.snapshot, s), &z.snapshot.GatewayAPI
+	changes := model.Diff(z.snapshot, s)
+	last := &z.snapshot.GatewayAPI
 	for _, c := range changes.Services {
 		replace(z.ofService(c.Old), z.ofService(c.New))
 	}

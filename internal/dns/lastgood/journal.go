@@ -95,7 +95,8 @@ func (j *journal) replace(frame []byte) (err error) {
 		j.close()
 		return errors.Join(err, ignore(os.Remove(next)))
 	}
-	j.base, j.grown = int64(len(frame)), 0
+	j.base = int64(len(frame))
+	j.grown = 0
 	return nil
 }
 

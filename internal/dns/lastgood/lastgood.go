@@ -91,7 +91,8 @@ func (k *Store) Run(ctx context.Context) error {
 		if wake.Sleep(ctx, max(k.cfg.WriteDelay, time.Until(next))) != nil {
 			continue
 		}
-		if began := time.Now(); k.write() {
+		began := time.Now()
+		if k.write() {
 			next = time.Now().Add(max(k.cfg.MinWriteInterval, share*time.Since(began)))
 		}
 	}
@@ -122,10 +123,12 @@ func (k *Store) write() bool {
 			k.cfg.Log.Warn("dns: the last good names are not kept on disk: after a crash names are unknown until the API is up",
 				"error", err)
 		}
-		k.told, k.written = err.Error(), content{}
+		k.told = err.Error()
+		k.written = content{}
 		return true
 	}
-	k.told, k.written = "", now
+	k.told = ""
+	k.written = now
 	return true
 }
 

@@ -72,7 +72,8 @@ func labelled(lo netlink.Link, a netip.Addr) bool {
 func hostAddr(a netip.Addr) *netlink.Addr {
 	out := &netlink.Addr{IPNet: &net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}}
 	if a.Is4() {
-		out.Label, out.Scope = ours, unix.RT_SCOPE_HOST
+		out.Label = ours
+		out.Scope = unix.RT_SCOPE_HOST
 	} else {
 		out.Flags = unix.IFA_F_NODAD
 	}

@@ -141,7 +141,8 @@ func (s *Sockets) openDNS(ctx context.Context, at netip.AddrPort) error {
 			return taken(at, "UDP", err)
 		}
 		u := c.(*net.UDPConn)
-		s.UDP, s.Inherited = append(s.UDP, u), s.Inherited || inherited
+		s.UDP = append(s.UDP, u)
+		s.Inherited = s.Inherited || inherited
 		if i == 0 {
 			here = netip.AddrPortFrom(at.Addr(), u.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 			s.redirected(at, unix.IPPROTO_UDP, here)

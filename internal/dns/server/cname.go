@@ -17,7 +17,10 @@ const maxAliases = 8
 // complete makes the reply from the answer, which is nil if there is none. It may run in another goroutine.
 func (r *responder) follow(target string, out, b []byte,
 	complete func(q *query, out []byte, found *mdns.Msg) []byte) []byte {
-	q, head, count, zone := r.q, bytes.Clone(b[:r.q.end]), r.count, r.zone
+	q := r.q
+	head := bytes.Clone(b[:r.q.end])
+	count := r.count
+	zone := r.zone
 	finish := func(reply []byte) []byte {
 		found := new(mdns.Msg)
 		if found.Unpack(reply) != nil || found.Rcode != dns.RcodeSuccess && found.Rcode != dns.RcodeNXDomain {
@@ -75,7 +78,8 @@ func (r *responder) followTemplate(answer *directive.Reply, out, b []byte) (repl
 
 // followExternalName is chase for a target to which other directives than forward may apply.
 func (r *responder) followExternalName(out, b []byte, a dns.Answer) []byte {
-	aliases, flags := new(mdns.Msg), r.recursion()|flagAA
+	aliases := new(mdns.Msg)
+	flags := r.recursion() | flagAA
 	binary.BigEndian.PutUint16(out[6:], a.Answers)
 	if err := aliases.Unpack(out); err != nil {
 		return r.finish(out, flags, dns.RcodeSuccess, a.Answers, 0, 0)

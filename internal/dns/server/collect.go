@@ -59,10 +59,12 @@ func (s *Server) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	c.gauge(forwardBroken, broken)
-	entries, hasHosts := 0, false
+	entries := 0
+	hasHosts := false
 	for _, step := range set.Steps {
 		if hosts, ok := step.Plugin.(interface{ HostsEntries() int }); ok {
-			entries, hasHosts = entries+hosts.HostsEntries(), true
+			entries = entries + hosts.HostsEntries()
+			hasHosts = true
 		}
 	}
 	if hasHosts {
@@ -95,9 +97,11 @@ func (c *collection) tally(d *prometheus.Desc, t *tally, labels ...string) {
 
 // zone sends the metrics that are counted by zone.
 func (c *collection) zone(all []*counters, z int, name string) {
-	types, codes := map[[3]string]uint64{}, map[string]uint64{}
+	types := map[[3]string]uint64{}
+	codes := map[string]uint64{}
 	var duration tally
-	asked, replied := map[string]*tally{"udp": {}, "tcp": {}}, map[string]*tally{"udp": {}, "tcp": {}}
+	asked := map[string]*tally{"udp": {}, "tcp": {}}
+	replied := map[string]*tally{"udp": {}, "tcp": {}}
 	do := uint64(0)
 	for _, s := range all {
 		from := &s.zones[z]

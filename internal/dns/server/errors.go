@@ -20,7 +20,9 @@ type sampler struct {
 
 // sample returns the number of events that a line stands for, or 0 if no line is due.
 func (s *sampler) sample() int64 {
-	n, now, next := s.more.Add(1), time.Now().UnixNano(), s.next.Load()
+	n := s.more.Add(1)
+	now := time.Now().UnixNano()
+	next := s.next.Load()
 	if now < next || !s.next.CompareAndSwap(next, now+int64(errorLogEvery)) {
 		return 0
 	}

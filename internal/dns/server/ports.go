@@ -80,7 +80,8 @@ func (in *innerServers) redirect(c directive.Settings) directive.Settings {
 		}
 		rules[i] = r
 	}
-	c.Forward, c.Ports = rules, nil
+	c.Forward = rules
+	c.Ports = nil
 	return c
 }
 
@@ -91,7 +92,8 @@ func (in *innerServers) close() {
 	for _, inner := range in.byPort {
 		inner.stop()
 	}
-	in.byPort, in.closed = nil, true
+	in.byPort = nil
+	in.closed = true
 }
 
 // startInner starts a server without settings, in the namespace from which upstreams are asked.
@@ -102,7 +104,9 @@ func (s *Server) startInner() (*innerServer, error) {
 	}
 	at := netip.AddrPortFrom(localhost, udp.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 	cfg := s.cfg
-	cfg.Addrs, cfg.Port, cfg.Settings = []netip.Addr{localhost}, at.Port(), directive.Settings{}
+	cfg.Addrs = []netip.Addr{localhost}
+	cfg.Port = at.Port()
+	cfg.Settings = directive.Settings{}
 	inner, err := New(cfg)
 	if err != nil {
 		return nil, errors.Join(err, udp.Close(), tcp.Close())
@@ -140,7 +144,8 @@ func (s *Server) listenInner() (*net.UDPConn, *net.TCPListener, error) {
 		if err == nil {
 			return udp.(*net.UDPConn), tcp.(*net.TCPListener), nil
 		}
-		if udp.Close(); try == tries {
+		udp.Close()
+		if try == tries {
 			return nil, nil, err
 		}
 	}

@@ -181,14 +181,17 @@ func (q *query) write(out []byte, flags uint16, reply *directive.Reply) []byte {
 	if err := m.Unpack(out); err != nil {
 		return q.finish(out, 0, dns.RcodeServFail, 0, 0, 0)
 	}
-	m.Answer, m.Ns, m.Extra = reply.Answer, reply.Ns, reply.Extra
+	m.Answer = reply.Answer
+	m.Ns = reply.Ns
+	m.Extra = reply.Extra
 	m.Truncated, m.Compress = false, true // the header is still the client's
 	for _, rr := range m.Answer {         // the client's spelling of the name
 		if h := rr.Header(); strings.EqualFold(h.Name, m.Question[0].Name) {
 			h.Name = m.Question[0].Name
 		}
 	}
-	if m.Truncate(q.room()); m.Truncated {
+	m.Truncate(q.room())
+	if m.Truncated {
 		flags |= flagTC
 	}
 	wire, err := m.Pack()

@@ -88,8 +88,12 @@ func (r *responder) postpone() (send func(reply []byte)) {
 	if len(r.observers) == 0 {
 		return send
 	}
-	observers, log, q, sendNow := r.observers, r.s.log, r.question, send
-	r.observers, q.Name = nil, new(r.q.name)
+	observers := r.observers
+	log := r.s.log
+	q := r.question
+	sendNow := send
+	r.observers = nil
+	q.Name = new(r.q.name)
 	return func(reply []byte) {
 		for _, observe := range observers {
 			observe(log, &q, reply)

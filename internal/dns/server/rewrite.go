@@ -14,7 +14,8 @@ import (
 func (r *responder) answerInstead(
 	instead *directive.QueryRewrite, rest []directive.CompiledStep, out, b []byte,
 ) []byte {
-	wire, asked := make([]byte, 255), new(mdns.Msg)
+	wire := make([]byte, 255)
+	asked := new(mdns.Msg)
 	n, err := mdns.PackDomainName(mdns.Fqdn(instead.Name), wire, 0, nil, false) // the client's name may have escapes
 	if err != nil || asked.Unpack(out) != nil {
 		return r.outsideCluster(&directive.Denial{Rcode: dns.RcodeServFail}, out, b)
@@ -32,8 +33,11 @@ func (r *responder) answerInstead(
 		}
 		instead.RestoreReply(m, asked.Question[0])
 		m.Compress = true
-		if m.Truncate(limit); m.Len() > limit {
-			m.Answer, m.Ns, m.Truncated = nil, nil, true
+		m.Truncate(limit)
+		if m.Len() > limit {
+			m.Answer = nil
+			m.Ns = nil
+			m.Truncated = true
 		}
 		restored, err := m.Pack()
 		if err != nil {

@@ -19,12 +19,16 @@ func shuffleAddrs(msg []byte, at, answers int) {
 			return
 		}
 		ttl := dns.TTLOffset(msg, at)
-		head, rrtype, addr := msg[at:ttl-2], binary.BigEndian.Uint16(msg[ttl-4:]), msg[ttl+6:next]
-		if at = next; !(rrtype == dns.TypeA && len(addr) == 4 || rrtype == dns.TypeAAAA && len(addr) == 16) {
+		head := msg[at : ttl-2]
+		rrtype := binary.BigEndian.Uint16(msg[ttl-4:])
+		addr := msg[ttl+6 : next]
+		at = next
+		if !(rrtype == dns.TypeA && len(addr) == 4 || rrtype == dns.TypeAAAA && len(addr) == 16) {
 			continue
 		}
 		if !bytes.Equal(head, owner) {
-			owner, addrs = head, addrs[:0]
+			owner = head
+			addrs = addrs[:0]
 		}
 		addrs = append(addrs, addr)
 		for i, other := 0, addrs[rand.IntN(len(addrs))]; i < len(addr); i++ {

@@ -34,7 +34,8 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	defer wg.Wait()
 	open := clients{most: tcpConns, mostEach: tcpPerClient}
 	if s.cfg.AddrsExist {
-		open.most, open.mostEach = tcpCaches*tcpConns, tcpCaches*tcpPerClient
+		open.most = tcpCaches * tcpConns
+		open.mostEach = tcpCaches * tcpPerClient
 	}
 	count := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP.To4() == nil)
 	for {
@@ -87,7 +88,8 @@ func (c *clients) leave(a netip.Addr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.total--
-	if c.by[a]--; c.by[a] == 0 {
+	c.by[a]--
+	if c.by[a] == 0 {
 		delete(c.by, a)
 	}
 }

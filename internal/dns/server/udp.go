@@ -30,7 +30,8 @@ func (s *Server) serveUDP(c *net.UDPConn) error {
 			return nil
 		}
 		if err != nil { // an ICMP error of an earlier reply, say
-			if failed++; failed > 100 {
+			failed++
+			if failed > 100 {
 				return fmt.Errorf("read from UDP socket %s: %w", c.LocalAddr(), err)
 			}
 			continue

@@ -104,7 +104,8 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	}
 	byField := slices.Clone(out.Classes)
 	if len(out.Classes) == 0 && c.classes[annotation] == nil {
-		if out.Classes = []string{annotation}; c.whyUnread == ReasonNotInFiles || c.HasUnread("ingressclasses") {
+		out.Classes = []string{annotation}
+		if c.whyUnread == ReasonNotInFiles || c.HasUnread("ingressclasses") {
 			byField = []string{annotation} // its IngressClass may exist
 		}
 	}

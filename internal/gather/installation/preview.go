@@ -64,7 +64,8 @@ func (r *previewReader) standIn(k source.Kind, name model.ObjectName) (o source.
 	o.SetNamespace(name.Namespace)
 	o.SetName(name.Name)
 	if secret, ok := o.(*corev1.Secret); ok {
-		if secret.Data = r.standInUsers(name); secret.Data == nil {
+		secret.Data = r.standInUsers(name)
+		if secret.Data == nil {
 			secret.Data, err = r.certificate()
 		}
 	}

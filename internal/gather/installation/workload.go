@@ -38,7 +38,8 @@ var images = regexp.MustCompile(`(ingress-nginx[/-]controller|` + program + `)(-
 
 // appendWorkload appends w if it runs ingress-nginx.
 func appendWorkload(all []*workload, w workload) []*workload {
-	if w.NginxContainer = FindNginxContainer(&w.template.Spec); w.NginxContainer == nil {
+	w.NginxContainer = FindNginxContainer(&w.template.Spec)
+	if w.NginxContainer == nil {
 		return all
 	}
 	return append(all, &w)

@@ -47,7 +47,8 @@ func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield
 	if err := a.api.Each(ctx, k, q, yield); !source.IsUnreadable(err) {
 		return err
 	}
-	if a.refused(k); !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
+	a.refused(k)
+	if !k.IsNamespaced() || k.Group == metallb.Group { // a part of the pools is of no use
 		return nil
 	}
 	for _, q.Namespace = range a.namespaces {

@@ -51,7 +51,8 @@ func (a *gatewayAPI) complete(namespaces map[string]source.Namespace) (all []*ga
 			a.unreadable = append(a.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
 		}
-		if all = append(all, converted); converted.Unknown != "" {
+		all = append(all, converted)
+		if converted.Unknown != "" {
 			a.assumef(o, "a part of %s that minato does not know: %s", o, converted.Unknown)
 		}
 	}
@@ -128,7 +129,8 @@ func assumeListeners(spec node, kind string, parent node) {
 		spec["listeners"] = append(spec["listeners"].([]any), l)
 	}
 	port, numbered := parent["port"].(int64)
-	hint, protocol := parent.text("sectionName"), strings.TrimSuffix(kind, "Route")
+	hint := parent.text("sectionName")
+	protocol := strings.TrimSuffix(kind, "Route")
 	if numbered {
 		hint += fmt.Sprint(port)
 	}
@@ -163,7 +165,8 @@ func (a *gatewayAPI) assumeGrants(from model.ObjectRef) {
 			return
 		}
 		why := a.unseen(grant)
-		if grant.Name = fmt.Sprint("for ", from, " to ", to.Kind); why == "" {
+		grant.Name = fmt.Sprint("for ", from, " to ", to.Kind)
+		if why == "" {
 			return
 		}
 		a.makeUp(grant, map[string]any{

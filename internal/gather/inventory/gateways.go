@@ -146,7 +146,8 @@ func (a *gatewayAPI) removeExtensions(o model.ObjectRef) {
 			}
 			for _, filtered := range append(rule.items("backendRefs"), rule) {
 				filtered.remove("filters", func(f node) bool {
-					kind, ref := f.text("type"), f.child("extensionRef")
+					kind := f.text("type")
+					ref := f.child("extensionRef")
 					if kind == "ExtensionRef" {
 						unknown(fmt.Sprintf("the filter %s %s", ref.text("kind"), ref.text("name")))
 					} else if kind == "ExternalAuth" {

@@ -153,7 +153,8 @@ func isCorefile(q source.Query) bool { return q.Namespace == source.DNSConfigNam
 func (c *collection) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	keptBack := k.IsOneOf(source.IngressKind) || k.IsGatewayAPI()
 	return c.from.Each(ctx, k, q, func(o source.Object) {
-		if c.note(k, o); !keptBack {
+		c.note(k, o)
+		if !keptBack {
 			yield(o)
 		}
 	})

@@ -25,7 +25,8 @@ func (c *collection) addClass(o *networkingv1.IngressClass) {
 
 // setIngresses adds the Ingresses. Only those in the classes of ingress-nginx get a ConfigMap.
 func (c *collection) setIngresses(b *source.Batch) {
-	ingresses, others := c.convertIngresses(), map[string]bool{}
+	ingresses := c.convertIngresses()
+	others := map[string]bool{}
 	for _, i := range ingresses {
 		if i.Class != "" && c.nginx[i.Class] == nil {
 			others[i.Class+"=none"] = true

@@ -21,7 +21,8 @@ func (c *collection) setParameters(ctx context.Context, b *source.Batch) {
 			b.Headers.Set(source.ConvertHeadersConfigMap(found))
 		}
 		for _, i := range b.Ingresses.Sorted() {
-			if changed := *i; unseen != "" && i.Class == class.Name {
+			changed := *i
+			if unseen != "" && i.Class == class.Name {
 				changed.Findings.Add(model.UncheckedObject.Findingf("the parameters of IngressClass %s in %s: %s",
 					class.Name, to, unseen))
 				b.Ingresses.Set(&changed)

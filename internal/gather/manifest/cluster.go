@@ -71,7 +71,8 @@ func (s *Set) build() error {
 	}
 	addNamespace(s.namespace)
 	for _, o := range s.objects {
-		if addNamespace(o.namespace); o.workload != nil {
+		addNamespace(o.namespace)
+		if o.workload != nil {
 			s.startPods(o, a)
 		}
 		if len(s.Objects) > maxObjects {
@@ -160,7 +161,8 @@ func (s *Set) reserve(o *object, a *allocator) {
 		for i, p := range t.Spec.Ports {
 			if p.NodePort != 0 && hasNodePorts(&t.Spec) {
 				field := fmt.Sprintf("spec.ports[%d].nodePort", i)
-				if claim(field, fmt.Sprint(p.NodePort)); p.NodePort < firstNodePort || p.NodePort > lastNodePort {
+				claim(field, fmt.Sprint(p.NodePort))
+				if p.NodePort < firstNodePort || p.NodePort > lastNodePort {
 					s.report(o, field, fmt.Sprintf("the API rejects nodePort %d, unless --service-node-port-range is "+
 						"wider than the usual %d-%d", p.NodePort, firstNodePort, lastNodePort), true)
 				}
@@ -201,7 +203,8 @@ func (a *allocator) next(prefix string) string {
 // nextPort returns the next free node port, or 0 if there is none.
 func (a *allocator) nextPort() int32 {
 	for a.lastPort < 65535 {
-		if a.lastPort++; a.holders[fmt.Sprint(a.lastPort)] == nil {
+		a.lastPort++
+		if a.holders[fmt.Sprint(a.lastPort)] == nil {
 			return a.lastPort
 		}
 	}

@@ -125,7 +125,8 @@ func (s *Set) identify(o *object) {
 		o.meta.Name = fmt.Sprint(o.meta.GenerateName, s.found)
 	}
 	o.name, o.namespace = o.meta.Name, cmp.Or(o.meta.Namespace, s.Placeholders.Substitute(o.doc.Namespace()), s.namespace)
-	if _, run := o.doc.Origin(); s.Unrendered.rendered && o.doc.Namespace() == "" &&
+	_, run := o.doc.Origin()
+	if s.Unrendered.rendered && o.doc.Namespace() == "" &&
 		s.namespace == corev1.NamespaceDefault &&
 		slices.Contains([]string{"Service", "Ingress", "Deployment", "StatefulSet", "DaemonSet"}, o.kind) {
 		s.Unrendered.open = map[bool]string{true: "a file outside the kustomizations", false: "the kustomization"}[run == ""]
@@ -198,7 +199,8 @@ func similarKind(apiVersion, kind string) string {
 // rejectKind reports a kind that is close to a known one. Two letters turn a short word into another, as Host into
 // List, so the known kind is only suggested for a likely typo.
 func (s *Set) rejectKind(o *object, closest string) {
-	written, known := strings.ToLower(width.Narrow.String(o.kind)), strings.ToLower(closest)
+	written := strings.ToLower(width.Narrow.String(o.kind))
+	known := strings.ToLower(closest)
 	advice := "check its spelling and its apiVersion"
 	if written == known || typo.IsSimilar(written, known) {
 		advice = "write " + closest
@@ -227,7 +229,8 @@ func (s *Set) add(o *object) {
 		return
 	}
 	if first != nil && !first.rejected {
-		if first.rejected = true; !bytes.Equal(first.json, o.json) && o.meta.Annotations["helm.sh/hook"] == "" {
+		first.rejected = true
+		if !bytes.Equal(first.json, o.json) && o.meta.Annotations["helm.sh/hook"] == "" {
 			s.report(o, "", fmt.Sprintf("it replaces the object of the same name at %s, which is not checked",
 				first.position("")), true)
 		}

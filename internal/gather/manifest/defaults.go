@@ -33,7 +33,8 @@ func setDefaults(o runtime.Object) {
 	case *discoveryv1.EndpointSlice:
 		for i := range o.Ports {
 			p := &o.Ports[i]
-			p.Name, p.Protocol = cmp.Or(p.Name, new("")), cmp.Or(p.Protocol, new(corev1.ProtocolTCP))
+			p.Name = cmp.Or(p.Name, new(""))
+			p.Protocol = cmp.Or(p.Protocol, new(corev1.ProtocolTCP))
 		}
 	case *networkingv1.NetworkPolicy:
 		setPolicyDefaults(&o.Spec)
@@ -43,7 +44,8 @@ func setDefaults(o runtime.Object) {
 func setServiceDefaults(spec *corev1.ServiceSpec) {
 	spec.Type = cmp.Or(spec.Type, corev1.ServiceTypeClusterIP)
 	spec.SessionAffinity = cmp.Or(spec.SessionAffinity, corev1.ServiceAffinityNone)
-	if c := spec.SessionAffinityConfig; spec.SessionAffinity == corev1.ServiceAffinityNone {
+	c := spec.SessionAffinityConfig
+	if spec.SessionAffinity == corev1.ServiceAffinityNone {
 		spec.SessionAffinityConfig = nil
 	} else if c == nil || c.ClientIP == nil || c.ClientIP.TimeoutSeconds == nil {
 		spec.SessionAffinityConfig = &corev1.SessionAffinityConfig{

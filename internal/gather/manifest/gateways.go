@@ -53,7 +53,8 @@ func (s *Set) readGatewayAPI(o *object) {
 		s.readCustom(o)
 		return
 	}
-	k, version := gatewayKinds[i], strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
+	k := gatewayKinds[i]
+	version := strings.TrimPrefix(o.apiVersion, model.GatewayGroup+"/")
 	if slices.Contains(k.removed, version) {
 		s.report(o, "apiVersion", fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind,
 			version), true)
@@ -110,7 +111,8 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 		}
 		setDefaults(svc)
 		s.allocator.allocate(svc)
-		s.Objects, added = append(s.Objects, svc), true
+		s.Objects = append(s.Objects, svc)
+		added = true
 	}
 	return added
 }
@@ -182,7 +184,8 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	if why, ok := e.unseen[ref]; ok {
 		return why
 	}
-	mistake, made := false, e.in(ref.Namespace).Text != ""
+	mistake := false
+	made := e.in(ref.Namespace).Text != ""
 	for k, o := range e.own.byKey {
 		switch beside := k.namespace == ref.Namespace; {
 		case o.doc == nil && !o.borrowed || ref.Kind == "Namespace":

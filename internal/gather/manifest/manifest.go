@@ -165,7 +165,8 @@ func (s *Set) report(o *object, field, reason string, warning bool) {
 	o.reported = true
 	at := o.position(field)
 	if !warning && (strings.Contains(at.Text, "{{") || reason == document.ReasonUnrendered) {
-		reason, warning = document.ReasonUnrendered, o.doc.Discovered
+		reason = document.ReasonUnrendered
+		warning = o.doc.Discovered
 	}
 	s.Problems = append(s.Problems, document.Diagnostic{
 		Position: at, Object: o.key.ref(), Field: field, Reason: redact.Text(reason),

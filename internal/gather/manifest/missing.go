@@ -37,7 +37,8 @@ func (s *Set) readCustom(o *object) {
 		s.readInput(o, in)
 		return
 	}
-	if o.workload = workloadOf(o); o.workload != nil {
+	o.workload = workloadOf(o)
+	if o.workload != nil {
 		// It must not take the place of a built-in object, as Knative's Service would.
 		if !slices.ContainsFunc(builtIns, func(b builtIn) bool { return b.apiVersion == "v1" && b.kind() == o.kind }) &&
 			o.kind != model.KindGateway {
@@ -154,7 +155,8 @@ func likeliest(custom []*object, selector map[string]string, near []label) (best
 			}
 		}
 		if mentioned > most && (len(near) == 0 || slices.ContainsFunc(near, c.mentions)) {
-			best, most = c, mentioned
+			best = c
+			most = mentioned
 		}
 	}
 	return best
@@ -177,7 +179,9 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 	if why := e.makes(missing); why.Text != "" {
 		return why
 	}
-	others, alike, misplaced := false, false, ""
+	others := false
+	alike := false
+	misplaced := ""
 	for _, o := range e.near(missing) {
 		alike = alike || (o.doc != nil || o.borrowed) && o.namespace == missing.namespace && similar(o.name, missing.name)
 		if o.doc == nil {
@@ -197,7 +201,8 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 		return cmp.Or(e.operator(missing.namespace, missing.name), e.in(missing.namespace),
 			e.unplaced(missing.namespace, misplaced))
 	}
-	if made = cmp.Or(e.like(missing.namespace, missing.name), made); !others && made.Text == "" {
+	made = cmp.Or(e.like(missing.namespace, missing.name), made)
+	if !others && made.Text == "" {
 		return mayExist("the files have no %ss in namespace %s", missing.kind, missing.namespace)
 	}
 	return made
@@ -307,7 +312,8 @@ func (s *Set) PodTemplatePositions(namespace, name string) (all []string) {
 	if svc == nil {
 		return nil
 	}
-	pods, format := s.selected(svc), "it selects the pods of %s, at %s"
+	pods := s.selected(svc)
+	format := "it selects the pods of %s, at %s"
 	if len(pods) == 0 {
 		format = "compare the labels of %s, at %s"
 		pods = slices.DeleteFunc(s.ownPods(namespace), func(p *pod) bool {

@@ -119,7 +119,8 @@ func (u *Placeholders) replaceIn(o *object) {
 	}
 	fields := document.DecodeLenient[map[string]any](o.json)
 	delete(fields, "sops")
-	if u.visit(o, "", fields); len(o.unknown) > 0 {
+	u.visit(o, "", fields)
+	if len(o.unknown) > 0 {
 		o.json, _ = json.Marshal(fields) // it came from JSON
 	}
 }
@@ -189,7 +190,8 @@ func (u *Placeholders) text(o *object, field, text string) any {
 	}
 
 	// A credential may look like a variable, or be the default of one.
-	if written = pattern.FindString(o.redacted(field, text)); written == "" {
+	written = pattern.FindString(o.redacted(field, text))
+	if written == "" {
 		o.unknown = append(o.unknown, unknownValue{field, "a variable in a header, a query or a login", standIn})
 	} else {
 		written = u.Restore(u.replace(pattern, written))

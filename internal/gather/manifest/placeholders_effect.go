@@ -41,7 +41,8 @@ func (u *Placeholders) UncertaintyReason(
 	case code == model.RouteDetached:
 		value = u.ofAttachment(o, field)
 	case code == model.BackendPortMissing:
-		if value = o.unknownAt(field); value == nil && u.object(cause) != nil {
+		value = o.unknownAt(field)
+		if value == nil && u.object(cause) != nil {
 			value = u.object(cause).unknownAt("spec.ports")
 		}
 	case o.kind == "Service" && strings.HasSuffix(field, ".targetPort"):

@@ -92,11 +92,14 @@ func workloadOf(o *object) *workload {
 	w := &workload{path: "spec.template."}
 	switch t := o.typed.(type) {
 	case *corev1.Pod:
-		w.path, w.template = "", corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
+		w.path = ""
+		w.template = corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
 	case nil, *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet,
 		*corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
-		if w.spec = document.DecodeLenient[withSpec](o.json).Spec; w.spec.JobTemplate != nil {
-			w.path, w.spec = "spec.jobTemplate.spec.template.", w.spec.JobTemplate.Spec
+		w.spec = document.DecodeLenient[withSpec](o.json).Spec
+		if w.spec.JobTemplate != nil {
+			w.path = "spec.jobTemplate.spec.template."
+			w.spec = w.spec.JobTemplate.Spec
 		}
 		w.template, w.selector = w.spec.Template, document.DecodeLenient[*metav1.LabelSelector](w.spec.Selector)
 		if o.kind == "ReplicationController" {
@@ -137,13 +140,15 @@ func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 			name := o.name + "-" + index
 			if s.byKey[key{"Pod", o.namespace, name}] == nil { // the output of `kubectl get` has both
 				p := add(name, labels.Set{appsv1.StatefulSetPodNameLabel: name, appsv1.PodIndexLabel: index})
-				p.Spec.Hostname, p.Spec.Subdomain = name, w.spec.ServiceName
+				p.Spec.Hostname = name
+				p.Spec.Subdomain = w.spec.ServiceName
 			}
 		}
 	case "Job":
 		p := add(s.freePodName(o), labels.Set{batchv1.JobNameLabel: o.name, "job-name": o.name})
 		if w.spec.CompletionMode == batchv1.IndexedCompletion {
-			p.Spec.Hostname, p.Labels[batchv1.JobCompletionIndexAnnotation] = cmp.Or(p.Spec.Hostname, o.name+"-0"), "0"
+			p.Spec.Hostname = cmp.Or(p.Spec.Hostname, o.name+"-0")
+			p.Labels[batchv1.JobCompletionIndexAnnotation] = "0"
 		}
 	case "CronJob":
 		job := o.name + someRun
@@ -183,7 +188,8 @@ func (s *Set) startPods(o *object, a *allocator) {
 			p.Status.PodIPs = []corev1.PodIP{{IP: a.next(podsIPv4)}, {IP: a.next(podsIPv6)}}
 		}
 		p.Status.PodIP = p.Status.PodIPs[0].IP
-		k, started := key{"Pod", p.Namespace, p.Name}, &pod{Pod: p, owner: o}
+		k := key{"Pod", p.Namespace, p.Name}
+		started := &pod{Pod: p, owner: o}
 		s.byKey[k] = &object{key: k, doc: o.doc, path: o.path + o.workload.path, meta: p.ObjectMeta}
 		s.pods[p.Namespace], s.Objects = append(s.pods[p.Namespace], started), append(s.Objects, p)
 		for k, v := range p.Labels {

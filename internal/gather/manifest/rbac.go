@@ -17,7 +17,8 @@ type rights struct {
 
 func (r *rights) add(o *object) {
 	if r.rules == nil {
-		r.rules, r.roles = map[key][]rbacv1.PolicyRule{}, map[key][]key{}
+		r.rules = map[key][]rbacv1.PolicyRule{}
+		r.roles = map[key][]key{}
 	}
 	roleKey := func(kind, name string) key {
 		if kind == "ClusterRole" {

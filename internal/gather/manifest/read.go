@@ -63,7 +63,9 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 	namespace := cmp.Or(in.Namespace, corev1.NamespaceDefault)
 	for i, root := range clusters {
 		s := newSet(namespace)
-		if s.Root, s.Unrendered.root = root.Name, root; i == 0 {
+		s.Root = root.Name
+		s.Unrendered.root = root
+		if i == 0 {
 			s.SkippedFiles = r.SkippedFiles
 			s.addProblems(r.Problems...)
 		}
@@ -80,7 +82,8 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 	slices.Sort(kinds)
 	kinds = slices.Compact(kinds)
 	for _, s := range all {
-		s.Unrendered.sets, s.Unrendered.unknownKinds = all, kinds
+		s.Unrendered.sets = all
+		s.Unrendered.unknownKinds = kinds
 	}
 	if !slices.ContainsFunc(all, func(s *Set) bool { return s.found+len(s.Problems) > 0 }) {
 		return nil, errors.New("no Kubernetes object in " + in.Name())
@@ -106,7 +109,8 @@ func (s *Set) readRoot(root *repository.Root) error {
 		return run != ""
 	})
 	for _, d := range root.Documents {
-		if s.readDocument(d); s.found > maxObjects {
+		s.readDocument(d)
+		if s.found > maxObjects {
 			return fmt.Errorf("the manifests have more than the limit of %d objects", maxObjects)
 		}
 	}
@@ -133,7 +137,8 @@ func (s *Set) borrow(documents []*document.Document) {
 			setDefaults(svc)
 		}
 		if !o.rejected && s.byKey[o.key] == nil {
-			o.doc, o.borrowed = nil, true
+			o.doc = nil
+			o.borrowed = true
 			s.add(o)
 		}
 	}

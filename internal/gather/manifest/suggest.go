@@ -56,7 +56,8 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 // nothing in the files may install a controller for that. Clusters bring classes of their own, so it takes two
 // Ingresses of the known classes too.
 func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
-	users, usual := map[string]map[key]bool{}, 0
+	users := map[string]map[key]bool{}
+	usual := 0
 	for _, s := range e.sets {
 		for _, o := range s.objects {
 			if i, ok := o.typed.(*networkingv1.Ingress); ok && i.Spec.IngressClassName != nil {

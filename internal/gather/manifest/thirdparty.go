@@ -12,10 +12,13 @@ import (
 // address or a port would be right.
 func (s *Set) readVendor(o *object, written []byte) {
 	v := thirdparty.NewObject(o.group(), o.kind, model.ObjectName{Namespace: o.namespace, Name: o.name}, written)
-	if v.HasPlaceholders = len(o.unknown) > 0; !thirdparty.IsPolicyGroup(v.Group) {
+	v.HasPlaceholders = len(o.unknown) > 0
+	if !thirdparty.IsPolicyGroup(v.Group) {
 		v.JSON = o.json
 	}
-	o.kind, o.namespace, o.vendor = v.Ref.Kind, v.Ref.Namespace, &v
+	o.kind = v.Ref.Kind
+	o.namespace = v.Ref.Namespace
+	o.vendor = &v
 	s.add(o)
 }
 

@@ -113,10 +113,12 @@ func (e *UnrenderedSources) among(fits func(repository.UnrenderedSource) bool) m
 	charts := false
 	for _, m := range e.root.Unrendered {
 		if fits(m) {
-			names, charts = append(names, m.Name), charts || m.IsRenderableChart
+			names = append(names, m.Name)
+			charts = charts || m.IsRenderableChart
 		}
 	}
-	if names = slices.Compact(names); len(names) == 0 {
+	names = slices.Compact(names)
+	if len(names) == 0 {
 		return model.Finding{}
 	}
 	why := mayExist("%s %s not rendered, and may create this", plural.List(names, 2),

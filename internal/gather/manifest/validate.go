@@ -30,7 +30,8 @@ type faults field.ErrorList
 // validate applies the API's rules for names, labels, selectors, ports and addresses. The API has many more.
 func validate(o *object) faults {
 	var f faults
-	meta, spec := field.NewPath("metadata"), field.NewPath("spec")
+	meta := field.NewPath("metadata")
+	spec := field.NewPath("spec")
 	isName := validation.IsDNS1123Subdomain
 	if o.kind == "Service" || o.kind == "Namespace" {
 		isName = validation.IsDNS1123Label
@@ -171,7 +172,9 @@ func (f *faults) service(at *field.Path, spec *corev1.ServiceSpec) {
 	if p := spec.InternalTrafficPolicy; p != nil {
 		oneOf(f, at.Child("internalTrafficPolicy"), *p, "Cluster", "Local")
 	}
-	names, numbers, nodePorts := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	numbers := map[string]bool{}
+	nodePorts := map[string]bool{}
 	for i, p := range spec.Ports {
 		at := at.Child("ports").Index(i)
 		f.require(at.Child("name"), p.Name != "" || len(spec.Ports) == 1, "each of several ports needs a name")
@@ -243,13 +246,15 @@ func (f *faults) slice(s *discoveryv1.EndpointSlice) {
 }
 
 func (f *faults) workload(kind string, w *workload) {
-	root, spec := field.NewPath("spec"), field.NewPath(w.path+"spec")
+	root := field.NewPath("spec")
+	spec := field.NewPath(w.path + "spec")
 	if kind != "Pod" {
 		f.labels(field.NewPath(w.path+"metadata", "labels"), w.template.Labels)
 	}
 	needsSelector := slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"}, kind)
 	empty := w.selector == nil || len(w.selector.MatchLabels)+len(w.selector.MatchExpressions) == 0
-	if f.require(root.Child("selector"), !needsSelector || !empty, ""); !empty {
+	f.require(root.Child("selector"), !needsSelector || !empty, "")
+	if !empty {
 		f.selector(root.Child("selector"), w.selector)
 		if s, err := metav1.LabelSelectorAsSelector(w.selector); err == nil && kind != "Job" && kind != "CronJob" &&
 			!s.Matches(labels.Set(w.template.Labels)) {
@@ -317,11 +322,13 @@ func (f *faults) ingress(at *field.Path, spec *networkingv1.IngressSpec) {
 }
 
 func (f *faults) backend(at *field.Path, b *networkingv1.IngressBackend) {
-	if f.require(at.Child("service"), b.Service != nil || b.Resource != nil, ""); b.Service == nil {
+	f.require(at.Child("service"), b.Service != nil || b.Resource != nil, "")
+	if b.Service == nil {
 		return
 	}
 	f.check(at.Child("service", "name"), b.Service.Name, validation.IsDNS1123Label)
-	at, port := at.Child("service", "port"), b.Service.Port
+	at = at.Child("service", "port")
+	port := b.Service.Port
 	f.forbid(at, port.Name != "" && port.Number != 0, "a port has either a name or a number")
 	if port.Name != "" {
 		f.check(at.Child("name"), port.Name, validation.IsValidPortName)
@@ -347,7 +354,8 @@ func (f *faults) policyRule(rule *field.Path, side string, peers []networkingv1.
 	ports []networkingv1.NetworkPolicyPort) {
 	for i, p := range ports {
 		at := rule.Child("ports").Index(i)
-		if f.protocol(at, *p.Protocol); p.Port != nil {
+		f.protocol(at, *p.Protocol)
+		if p.Port != nil {
 			f.port(at.Child("port"), *p.Port)
 		}
 		f.forbid(at.Child("endPort"), p.EndPort != nil &&
@@ -355,10 +363,12 @@ func (f *faults) policyRule(rule *field.Path, side string, peers []networkingv1.
 			"it needs a port with a number that is not greater")
 	}
 	for i, p := range peers {
-		at, selects := rule.Child(side).Index(i), p.PodSelector != nil || p.NamespaceSelector != nil
+		at := rule.Child(side).Index(i)
+		selects := p.PodSelector != nil || p.NamespaceSelector != nil
 		f.selector(at.Child("podSelector"), p.PodSelector)
 		f.selector(at.Child("namespaceSelector"), p.NamespaceSelector)
-		if f.require(at, selects || p.IPBlock != nil, "write podSelector, namespaceSelector or ipBlock"); p.IPBlock != nil {
+		f.require(at, selects || p.IPBlock != nil, "write podSelector, namespaceSelector or ipBlock")
+		if p.IPBlock != nil {
 			f.forbid(at, selects, "a peer with an ipBlock cannot have selectors")
 			f.check(at.Child("ipBlock", "cidr"), p.IPBlock.CIDR, isRange)
 			for j, except := range p.IPBlock.Except {

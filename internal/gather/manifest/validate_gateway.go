@@ -90,7 +90,8 @@ func (f *faults) route(spec *field.Path, r anyRoute) {
 			at := spec.Child("rules").Index(i).Child("backendRefs").Index(k)
 			f.require(at.Child("name"), b.Name != "", "")
 			service := ptr.Deref(b.Kind, "Service") == "Service" && ptr.Deref(b.Group, "") == ""
-			if f.require(at.Child("port"), b.Port != nil || !service, "a Service needs one"); b.Port != nil {
+			f.require(at.Child("port"), b.Port != nil || !service, "a Service needs one")
+			if b.Port != nil {
 				f.portNumber(at.Child("port"), *b.Port)
 			}
 			f.forbid(at.Child("weight"), ptr.Deref(b.Weight, 1) < 0, "it must not be negative")
@@ -102,7 +103,8 @@ func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
 	onePrefix := len(rule.Matches) <= 1
 	for i, m := range rule.Matches {
 		path := ptr.Deref(m.Path, gatewayv1.HTTPPathMatch{})
-		kind, where := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix), at.Child("matches").Index(i).Child("path")
+		kind := ptr.Deref(path.Type, gatewayv1.PathMatchPathPrefix)
+		where := at.Child("matches").Index(i).Child("path")
 		oneOf(f, where.Child("type"), kind, "Exact", "PathPrefix", "RegularExpression")
 		f.forbid(where.Child("value"), kind != "RegularExpression" && !strings.HasPrefix(ptr.Deref(path.Value, "/"), "/"),
 			`it must start with "/"`)

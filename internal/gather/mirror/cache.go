@@ -33,7 +33,8 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	c.mu.Lock()
 	if time.Since(c.since) >= MaxAge {
-		c.since, c.responses = time.Now(), map[string]response{}
+		c.since = time.Now()
+		c.responses = map[string]response{}
 	}
 	known, ok := c.responses[r.URL.String()]
 	c.mu.Unlock()

@@ -58,7 +58,8 @@ func (c *watched) state() (polled bool, err error) {
 func (c *watched) setState(polled bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.polled, c.err = polled, err
+	c.polled = polled
+	c.err = err
 }
 
 // each yields the objects of a query. It holds no lock meanwhile, so a slow reader does not delay the watch.
@@ -83,7 +84,8 @@ func (c *watched) list(ctx context.Context) error {
 	c.version = version
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.objects, c.err = all, nil
+	c.objects = all
+	c.err = nil
 	c.changes.Add(1)
 	return nil
 }
@@ -128,7 +130,8 @@ func (c *watched) empty() {
 	if len(c.objects) > 0 {
 		c.changes.Add(1)
 	}
-	c.objects, c.err = source.MemoryReader{}, nil
+	c.objects = source.MemoryReader{}
+	c.err = nil
 }
 
 // watch applies events until the watch or ctx ends.
@@ -145,7 +148,8 @@ func (c *watched) watch(ctx context.Context) error {
 		if event.Type == watch.Error || !ok {
 			return apierrors.FromObject(event.Object)
 		}
-		if c.version = o.GetResourceVersion(); event.Type != watch.Bookmark {
+		c.version = o.GetResourceVersion()
+		if event.Type != watch.Bookmark {
 			c.apply(event.Type, o)
 		}
 	}

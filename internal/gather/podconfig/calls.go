@@ -28,7 +28,8 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 	if f.files == nil {
 		f.files = map[file][]facts.Call{}
 	}
-	values, ports := Values(pod, configMap), map[scope]portSetting{}
+	values := Values(pod, configMap)
+	ports := map[scope]portSetting{}
 	for _, v := range values {
 		if shared, isPort := stem(v.Name); isPort && shared != "" && v.Kind == KindEnv { // PORT is the pod's own
 			ports[scope{shared, v.ContainerIndex}] = portSetting{number(strings.TrimSpace(v.Text)), v.Setting}

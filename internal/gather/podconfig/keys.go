@@ -54,7 +54,8 @@ func roleOf(name string) role {
 	if len(words) == 0 {
 		return anything
 	}
-	text, last := strings.Join(words, " "), words[len(words)-1]
+	text := strings.Join(words, " ")
+	last := words[len(words)-1]
 	has := func(set map[string]bool) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return set[word] })
 	}

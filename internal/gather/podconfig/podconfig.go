@@ -140,12 +140,14 @@ func (c container) command() Value {
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
-		if v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i); i >= len(c.Command) {
+		v.WordFields[text.Len()] = fmt.Sprintf("%s.command[%d]", c.field, i)
+		if i >= len(c.Command) {
 			v.WordFields[text.Len()] = fmt.Sprintf("%s.args[%d]", c.field, i-len(c.Command))
 		}
 		text.WriteString(c.expand(word) + " ")
 	}
-	v.Text, v.Unexpanded = text.String(), strings.Join(words, " ")
+	v.Text = text.String()
+	v.Unexpanded = strings.Join(words, " ")
 	return v
 }
 
@@ -155,7 +157,8 @@ func (c container) files() (all []Value) {
 		add := func(configMap string, items []corev1.KeyToPath) {
 			data := c.data(configMap)
 			for _, key := range slices.Sorted(maps.Keys(data)) {
-				i, file := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key }), key
+				i := slices.IndexFunc(items, func(item corev1.KeyToPath) bool { return item.Key == key })
+				file := key
 				if i >= 0 {
 					file = items[i].Path
 				}

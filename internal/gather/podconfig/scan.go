@@ -73,7 +73,8 @@ func scan(v Value, variables map[scope]portSetting) []facts.Call {
 			port, found = variables[scope{shared, v.ContainerIndex}] // API_PORT may belong to SHOP_API_URL
 		}
 		if found {
-			c.Port, c.PortSetting = port.number, port.at
+			c.Port = port.number
+			c.PortSetting = port.at
 		}
 		c.Guessed = c.Guessed || v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host) // such as a label of a metric
 	}
@@ -95,10 +96,12 @@ func (s *scanner) line(line string) {
 		return
 	}
 	line = normalize(line)
-	if s.key = s.heading; s.Kind == KindEnv {
+	s.key = s.heading
+	if s.Kind == KindEnv {
 		s.key = s.Name
 	}
-	assigned, from := s.key != "", 0
+	assigned := s.key != ""
+	from := 0
 	urls := schemesIn(line)
 	for i, at := range urls {
 		end := len(line)
@@ -106,7 +109,8 @@ func (s *scanner) line(line string) {
 			end = urls[i+1][0]
 		}
 		s.words(line[:at[0]], from, assigned)
-		from, assigned = at[1]+s.url(line[at[0]:at[1]-len("://")], line[at[1]:end], at[0]), false
+		from = at[1] + s.url(line[at[0]:at[1]-len("://")], line[at[1]:end], at[0])
+		assigned = false
 	}
 	s.words(line, from, assigned)
 }
@@ -129,7 +133,8 @@ func schemesIn(line string) (all [][]int) {
 // enter finds the block of a line, in which hosts and ports belong together, and the key above it.
 func (s *scanner) enter(line string) {
 	text := strings.TrimLeft(line, " \t-")
-	indent, item := len(line)-len(text), strings.Contains(line[:len(line)-len(text)], "-")
+	indent := len(line) - len(text)
+	item := strings.Contains(line[:len(line)-len(text)], "-")
 	for n := len(s.blocks); n > 0 && (s.blocks[n-1].indent > indent ||
 		s.blocks[n-1].indent == indent && (item || strings.HasPrefix(text, "["))); n-- {
 		if strings.TrimSpace(text) == "" { // only dashes
@@ -141,7 +146,9 @@ func (s *scanner) enter(line string) {
 		s.blocks = append(s.blocks, block{indent: indent, number: s.start})
 	}
 	n := len(s.blocks)
-	if s.blocks[n-1].key, s.heading = word.FindString(text), ""; n > 1 {
+	s.blocks[n-1].key = word.FindString(text)
+	s.heading = ""
+	if n > 1 {
 		s.heading = s.blocks[n-2].key
 	} else if !strings.Contains(strings.TrimSpace(s.Text), "\n") { // a file for each setting
 		s.heading = s.Name
@@ -160,7 +167,8 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 	c.Scheme, _, _ = strings.Cut(c.Scheme[strings.LastIndexByte(c.Scheme, ':')+1:], "+") // as in postgresql+psycopg
 	hosts := authority[strings.LastIndexByte(authority, '@')+1:]
 	if c.Scheme == "dns" && authority == "" { // a target of gRPC
-		c.Scheme, hosts = "", strings.TrimPrefix(rest[:length], "/")
+		c.Scheme = ""
+		hosts = strings.TrimPrefix(rest[:length], "/")
 	}
 	for one := range strings.SplitSeq(hosts[:indexOrEnd(hosts, ";&")], ",") {
 		m := hostPort.FindStringSubmatch(one)
@@ -168,12 +176,16 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 			break
 		}
 		c.Host, c.Port, c.Guessed = m[1], number(m[2]), s.Kind != KindEnv && s.role() < address
-		if usual := facts.DefaultPort(c.Scheme); strings.HasPrefix(one[len(m[1]):], ":") {
+		usual := facts.DefaultPort(c.Scheme)
+		if strings.HasPrefix(one[len(m[1]):], ":") {
 			if c.Port != 0 || strings.Contains(m[2], unknown) {
 				s.add(c, offset, false)
 			}
-		} else if c.Port = usual; usual != 0 {
-			s.add(c, offset, true)
+		} else {
+			c.Port = usual
+			if usual != 0 {
+				s.add(c, offset, true)
+			}
 		}
 	}
 	return length
@@ -191,12 +203,14 @@ func (s *scanner) role() role {
 // words reads a line from an offset on. assigned says that its first word is the value of the current key.
 func (s *scanner) words(line string, from int, assigned bool) {
 	if i := strings.LastIndexByte(line[from:], '@'); i >= 0 {
-		from, assigned = s.skipCredentials(line, from, from+i, assigned), false
+		from = s.skipCredentials(line, from, from+i, assigned)
+		assigned = false
 	}
 	all := word.FindAllStringIndex(line[from:], -1)
 	for i, at := range all {
 		start, end := from+at[0], from+at[1]
-		text, next := line[start:end], len(line)
+		text := line[start:end]
+		next := len(line)
 		if i+1 < len(all) {
 			next = from + all[i+1][0]
 		}
@@ -209,8 +223,10 @@ func (s *scanner) words(line string, from int, assigned bool) {
 			strings.Contains(line[end:next], ","))):
 			assigned = assigned && !strings.Contains(line[end:next], ";")
 		case s.role() == secret && (assigned || !names): // a list of credentials has no further keys
-			if assigned = false; s.Kind == KindCommand && text[0] == '-' {
-				s.key, assigned = text, true
+			assigned = false
+			if s.Kind == KindCommand && text[0] == '-' {
+				s.key = text
+				assigned = true
 			}
 		default:
 			s.follow(text, line[end:], start)
@@ -239,7 +255,8 @@ func (s *scanner) value(text string, offset int, assigned bool) bool {
 	if s.program && !isClusterName(m[1]) {
 		return false
 	}
-	r, hasPort := s.role(), strings.HasPrefix(text[len(m[1]):], ":")
+	r := s.role()
+	hasPort := strings.HasPrefix(text[len(m[1]):], ":")
 	c := facts.Call{Host: m[1], Port: number(m[2]), Guessed: r < address && !isClusterName(m[1])}
 	switch {
 	case hasPort && c.Port == 0 && m[2] != unknown, c.Guessed && c.Port < 20: // redis:7 is an image
@@ -274,7 +291,8 @@ func (s *scanner) add(c facts.Call, offset int, open bool) {
 		notAddr == nil && !a.IsGlobalUnicast() || notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter) {
 		return
 	}
-	if c.HostSetting = s.at(offset); open {
+	c.HostSetting = s.at(offset)
+	if open {
 		shared, _ := stem(s.key)
 		s.open[len(s.calls)] = scope{shared, s.block()}
 	} else {
@@ -285,10 +303,12 @@ func (s *scanner) add(c facts.Call, offset int, open bool) {
 
 // at returns the place of an offset in the current line.
 func (s *scanner) at(offset int) facts.Setting {
-	at, first := s.Setting, 0
+	at := s.Setting
+	first := 0
 	for start, field := range s.WordFields {
 		if start <= s.start+offset && start >= first {
-			first, at.Field = start, field
+			first = start
+			at.Field = field
 		}
 	}
 	at.Line = strings.Count(s.Text[first:s.start+offset], "\n")

@@ -65,7 +65,8 @@ func (p *Lookup) configMaps(scope string, workloads []model.ObjectRef) map[model
 	if p.Client == nil {
 		return p.held.configMaps
 	}
-	used, namespaces := map[model.ObjectName]*corev1.ConfigMap{}, map[string]bool{}
+	used := map[model.ObjectName]*corev1.ConfigMap{}
+	namespaces := map[string]bool{}
 	for _, w := range workloads {
 		podconfig.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}], namespaces[w.Namespace] = nil, true

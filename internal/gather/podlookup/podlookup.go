@@ -203,7 +203,8 @@ func (p *Lookup) NetworkPolicies(namespace string) []model.NetworkPolicy {
 	return slices.Clone(memo(&p.policies, namespace, func() (all []model.NetworkPolicy) {
 		each(p, source.NetworkPolicyKind, source.Query{Namespace: namespace}, func(o *networkingv1.NetworkPolicy) {
 			policy, err := kube.ConvertNetworkPolicy(o)
-			if p.err = errors.Join(p.err, err); err == nil {
+			p.err = errors.Join(p.err, err)
+			if err == nil {
 				all = append(all, policy)
 			}
 		})

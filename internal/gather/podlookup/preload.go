@@ -58,7 +58,8 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 			h.slices[o.Namespace][o.Name] = o.Labels[discoveryv1.LabelServiceName]
 		case *networkingv1.NetworkPolicy:
 			policy, err := kube.ConvertNetworkPolicy(o)
-			if p.err = errors.Join(p.err, err); err == nil {
+			p.err = errors.Join(p.err, err)
+			if err == nil {
 				h.policies[o.Namespace] = append(h.policies[o.Namespace], policy)
 				h.policies[""] = append(h.policies[""], policy)
 			}
@@ -120,5 +121,7 @@ func (p *Lookup) Preload() {
 		}
 	}
 	all.held.slices = nil // they are rarely needed, so Slices asks for them
-	p.held, p.samples, p.err = all.held, all.samples, errors.Join(p.err, all.err)
+	p.held = all.held
+	p.samples = all.samples
+	p.err = errors.Join(p.err, all.err)
 }

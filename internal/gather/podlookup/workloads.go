@@ -33,7 +33,8 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 			}
 			all = append(all, model.Pod{Labels: t.Labels, Owner: kind + " " + name, NotReadyReason: failure})
 		}
-		apps, every := p.Client.AppsV1(), metav1.ListOptions{}
+		apps := p.Client.AppsV1()
+		every := metav1.ListOptions{}
 		if list, err := apps.Deployments(namespace).List(p.Ctx, every); !p.failed(err, "deployments", namespace) {
 			for _, o := range list.Items {
 				failure := ""

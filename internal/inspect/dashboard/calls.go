@@ -23,11 +23,13 @@ func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[stri
 // so its own mistake is only a doubt.
 func (g *graph) addCall(c *check.Call) {
 	f, doubtful := g.found.doubtful[c]
-	name, e := explain.ParseObjectName(c.Service), Edge{Outcome: Passes}
+	name := explain.ParseObjectName(c.Service)
+	e := Edge{Outcome: Passes}
 	if c.Service == "" && f.Cause.Kind == "Service" {
 		name = f.Cause.ObjectName
 	}
-	s, label := g.snapshot.Service(name), c.To
+	s := g.snapshot.Service(name)
+	label := c.To
 	if s == nil && (!doubtful || name.Name == "") || c.Verdict != explain.Delivered && !doubtful &&
 		c.Code != model.NoEndpoints {
 		return
@@ -36,10 +38,12 @@ func (g *graph) addCall(c *check.Call) {
 	if s == nil {
 		to.Detail = "not found"
 	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {
-		e, label = g.toPort(s, i, false), portText(s.Ports[i])
+		e = g.toPort(s, i, false)
+		label = portText(s.Ports[i])
 	}
 	if doubtful && e.Outcome == Passes {
-		e.Outcome, e.Reason = Doubtful, f.Reason
+		e.Outcome = Doubtful
+		e.Reason = f.Reason
 	}
 	e.Query = Query{From: "pod/" + c.Pod.String(), To: c.Address, Namespace: c.Namespace}
 	g.connectClient(c.Workload(), to, label, e)

@@ -31,8 +31,10 @@ type Cluster struct {
 
 // NewClusterConfig returns the configuration of the page for a cluster. The error says why the first read has failed.
 func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
-	c, m := &cluster{Cluster: target, ctx: ctx}, target.Mirror
-	c.reads.read, c.reads.maxAge = c.read, mirror.MaxAge
+	c := &cluster{Cluster: target, ctx: ctx}
+	m := target.Mirror
+	c.reads.read = c.read
+	c.reads.maxAge = mirror.MaxAge
 	c.pings.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
 	c.pings.maxAge = pingInterval
 	c.reads.refresh(context.WithoutCancel(ctx), m.Generation())

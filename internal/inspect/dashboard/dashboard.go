@@ -122,10 +122,14 @@ func Handler(c Config) http.Handler {
 		panic(err) // the folder is embedded
 	}
 	s := &server{Config: c}
-	s.findings.read, s.findings.maxAge = s.check, checkInterval
-	s.agents.read, s.agents.maxAge = c.AgentStatus, agentsInterval
+	s.findings.read = s.check
+	s.findings.maxAge = checkInterval
+	s.agents.read = c.AgentStatus
+	s.agents.maxAge = agentsInterval
 	s.recorder.Config, s.recorder.onCure = c, func() { s.findings.stale.Store(true) }
-	if s.traffic.read, s.traffic.maxAge = s.recorder.read, flowsInterval; c.remote() {
+	s.traffic.read = s.recorder.read
+	s.traffic.maxAge = flowsInterval
+	if c.remote() {
 		s.traffic.maxAge = agentsInterval
 	}
 	mux := http.NewServeMux()

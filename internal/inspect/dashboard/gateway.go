@@ -36,7 +36,8 @@ func routeOf(s *model.Snapshot, r *model.Route, text string) (out Ingress, found
 	}
 	whole := contains(text, r.Ref.String()) || contains(text, out.Addrs...) || contains(text, r.Hostnames...)
 	for i := range r.Rules {
-		rule, target := ruleText(r, i), route.DescribeTarget(&r.Rules[i])
+		rule := ruleText(r, i)
+		target := route.DescribeTarget(&r.Rules[i])
 		if whole || contains(text, rule, target) {
 			out.add(func() Route { return Route{rule, target, query.ExampleDestination(s, r, i)} })
 		}
@@ -68,7 +69,8 @@ func (i *Ingress) add(r func() Route) {
 // addGateways adds the Gateways and the routes, which the page shows like Ingresses.
 func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 	add := func(o model.ObjectRef, listed Ingress, matches bool) {
-		if listed.Health = found.gateways[o]; listed.Broken {
+		listed.Health = found.gateways[o]
+		if listed.Broken {
 			out.Broken++
 		}
 		if matches {

@@ -94,9 +94,12 @@ func (g *graph) connect(from, to *Box, label string, e Edge) {
 		g.edges[key] = sum
 	}
 	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || worse == 0 && e.Observed && !sum.Observed {
-		sum.Outcome, sum.Reason, sum.Query = e.Outcome, e.Reason, e.Query
+		sum.Outcome = e.Outcome
+		sum.Reason = e.Reason
+		sum.Query = e.Query
 	}
-	sum.Observed, sum.Connections = sum.Observed || e.Observed, sum.Connections+e.Connections
+	sum.Observed = sum.Observed || e.Observed
+	sum.Connections = sum.Connections + e.Connections
 	if label != "" && len(sum.Labels) < maxLabels && !slices.Contains(sum.Labels, label) {
 		sum.Labels = append(sum.Labels, label)
 	}
@@ -106,7 +109,8 @@ func (g *graph) outside() *Box { return g.box(model.ObjectRef{Kind: kindOutside}
 
 // toPort returns the Edge to a port of a Service, without its origin.
 func (g *graph) toPort(s *model.Service, index int, external bool) Edge {
-	h, p := g.found.of(s).at(s, index, external), s.Ports[index]
+	h := g.found.of(s).at(s, index, external)
+	p := s.Ports[index]
 	e := Edge{Outcome: h.outcome(), Reason: h.reason(),
 		Query: Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace}}
 	if p.Protocol != model.TCP {
@@ -124,7 +128,8 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	g.finds(b, func() bool { return matches(s, g.filter.text) })
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
-			if b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name); g.aliases[w] == nil || w.ObjectName == s.Name {
+			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
+			if g.aliases[w] == nil || w.ObjectName == s.Name {
 				g.aliases[w] = b
 			}
 		}
@@ -158,7 +163,8 @@ func (g *graph) describe(b *Box, own bool) {
 	var worst Outcome
 	for i := range s.Ports {
 		if e := g.toPort(s, i, false); i == 0 || e.Outcome.compare(worst) < 0 {
-			b.Query, worst = e.Query, e.Outcome
+			b.Query = e.Query
+			worst = e.Outcome
 		}
 	}
 }
@@ -166,17 +172,22 @@ func (g *graph) describe(b *Box, own bool) {
 // toBackend connects an Ingress, a Gateway or a route to a Service. problem says why the reference cannot be used.
 func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port *model.Port, problem *model.Finding,
 	ask Query) Outcome {
-	s, e := g.snapshot.Service(name), Edge{Outcome: Passes}
+	s := g.snapshot.Service(name)
+	e := Edge{Outcome: Passes}
 	to := g.end(serviceRef(name))
 	if s != nil && port != nil {
 		e = g.toPort(s, slices.Index(s.Ports, *port), false)
 	}
 	// Whether a problem matters depends on the controller, so the check decides.
 	if problem != nil && from.Outcome.compare(e.Outcome) < 0 {
-		e.Outcome, e.Reason = from.Outcome, problem.Text
+		e.Outcome = from.Outcome
+		e.Reason = problem.Text
 	}
 	if s == nil {
-		to.Detail, to.Outcome, to.Reason, to.rank = "not found", e.Outcome, e.Reason, from.rank
+		to.Detail = "not found"
+		to.Outcome = e.Outcome
+		to.Reason = e.Reason
+		to.rank = from.rank
 	}
 	e.Query = ask
 	g.connect(from, to, label, e)
@@ -187,7 +198,8 @@ func (g *graph) toBackend(from *Box, label string, name model.ServiceName, port 
 func (g *graph) enter(from, b *Box, backends Outcome, ask Query) {
 	e := Edge{Outcome: Passes, Query: ask}
 	if b.Outcome.compare(backends) < 0 {
-		e.Outcome, e.Reason = b.Outcome, b.Reason
+		e.Outcome = b.Outcome
+		e.Reason = b.Reason
 	}
 	g.connect(from, b, "", e)
 }
@@ -220,7 +232,8 @@ func (g *graph) addIngress(i *model.Ingress) {
 		outcome := g.toBackend(b, rule, model.ServiceName{Namespace: i.Name.Namespace, Name: backend.Service},
 			route.BackendPort(g.snapshot, i, backend), problem, ask)
 		if outcome.compare(worst) < 0 {
-			worst, b.Query = outcome, ask
+			worst = outcome
+			b.Query = ask
 		}
 	})
 	g.enter(g.outside(), b, worst, b.Query)
@@ -259,7 +272,8 @@ func (g *graph) addRoute(r *model.Route) {
 			outcome := g.toBackend(b, ruleText(r, i), backend.Service, route.RouteBackendPort(g.snapshot, backend),
 				backend.Problem, ask)
 			if outcome.compare(worst) < 0 {
-				worst, b.Query = outcome, ask
+				worst = outcome
+				b.Query = ask
 			}
 		}
 	}
@@ -279,7 +293,8 @@ func (g *graph) addLink(l link, fresh bool) {
 	}
 	if l.to.Kind == "Service" {
 		if s, i := g.portOf(l); i >= 0 {
-			e, label = g.toPort(s, i, l.external), portText(s.Ports[i])
+			e = g.toPort(s, i, l.external)
+			label = portText(s.Ports[i])
 		} else if why := g.vanished(l); why != "" {
 			e.Outcome, e.Reason, e.Query.To = Fails, why, fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
@@ -288,14 +303,17 @@ func (g *graph) addLink(l link, fresh bool) {
 		}
 	}
 	if outcome, reason := l.outcome(fresh); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
-		e.Outcome, e.Reason = outcome, reason
+		e.Outcome = outcome
+		e.Reason = reason
 	}
 	// Every pod asks the cluster's DNS, and these edges would hide all others.
 	if e.Outcome == Passes && l.port == 53 && l.to.Namespace == "kube-system" && g.filter.namespace != l.to.Namespace {
 		return
 	}
-	e.Observed, e.Connections = true, l.count
-	e.Query.From, e.Query.Namespace = l.origin, cmp.Or(l.from.Namespace, e.Query.Namespace)
+	e.Observed = true
+	e.Connections = l.count
+	e.Query.From = l.origin
+	e.Query.Namespace = cmp.Or(l.from.Namespace, e.Query.Namespace)
 	to := g.end(l.to)
 	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
 		to.Detail, to.Outcome, to.Reason = "not found", Fails, g.vanished(l)

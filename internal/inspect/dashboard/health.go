@@ -73,7 +73,8 @@ func (h Health) without(drop func(Cause) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
 	}
-	if h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), drop); len(h.Findings) == 0 {
+	h.Findings = slices.DeleteFunc(slices.Clone(h.Findings), drop)
+	if len(h.Findings) == 0 {
 		return Health{}
 	}
 	h.Broken = slices.ContainsFunc(h.Findings, func(f Cause) bool { return f.Broken })
@@ -122,7 +123,8 @@ func (s *server) check(ctx context.Context) (findings, error) {
 
 func (h Health) with(f check.Entry, rank int) Health {
 	broken := f.Severity == check.Broken
-	h.Rank, h.Broken = cmp.Or(h.Rank, rank), h.Broken || broken
+	h.Rank = cmp.Or(h.Rank, rank)
+	h.Broken = h.Broken || broken
 	if len(h.Findings) < maxFindings {
 		h.Findings = append(h.Findings, Cause{f.Reason, cmp.Or(f.Advice...), broken, f.Code, f.Field})
 	}

@@ -80,9 +80,12 @@ func (o Outcome) compare(other Outcome) int {
 }
 
 func (s *server) mapOf(snapshot *model.Snapshot, found findings, f filter) Map {
-	m, seen := Map{Basis: MapFromObjects}, traffic{}
+	m := Map{Basis: MapFromObjects}
+	seen := traffic{}
 	if last := s.traffic.last.Load(); last != nil {
-		if seen, m.Problem = last.value, last.value.problem; seen.observed {
+		seen = last.value
+		m.Problem = last.value.problem
+		if seen.observed {
 			m.Basis = MapFromFlows
 		}
 	} else if s.Flows != nil {
@@ -145,13 +148,15 @@ func (m *Map) choose(g *graph) {
 		}
 	}
 
-	m.Boxes, m.Edges = slices.AppendSeq([]*Box{}, maps.Values(chosen.boxes)), []*Edge{}
+	m.Boxes = slices.AppendSeq([]*Box{}, maps.Values(chosen.boxes))
+	m.Edges = []*Edge{}
 	for _, e := range edges {
 		if chosen.boxes[e.From] != nil && chosen.boxes[e.To] != nil && len(m.Edges) < MaxEdges {
 			m.Edges = append(m.Edges, e)
 		}
 	}
-	m.OmittedBoxes, m.OmittedEdges = len(boxes)-len(m.Boxes), len(edges)-len(m.Edges)
+	m.OmittedBoxes = len(boxes) - len(m.Boxes)
+	m.OmittedEdges = len(edges) - len(m.Edges)
 	slices.SortFunc(m.Boxes, func(a, b *Box) int { return cmp.Compare(a.ID, b.ID) })
 	slices.SortFunc(m.Edges, compareEdges)
 }

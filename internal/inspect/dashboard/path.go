@@ -83,7 +83,8 @@ func wayOf(r explain.Result, s *model.Snapshot) []Step {
 	switch last := len(w.steps) - 1; {
 	case r.Verdict != explain.Delivered:
 		unused := !slices.ContainsFunc(w.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
-		if w.add("end", stop(Fails, string(r.Verdict), r.Reason)); unused { // the connection ends before these endpoints
+		w.add("end", stop(Fails, string(r.Verdict), r.Reason))
+		if unused { // the connection ends before these endpoints
 			w.steps[last], w.steps[last+1] = w.steps[last+1], w.steps[last]
 		}
 	case r.Doubt != "":
@@ -124,10 +125,13 @@ func (w *way) connection(r explain.Result, toProxy bool) {
 
 // gateway adds the Steps from the listener of a Gateway on.
 func (w *way) gateway(r explain.Result) {
-	g, backends, unused := r.Gateway, r.Backends, r.Excluded
+	g := r.Gateway
+	backends := r.Backends
+	unused := r.Excluded
 	if r.HTTP != nil {
 		w.spread("proxy", endpointStops(backends, unused, false, r.Pinned))
-		backends, unused = r.HTTP.Backends, r.HTTP.Excluded
+		backends = r.HTTP.Backends
+		unused = r.HTTP.Excluded
 	}
 	if g.Name != "" {
 		w.add("Gateway", stop(Passes, g.Name, model.PrefixIfNotEmpty("listener ", g.ListenerText),
@@ -145,7 +149,8 @@ func (w *way) gateway(r explain.Result) {
 func (w *way) add(role string, s Stop) {
 	p := Place{Outcome: s.Outcome, Stops: []Stop{s}}
 	if s.node != "" {
-		if p.Hop = w.leaves(s.node); p.Hop {
+		p.Hop = w.leaves(s.node)
+		if p.Hop {
 			p.Caption = "hop to " + s.node
 		}
 		w.nodes = []string{s.node}
@@ -182,7 +187,8 @@ func (w *way) spread(role string, stops []Stop) {
 	for _, node := range slices.Sorted(slices.Values(nodes[:len(nodes)-step.OmittedPlaces])) {
 		step.Places = append(step.Places, w.place(node, byNode[node]))
 	}
-	w.steps, w.nodes = append(w.steps, step), reached
+	w.steps = append(w.steps, step)
+	w.nodes = reached
 }
 
 func (w *way) place(node string, stops []Stop) Place {

@@ -113,7 +113,8 @@ func (s *server) take(f filter) State {
 	snapshot := s.Source.Current()
 	out := State{Instance: s.Instance, Revision: snapshot.Revision, Services: []Service{},
 		Ingresses: []Ingress{}, NotChecked: []string{}, Remote: s.remote(), Namespace: f.namespace}
-	if out.NamespaceFixed = f.only != ""; out.Remote {
+	out.NamespaceFixed = f.only != ""
+	if out.Remote {
 		if err := s.Outage(); err != nil {
 			out.Outage = err.Error()
 		}
@@ -122,7 +123,8 @@ func (s *server) take(f filter) State {
 	if last := s.findings.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "all Services and Ingresses: "+last.err.Error())
 	} else if last != nil {
-		found, out.Checked = last.value, true
+		found = last.value
+		out.Checked = true
 		out.NotChecked = append(out.NotChecked, found.notChecked...)
 	}
 	s.addServices(&out, snapshot, found, f)
@@ -135,8 +137,11 @@ func (s *server) take(f filter) State {
 func namespacesOf(snapshot *model.Snapshot, found findings, only string) []Namespace {
 	byName := map[string]Namespace{}
 	add := func(name string, services int, h Health) {
-		if n := byName[name]; (only == "" || name == only) && (services > 0 || h.Broken) {
-			if n.Name, n.Services = name, n.Services+services; h.Broken {
+		n := byName[name]
+		if (only == "" || name == only) && (services > 0 || h.Broken) {
+			n.Name = name
+			n.Services = n.Services + services
+			if h.Broken {
 				n.Broken++
 			}
 			byName[name] = n
@@ -165,7 +170,8 @@ func (s *server) addServices(out *State, snapshot *model.Snapshot, found finding
 		}
 		out.TotalServices++
 		if h := found.of(svc); h.Rank != 0 {
-			if health[svc] = h; h.Broken {
+			health[svc] = h
+			if h.Broken {
 				out.Broken++
 			}
 		}
@@ -221,7 +227,8 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 	} else if last != nil {
 		of, out.NotChecked = last.value.Components, append(out.NotChecked, last.value.NotChecked...)
 	}
-	out.ClusterComponents, out.Nodes = append([]Component{}, of[""]...), []Node{}
+	out.ClusterComponents = append([]Component{}, of[""]...)
+	out.Nodes = []Node{}
 	for n := range snapshot.Nodes() {
 		out.Nodes = append(out.Nodes, Node{n.Name, append([]netip.Addr{}, n.Addrs...), n.Ready,
 			append([]Component{}, of[n.Name]...)})
@@ -249,8 +256,10 @@ func (c Config) service(s *model.Service, lost []string) Service {
 		Ports:        []string{}, Frontends: []Frontend{}, Backends: []Backend{}, NodeLocal: c.NodeLocalServices[s.Name],
 		Problems: append(s.Findings.Texts(), lost...)}
 	r := readinessOf(s)
-	if out.Readiness, out.Working = r.String(), r.complete(); out.NodeLocal {
-		out.Readiness, out.Working = "answered by every node itself", true
+	out.Readiness, out.Working = r.String(), r.complete()
+	if out.NodeLocal {
+		out.Readiness = "answered by every node itself"
+		out.Working = true
 	}
 	if s.Headless {
 		out.Type = "headless"

@@ -104,7 +104,8 @@ type flowWriter struct {
 
 func (w *flowWriter) Write(p []byte) (int, error) {
 	for line := range bytes.Lines(p) {
-		if w.rest = append(w.rest, line...); line[len(line)-1] != '\n' {
+		w.rest = append(w.rest, line...)
+		if line[len(line)-1] != '\n' {
 			break
 		}
 		var f flows.Flow
@@ -147,8 +148,10 @@ func (r *recorder) watch(ctx context.Context) {
 // missing right is not tried again every second.
 func (r *recorder) read(ctx context.Context) (traffic, error) {
 	r.mu.Lock()
-	begun, missed := r.begun, r.missed
-	r.begun, r.missed = nil, false
+	begun := r.begun
+	missed := r.missed
+	r.begun = nil
+	r.missed = false
 	r.mu.Unlock()
 
 	var podsErr error
@@ -164,18 +167,21 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 		})}
 	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: t.add})
 	if errors.Is(err, errNoFlows) {
-		r.links, r.observed = nil, false
+		r.links = nil
+		r.observed = false
 		return traffic{}, nil
 	}
 	for _, f := range begun {
 		t.add(f)
 	}
-	r.observed, r.waiting = r.observed || err == nil || len(t.found) > 0, t.attempts
+	r.observed = r.observed || err == nil || len(t.found) > 0
+	r.waiting = t.attempts
 	out := traffic{at: time.Now(), observed: r.observed}
 	r.remember(t, out.at)
 	if len(r.links) > 0 {
 		d := t.directory()
-		out.workloads, r.earlier = d.workloads, d.used
+		out.workloads = d.workloads
+		r.earlier = d.used
 		for _, l := range r.links {
 			l.origin = d.origin(client{l.from, l.origin})
 		}
@@ -201,7 +207,9 @@ func (r *recorder) remember(t *tally, now time.Time) {
 	for key, l := range t.found {
 		l.seen, l.deniedAt = now, now
 		if old := r.links[key]; old != nil && l.denied <= old.denied {
-			l.deniedAt, l.askedAt, l.cured = old.deniedAt, old.askedAt, old.cured && l.denied > 0
+			l.deniedAt = old.deniedAt
+			l.askedAt = old.askedAt
+			l.cured = old.cured && l.denied > 0
 		}
 	}
 	for _, old := range slices.SortedFunc(maps.Values(r.links), func(a, b *link) int { return b.seen.Compare(a.seen) }) {
@@ -248,22 +256,27 @@ type backendPort struct {
 
 func (t *tally) add(f flows.Flow) {
 	denied := f.State == flows.Denied
-	if t.missed = t.missed || f.Event == printer.EventMissed; f.Service == "" && !denied || f.State == flows.Ended {
+	t.missed = t.missed || f.Event == printer.EventMissed
+	if f.Service == "" && !denied || f.State == flows.Ended {
 		return
 	}
 	key := linkKey{to: serviceRef(explain.ParseObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
-	addr, unanswered := f.Frontend, false
+	addr := f.Frontend
+	unanswered := false
 	if denied {
-		key, addr = t.target(f), f.Backend
+		key = t.target(f)
+		addr = f.Backend
 	} else if f.State == "syn sent" && f.Event == "" { // a handshake is under way, unless the last list had it too
 		a := attempt{f.Client, f.Frontend}
-		if unanswered = t.waiting[a]; len(t.attempts) < maxPending {
+		unanswered = t.waiting[a]
+		if len(t.attempts) < maxPending {
 			t.attempts[a] = true
 		}
 	}
 	from := t.directory().at(f.Client.Addr(), f.ClientPod)
 	key.from = from.workload
-	l, fails := t.found[key], denied || unanswered
+	l := t.found[key]
+	fails := denied || unanswered
 	if l == nil {
 		if n := len(t.found); n >= MaxLinks && !fails || n >= MaxLinks+MaxLinks/5 {
 			t.missed = true

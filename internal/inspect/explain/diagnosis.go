@@ -15,14 +15,18 @@ func (r *Result) Diagnosis() model.Finding {
 
 // SetDiagnosis replaces the diagnosis.
 func (r *Result) SetDiagnosis(d model.Finding) {
-	r.Code, r.Object, r.Cause, r.Fix = d.Code, d.Cause, d.Text, d.Fix
+	r.Code = d.Code
+	r.Object = d.Cause
+	r.Cause = d.Text
+	r.Fix = d.Fix
 }
 
 // SetRootCause names the root cause behind the verdict that was just set, if its reason is only a symptom. The first
 // diagnosis stays. Without a code, d keeps that of the verdict; an empty text or fix is left to Settle.
 func (r *Result) SetRootCause(d model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
-		d.Code, d.Cause = cmp.Or(d.Code, r.Code), cmp.Or(d.Cause, r.Object)
+		d.Code = cmp.Or(d.Code, r.Code)
+		d.Cause = cmp.Or(d.Cause, r.Object)
 		r.SetDiagnosis(d)
 	}
 }
@@ -43,7 +47,8 @@ func (r *Result) AddDoubtWithoutAdvice(d model.Finding) {
 	if r.Doubt != "" || d.Text == "" {
 		return
 	}
-	if r.Doubt = d.Text; !r.Fails() {
+	r.Doubt = d.Text
+	if !r.Fails() {
 		r.SetDiagnosis(d)
 	}
 }
@@ -76,9 +81,11 @@ func (r *Result) Finalize() {
 	switch {
 	case r.Fails():
 		own := r.Advice[min(r.earlierAdvice, len(r.Advice)):]
-		r.Cause, r.Fix = cmp.Or(r.Cause, r.Reason), cmp.Or(r.Fix, cmp.Or(own...), cmp.Or(r.Advice...))
+		r.Cause = cmp.Or(r.Cause, r.Reason)
+		r.Fix = cmp.Or(r.Fix, cmp.Or(own...), cmp.Or(r.Advice...))
 	case r.Doubt != "":
-		r.Cause, r.Fix = cmp.Or(r.Cause, r.Doubt), cmp.Or(r.Fix, cmp.Or(r.Advice...))
+		r.Cause = cmp.Or(r.Cause, r.Doubt)
+		r.Fix = cmp.Or(r.Fix, cmp.Or(r.Advice...))
 	default:
 		r.SetDiagnosis(model.Finding{})
 	}

@@ -70,7 +70,8 @@ func (d PolicyDecision) words() string {
 		to += fmt.Sprintf(" and %d more", len(d.To)-1)
 	}
 	text := fmt.Sprintf("%s from %s to %s at %d/%s: ", d.Direction, d.From, to, d.Port, d.Protocol)
-	policies, allow := JoinFirst(d.Policies, ", "), "allows"
+	policies := JoinFirst(d.Policies, ", ")
+	allow := "allows"
 	if len(d.Policies) > 1 {
 		allow = "allow"
 	}

@@ -30,8 +30,10 @@ func (f Fault) Code() model.Code {
 // FailRequest refuses a request whose connection arrives. Its cure becomes the first advice.
 func (r *Result) FailRequest(f Fault, reason string, d model.Finding) {
 	r.Refuse(f.Code(), "%s", reason)
-	r.Fault, r.Doubt = f, ""
-	if r.SetRootCause(d); d.Fix != "" {
+	r.Fault = f
+	r.Doubt = ""
+	r.SetRootCause(d)
+	if d.Fix != "" {
 		r.Advice = append([]string{d.Fix}, r.Advice...)
 	}
 }
@@ -164,8 +166,12 @@ func ResolveRedirect(from *url.URL, location string) *url.URL {
 	if err != nil || location == "" || to.Hostname() == "" || to.Scheme != "http" && to.Scheme != "https" {
 		return nil
 	}
-	to.User, to.Fragment, to.RawFragment, to.Host = nil, "", "", strings.ToLower(to.Host)
-	if to.Host = strings.TrimSuffix(to.Host, map[bool]string{false: ":80", true: ":443"}[UsesTLS(to)]); to.Path == "" {
+	to.User = nil
+	to.Fragment = ""
+	to.RawFragment = ""
+	to.Host = strings.ToLower(to.Host)
+	to.Host = strings.TrimSuffix(to.Host, map[bool]string{false: ":80", true: ":443"}[UsesTLS(to)])
+	if to.Path == "" {
 		to.Path = "/"
 	}
 	return to
@@ -187,7 +193,10 @@ func RedirectLoopReason(chain []string) string {
 // FailAfterRedirect gives a request the failure of the one to which it is redirected.
 func (r *Result) FailAfterRedirect(to *url.URL, next Result) {
 	r.SetVerdict(next.Verdict, next.Code, "after the redirect to %s: %s", ShortenURL(to.String()), next.Reason)
-	r.Fault, r.Doubt, r.Unknown, r.Advice = FaultRedirect, next.Doubt, next.Unknown, next.Advice
+	r.Fault = FaultRedirect
+	r.Doubt = next.Doubt
+	r.Unknown = next.Unknown
+	r.Advice = next.Advice
 	r.SetDiagnosis(next.Diagnosis())
 	if next.NetworkPolicies != nil {
 		r.NetworkPolicies = next.NetworkPolicies

@@ -244,7 +244,8 @@ func (r Result) ArrivalText() string {
 // SetVerdict sets the verdict and its reason. A failure takes the place of an earlier diagnosis.
 func (r *Result) SetVerdict(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
-		r.Fault, r.earlierAdvice = "", len(r.Advice)
+		r.Fault = ""
+		r.earlierAdvice = len(r.Advice)
 		r.SetDiagnosis(model.Finding{Code: code})
 	}
 	r.Verdict, r.Reason = v, fmt.Sprintf(reason, args...)

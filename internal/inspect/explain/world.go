@@ -88,7 +88,9 @@ type World struct {
 
 // SetPolicyEngine describes `minato up`. The engine is nil for a release that enforces nothing, and without policies.
 func (w *World) SetPolicyEngine(e *netpol.EngineState) {
-	w.IsInstance, w.PolicyEngine, w.PoliciesEnforced = true, e, e != nil && e.Mode == netpol.Enforce
+	w.IsInstance = true
+	w.PolicyEngine = e
+	w.PoliciesEnforced = e != nil && e.Mode == netpol.Enforce
 }
 
 // MasqueradesAll reports whether the proxy of the nodes also masquerades the connections of pods to ClusterIPs.

@@ -27,7 +27,8 @@ func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	}
 	verb := "denied"
 	if mode == netpol.Audit {
-		f.State, verb = Audited, "would be denied"
+		f.State = Audited
+		verb = "would be denied"
 	}
 	by := "NetworkPolicy " + strings.Join(plural.Truncate(d.Policies, 3), ", ")
 	if len(d.Policies) == 0 {

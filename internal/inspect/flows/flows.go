@@ -165,7 +165,8 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 
 // SetEnding adds that minato has ended the connection, or when it will.
 func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
-	f.EndReason, f.BackendPod = e.Reason, cmp.Or(e.Pod, f.BackendPod)
+	f.EndReason = e.Reason
+	f.BackendPod = cmp.Or(e.Pod, f.BackendPod)
 	if f.State == Ended {
 		f.Reason = fmt.Sprintf("minato ended it %s ago %s", now.Sub(e.At).Round(time.Second), e.Reason.Description())
 	} else {

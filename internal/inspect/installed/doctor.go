@@ -93,7 +93,9 @@ func (f *findings) checkServed(s Status) {
 }
 
 func (f *findings) checkPods(s Status) {
-	broken, warned, images := grouped{}, grouped{}, grouped{}
+	broken := grouped{}
+	warned := grouped{}
+	images := grouped{}
 	example := ""
 	for _, p := range s.Pods {
 		faults := p.faults()
@@ -138,7 +140,8 @@ func (f *findings) checkJobs(s Status) {
 			agents++
 		}
 		if p.Workload == WorkloadDNS {
-			if dns++; p.servesDNS {
+			dns++
+			if p.servesDNS {
 				servingDNS++
 			}
 		}
@@ -179,12 +182,14 @@ func (f *findings) checkJobs(s Status) {
 // checkSpread looks for replicas that share one node. That happens if the other nodes become ready later, because the
 // scheduler never moves a pod.
 func (f *findings) checkSpread(s Status) {
-	nodes, replicas := map[string]bool{}, map[string][]Pod{}
+	nodes := map[string]bool{}
+	replicas := map[string][]Pod{}
 	for _, p := range s.Pods {
 		if !p.Ready || p.Terminating {
 			continue
 		}
-		if nodes[p.Node] = true; p.Workload == WorkloadDNS || p.Workload == WorkloadIngress {
+		nodes[p.Node] = true
+		if p.Workload == WorkloadDNS || p.Workload == WorkloadIngress {
 			name := p.Workload
 			if p.Class != "" {
 				name += " for class " + p.Class
@@ -193,7 +198,8 @@ func (f *findings) checkSpread(s Status) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(replicas)) {
-		all, first := replicas[name], replicas[name][0]
+		all := replicas[name]
+		first := replicas[name][0]
 		if len(nodes) > 1 && len(all) > 1 && !slices.ContainsFunc(all, func(p Pod) bool { return p.Node != first.Node }) {
 			f.add("spread", checklist.Warn,
 				fmt.Sprintf("if another node can run the pod, run `kubectl delete pod -n %s %s`", first.Namespace, first.Name),
@@ -211,7 +217,8 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 		f.add("nodes", checklist.Warn, "", "cannot be checked: "+err.Error())
 		return
 	}
-	covered, bare := map[string]bool{}, grouped{}
+	covered := map[string]bool{}
+	bare := grouped{}
 	for _, p := range s.Pods {
 		covered[p.Node] = covered[p.Node] || isAgent(p.Pod)
 	}
@@ -227,9 +234,14 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 // checkNodes examines the kernels of the nodes whose agents have answered.
 func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 	differences, errs := c.diff(ctx, nodes)
-	machines, machineErrs := make([]report.Machine, len(nodes)), make([]error, len(nodes))
+	machines := make([]report.Machine, len(nodes))
+	machineErrs := make([]error, len(nodes))
 	each(len(nodes), func(i int) { machines[i], machineErrs[i] = c.machine(ctx, nodes[i]) })
-	different, failed, leftovers, unforwarded, full := grouped{}, grouped{}, grouped{}, grouped{}, grouped{}
+	different := grouped{}
+	failed := grouped{}
+	leftovers := grouped{}
+	unforwarded := grouped{}
+	full := grouped{}
 	closed, strict := grouped{}, grouped{}
 	for _, d := range differences {
 		different.add("the rules in the kernel differ from the expected ones", d.Node)

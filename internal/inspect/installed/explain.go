@@ -30,7 +30,8 @@ func (a AgentNotes) Annotate(r *explain.Result) {
 	if r.Policy == "" {
 		return
 	}
-	if r.Notes = append(r.Notes, a.notes...); a.unchecked != "" {
+	r.Notes = append(r.Notes, a.notes...)
+	if a.unchecked != "" {
 		r.NotChecked.Add(model.Unchecked.Findingf("the kernel and the heartbeats, which only minato's agents can report: %s",
 			a.unchecked))
 	}
@@ -49,10 +50,11 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	if i := slices.IndexFunc(pods, func(p Pod) bool {
 		return p.Workload == WorkloadIngress && p.Class == "minato"
 	}); i >= 0 {
-		w.ProxyService, w.ProxiesInPods = model.ServiceName{
+		w.ProxyService = model.ServiceName{
 			Namespace: pods[i].Namespace,
 			Name:      model.IngressService.Name,
-		}, true
+		}
+		w.ProxiesInPods = true
 	}
 	p, r, err := c.withJob(ctx, where(pods, isAgent), "")
 	if errors.Is(err, errNoJob) {
@@ -76,19 +78,25 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		a.notes = append(a.notes, heartbeatNote(p.Node, r.Heartbeats))
 	}
 	if r.Serves(report.ComponentIngress) {
-		w.ProxyService, w.ProxiesInPods = model.IngressService, false
+		w.ProxyService = model.IngressService
+		w.ProxiesInPods = false
 	}
 	if r.Serves(report.ComponentLoadBalancer) {
-		w.Nodes, n.announces, w.AgentsAnnounce = n, true, true
+		w.Nodes = n
+		n.announces = true
+		w.AgentsAnnounce = true
 		l, _ := ask[*report.Pools](ctx, c, p, "/inspect/"+report.InspectPools, url.Values{"bgp": {"true"}}, c.Timeout)
 		if l != nil { // otherwise explain goes by the custom resources, or says that it does not know the announcer
 			w.Snapshot = withPools(w.Snapshot, l)
 		}
 	}
-	if a.IsServiceProxy = r.Serves(report.ComponentProxy); !a.IsServiceProxy {
+	a.IsServiceProxy = r.Serves(report.ComponentProxy)
+	if !a.IsServiceProxy {
 		return a
 	}
-	w.Nodes, n.forwards, w.IPTables = n, true, false
+	w.Nodes = n
+	n.forwards = true
+	w.IPTables = false
 	if m, err := c.machine(ctx, node{p.Node, []Pod{p}}); err == nil && len(m.KubeProxyRules) > 0 {
 		a.notes = append(a.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", p.Node))
@@ -110,7 +118,8 @@ func withPools(s *model.Snapshot, p *report.Pools) *model.Snapshot {
 			}
 		}
 	})
-	with.LoadBalancing, with.Revision = &p.LoadBalancing, s.Revision
+	with.LoadBalancing = &p.LoadBalancing
+	with.Revision = s.Revision
 	return with
 }
 

@@ -66,7 +66,8 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 			defer body.Close()
 			err = l.copy(body, clients)
 		}
-		if errs[i] = err; q.Watch && ctx.Err() == nil && !errors.As(err, new(notFound)) {
+		errs[i] = err
+		if q.Watch && ctx.Err() == nil && !errors.As(err, new(notFound)) {
 			l.write(func() error { lost(incomplete(nodes[i:i+1], errs[i:i+1])); return nil })
 		}
 	})

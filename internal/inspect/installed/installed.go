@@ -146,7 +146,8 @@ func (c *Cluster) find(ctx context.Context, node string) (all []Pod, forbidden [
 		return cmp.Or(cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Class, b.Class), cmp.Compare(a.Node, b.Node),
 			b.created.Compare(a.created), cmp.Compare(a.Name, b.Name))
 	})
-	if all = where(all, func(p Pod) bool { return node == "" || p.Node == node }); len(all) == 0 {
+	all = where(all, func(p Pod) bool { return node == "" || p.Node == node })
+	if len(all) == 0 {
 		return nil, nil, fmt.Errorf("no pod of minato is on a node named %q; `minato status` lists the nodes", node)
 	}
 	return all, forbidden, nil

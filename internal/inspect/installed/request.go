@@ -45,7 +45,8 @@ func (c *Cluster) open(ctx context.Context, p Pod, path string, v url.Values, ti
 		defer cancel(nil)
 		return nil, a.explain(err)
 	}
-	if a.body = response.Body; response.StatusCode == http.StatusOK {
+	a.body = response.Body
+	if response.StatusCode == http.StatusOK {
 		return a, nil
 	}
 	defer a.Close()

@@ -46,11 +46,14 @@ func (states sessionStates) judge(plan report.BGPRouting) *report.BGPRouting {
 		allDown := true
 		for _, peer := range e.Peers {
 			up, known := states.up[[2]string{e.Node, peer}]
-			plan.Advertised, unknown, allDown = plan.Advertised || up, unknown || !known, allDown && known && !up
+			plan.Advertised = plan.Advertised || up
+			unknown = unknown || !known
+			allDown = allDown && known && !up
 		}
 		plan.Entries[i].Down = allDown
 	}
-	switch plan.Advertised = plan.Advertised || plan.OmittedEntries > 0 && states.anyUp; {
+	plan.Advertised = plan.Advertised || plan.OmittedEntries > 0 && states.anyUp
+	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
 	case unknown:
 		plan.Reason = "no BGP session for it is known to be up; not all agents have reported theirs"
@@ -85,9 +88,11 @@ func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	nodes = nodes[:min(len(nodes), parallel)]
-	reports, errs := make([]*report.Pod, len(nodes)), make([]error, len(nodes))
+	reports := make([]*report.Pod, len(nodes))
+	errs := make([]error, len(nodes))
 	each(len(nodes), func(i int) {
-		if reports[i], errs[i] = n.reports[nodes[i]], n.failed[nodes[i]]; reports[i] == nil && errs[i] == nil {
+		reports[i], errs[i] = n.reports[nodes[i]], n.failed[nodes[i]]
+		if reports[i] == nil && errs[i] == nil {
 			errs[i] = n.nodes[nodes[i]].first(func(p Pod) (err error) {
 				reports[i], err = n.servingReport(p)
 				return err
@@ -95,7 +100,8 @@ func (n *nodeReader) Sessions(nodes []string) (all []explain.Session) {
 		}
 	})
 	for i, name := range nodes {
-		if n.reports[name], n.failed[name] = reports[i], errs[i]; reports[i] != nil {
+		n.reports[name], n.failed[name] = reports[i], errs[i]
+		if reports[i] != nil {
 			all = append(all, report.ToExplainSessions(reports[i].Sessions)...)
 		}
 	}

@@ -27,7 +27,8 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 	if err != nil {
 		return Pod{}, err
 	}
-	if pods = where(pods, func(p Pod) bool { return pod == "" || p.Name == pod }); len(pods) == 0 {
+	pods = where(pods, func(p Pod) bool { return pod == "" || p.Name == pod })
+	if len(pods) == 0 {
 		return Pod{}, fmt.Errorf("minato has no pod %q here; `minato status` lists its pods", pod)
 	}
 	p, _, err := c.withJob(ctx, pods, jobOf(view))
@@ -60,7 +61,8 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 	rank := func(p Pod) (n int) {
 		for _, worse := range []bool{!p.Ready || p.Terminating, job != "" && isAgent(p),
 			p.Class != "" && p.Class != "minato"} {
-			if n *= 2; worse {
+			n *= 2
+			if worse {
 				n++
 			}
 		}
@@ -69,7 +71,8 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(rank(a), rank(b)) })
 	pods = pods[:min(len(pods), parallel)]
 	reports, errs := c.race(ctx, pods, func(r *report.Pod) bool { return r.Serving && (job == "" || r.Serves(job)) })
-	failures, lacking := grouped{}, 0
+	failures := grouped{}
+	lacking := 0
 	for i, p := range pods {
 		switch {
 		case errs[i] == nil:
@@ -91,7 +94,8 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 // race asks pods for their reports until one is accepted; only then is its error nil. The first pod nearly always is,
 // so the others are asked only when it fails or is slow. A node may just have died.
 func (c *Cluster) race(ctx context.Context, pods []Pod, accept func(*report.Pod) bool) ([]*report.Pod, []error) {
-	reports, errs := make([]*report.Pod, len(pods)), make([]error, len(pods))
+	reports := make([]*report.Pod, len(pods))
+	errs := make([]error, len(pods))
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	headStart, endHeadStart := context.WithTimeout(ctx, c.Timeout/5)
@@ -102,10 +106,12 @@ func (c *Cluster) race(ctx context.Context, pods []Pod, accept func(*report.Pod)
 		} else {
 			<-headStart.Done()
 		}
-		if errs[i] = ctx.Err(); errs[i] != nil {
+		errs[i] = ctx.Err()
+		if errs[i] != nil {
 			return
 		}
-		switch reports[i], errs[i] = c.report(ctx, pods[i]); {
+		reports[i], errs[i] = c.report(ctx, pods[i])
+		switch {
 		case errs[i] != nil:
 		case accept(reports[i]):
 			stop()
@@ -131,7 +137,8 @@ func (c *Cluster) Diff(ctx context.Context, q controlsocket.Query, w io.Writer) 
 }
 
 func (c *Cluster) diff(ctx context.Context, nodes []node) (all []report.Difference, errs []error) {
-	found, errs := make([][]string, len(nodes)), make([]error, len(nodes))
+	found := make([][]string, len(nodes))
+	errs = make([]error, len(nodes))
 	each(len(nodes), func(i int) {
 		found[i], errs[i] = askNode[[]string](ctx, c, nodes[i], "/diff", nil, c.longTimeout())
 	})

@@ -68,7 +68,8 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		all[i].Report, all[i].err = c.report(ctx, pods[i])
 	})
 	s := summarize(all, node == "")
-	if s.API = c.rest.Host; node == "" {
+	s.API = c.rest.Host
+	if node == "" {
 		s.addOverview(overview)
 	}
 	if unsurveyed != nil {
@@ -84,7 +85,8 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 // summarize judges the answers. whole says that they are those of all nodes.
 func summarize(pods []PodStatus, whole bool) Status {
 	s := Status{Pods: pods, Healthy: true}
-	served, reduced := map[string]bool{}, grouped{}
+	served := map[string]bool{}
+	reduced := grouped{}
 	for _, p := range pods {
 		if isAgent(p.Pod) && (p.Report != nil && p.Report.Serving || p.unchecked() && p.Ready) {
 			served[p.Node] = true
@@ -93,7 +95,8 @@ func summarize(pods []PodStatus, whole bool) Status {
 	for i := range pods {
 		p := &pods[i]
 		p.State, p.Healthy = p.judge(served[p.Node])
-		if s.Healthy = s.Healthy && p.Healthy; p.unchecked() {
+		s.Healthy = s.Healthy && p.Healthy
+		if p.unchecked() {
 			reduced.add(p.err.Error(), p.Name)
 		}
 	}
@@ -119,7 +122,10 @@ func (s *Status) addOverview(o report.Overview) {
 		}
 	}
 	o.AddAddressOutages(s.Addresses, allocation)
-	s.Components, s.faults, s.hints, s.doubts = o.Components, o.Faults, o.Hints, o.Warnings
+	s.Components = o.Components
+	s.faults = o.Faults
+	s.hints = o.Hints
+	s.doubts = o.Warnings
 	for _, j := range s.Components {
 		for _, f := range j.Outages {
 			s.Problems = append(s.Problems, j.Name+": "+f.Text)
@@ -202,7 +208,8 @@ func senders(pods []PodStatus) []PodStatus {
 
 // unheard names the nodes whose heartbeats do not reach all agents.
 func unheard(pods []PodStatus) (warnings []string) {
-	agents, deaf := senders(pods), grouped{}
+	agents := senders(pods)
+	deaf := grouped{}
 	for _, p := range agents {
 		states := map[string]string{}
 		for _, other := range agents {
@@ -225,8 +232,10 @@ func unheard(pods []PodStatus) (warnings []string) {
 
 // joinAddresses lists each address once. The word of the node that announces it counts more than the leader's plan.
 func (s *Status) joinAddresses() {
-	rows, answered := map[netip.Addr]report.Address{}, map[string]bool{}
-	routed, states := map[netip.Addr]*report.BGPRouting{}, statesOf(s.Sessions)
+	rows := map[netip.Addr]report.Address{}
+	answered := map[string]bool{}
+	routed := map[netip.Addr]*report.BGPRouting{}
+	states := statesOf(s.Sessions)
 	rank := func(a report.Address) int {
 		if a.Announced {
 			return 2
@@ -254,8 +263,11 @@ func (s *Status) joinAddresses() {
 	s.Addresses = []report.Address{}
 	for _, addr := range slices.SortedFunc(maps.Keys(rows), netip.Addr.Compare) {
 		a := rows[addr]
-		if a.BGP = routed[addr]; a.BGP != nil && a.BGP.BGPOnly {
-			a.Node, a.Announced, a.Reason = "", a.BGP.Advertised, a.BGP.Reason
+		a.BGP = routed[addr]
+		if a.BGP != nil && a.BGP.BGPOnly {
+			a.Node = ""
+			a.Announced = a.BGP.Advertised
+			a.Reason = a.BGP.Reason
 		} else if !a.Announced && answered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {

@@ -36,7 +36,8 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 			if last != "" {
 				fmt.Fprintln(w)
 			}
-			if last = text; q.Output == controlsocket.OutputText {
+			last = text
+			if q.Output == controlsocket.OutputText {
 				_, err = io.WriteString(w, text)
 			} else {
 				err = controlsocket.Encode(w, q.Output, s)
@@ -120,9 +121,13 @@ func (s Status) writePods(b *bytes.Buffer) {
 	omitted := 0
 	for _, p := range s.Pods {
 		states := p.states()
-		version, jobs, leader, services := imageTag(p.Image), "-", "-", "-"
+		version := imageTag(p.Image)
+		jobs := "-"
+		leader := "-"
+		services := "-"
 		if r := p.Report; r != nil {
-			version, jobs = r.Version, cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
+			version = r.Version
+			jobs = cmp.Or(strings.Join(r.EnabledComponents, ","), "-")
 			if r.Serving {
 				services = fmt.Sprint(r.Services)
 			}

@@ -32,7 +32,8 @@ func (j *judge) ifPolicies(text string) string {
 
 // nameFailure names the cause if the name does not resolve. rest is the verdict for the calculated address.
 func (j *judge) nameFailure(rest finding) finding {
-	f, o := finding{verdict: explain.NoSuchName}, j.seen.Name
+	f := finding{verdict: explain.NoSuchName}
+	o := j.seen.Name
 	outside := j.r.HTTP != nil || j.r.From.Kind != "pod"
 	switch {
 	case o.Outcome == NoAnswer:
@@ -60,7 +61,8 @@ func (j *judge) nameFailure(rest finding) finding {
 	} else if rest.verdict == explain.Delivered && j.seen.Addr.IsValid() {
 		f.reason += "; the address " + j.addr().String() + " works"
 	} else if o.Outcome == NoAnswer && rest.verdict == explain.Dropped { // the queries most likely fail for the same reason
-		f.reason, f.advice = f.reason+", and without the name, "+rest.reason, rest.advice
+		f.reason = f.reason + ", and without the name, " + rest.reason
+		f.advice = rest.advice
 	}
 	return f
 }
@@ -197,7 +199,8 @@ func (j *judge) gatewayFailure(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		j.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
 	// Other failures of the client's own connections say nothing about those of the proxy.
-	if broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused }); len(broken) > 0 {
+	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
+	if len(broken) > 0 {
 		f = j.backendFailure(broken)
 		f.reason = ": " + f.reason
 	} else if j.seen.Status == 503 && j.r.Verdict == explain.Delivered && j.seen.Sidecar == "" && len(j.backends) > 0 &&
@@ -220,15 +223,21 @@ func (j *judge) backendFailure(broken []backend) finding {
 		f = j.refusal(b)
 	}
 	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
-		f.reason, f.cause, f.advice = b.OnwardPath, j.r.Cause, j.r.Advice
+		f.reason = b.OnwardPath
+		f.cause = j.r.Cause
+		f.advice = j.r.Advice
 	}
-	who, n := "backend "+b.Addr.String(), 1
-	if all := len(j.backends); j.untried > 0 && len(j.steps.Backends) == 0 {
+	who := "backend " + b.Addr.String()
+	n := 1
+	all := len(j.backends)
+	if j.untried > 0 && len(j.steps.Backends) == 0 {
 		who = b.Addr.String() // from outside, only a few backends were looked at
 	} else if j.untried > 0 {
-		who, n = fmt.Sprintf("%d of %d tried backends", len(same), all), len(same)
+		who = fmt.Sprintf("%d of %d tried backends", len(same), all)
+		n = len(same)
 	} else if all > 1 {
-		who, n = fmt.Sprintf("%d of %d backends", len(same), all), len(same)
+		who = fmt.Sprintf("%d of %d backends", len(same), all)
+		n = len(same)
 	}
 	if b.Addr == j.addr() && len(j.backends) == 1 {
 		who = b.Addr.String()
@@ -251,7 +260,8 @@ func (b backend) title() string {
 
 // lateBackend names the cause if a proxy has taken the request, and has given no answer in time.
 func (j *judge) lateBackend() finding {
-	b, timeout := j.backends[0].title(), "the proxy's timeout (ingress-nginx: annotation proxy-read-timeout)"
+	b := j.backends[0].title()
+	timeout := "the proxy's timeout (ingress-nginx: annotation proxy-read-timeout)"
 	if j.r.Gateway != nil {
 		timeout = "`timeouts.request` of the route"
 	}
@@ -269,14 +279,16 @@ func (b backend) listens() bool {
 
 // refusal says why a backend refuses.
 func (j *judge) refusal(b backend) finding {
-	port, where := b.Addr.Port(), "there"
+	port := b.Addr.Port()
+	where := "there"
 	if b.Pod != "" {
 		where = "in pod " + b.Pod
 	}
 	var samePort []netip.AddrPort
 	var ports []string
 	for _, s := range b.sockets {
-		if text := strconv.Itoa(int(s.Port())); s.Port() == port {
+		text := strconv.Itoa(int(s.Port()))
+		if s.Port() == port {
 			samePort = append(samePort, s)
 		} else if !s.Addr().IsLoopback() && !slices.Contains(ports, text) && len(ports) < 8 {
 			ports = append(ports, text)
@@ -322,7 +334,9 @@ func (j *judge) changePort(b backend, to string) string {
 
 // silence says why backends time out or are unreachable, by the nodes on which they are.
 func (j *judge) silence(broken []backend) finding {
-	own, failing, working := j.r.From.Node, map[string]bool{}, map[string]bool{}
+	own := j.r.From.Node
+	failing := map[string]bool{}
+	working := map[string]bool{}
 	for _, b := range broken {
 		failing[b.Node] = true
 	}

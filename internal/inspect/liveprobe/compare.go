@@ -70,7 +70,8 @@ func (j *judge) misled() bool {
 func (j *judge) failedTry() (first Observation, failed int) {
 	for _, o := range j.seen.Tries {
 		if o.Outcome.fails() {
-			first, failed = cmp.Or(first, o), failed+1
+			first = cmp.Or(first, o)
+			failed = failed + 1
 		}
 	}
 	return first, failed
@@ -97,7 +98,8 @@ func (j *judge) inspect(ctx context.Context, p Prober) {
 		}
 		inspected++
 		tables, err := p.Sockets(ctx, b.Pod, j.steps.Protocol)
-		if b.unread = err; err != nil {
+		b.unread = err
+		if err != nil {
 			return // the next pod would most likely take as long to fail
 		}
 		b.sockets = listening(tables, j.steps.Protocol)
@@ -126,19 +128,25 @@ func (j *judge) conclude() {
 	case f.verdict != calculated && r.DependsOnEntryNode(): // both may be right
 		r.Notes = append(r.Notes, fmt.Sprintf("the router may have chosen another node than %s, at which the "+
 			"connection is %s", r.Node, strings.TrimSuffix(string(calculated)+": "+r.Reason, ": ")))
-		r.Verdict, r.Reason, r.Doubt = f.verdict, f.reason, ""
+		r.Verdict = f.verdict
+		r.Reason = f.reason
+		r.Doubt = ""
 		r.Advice = append(r.Advice, f.advice...)
 		r.SetDiagnosis(found)
 		return
 	case f.verdict != calculated:
-		r.Probe.CalculatedVerdict, r.Probe.CalculatedReason = calculated, r.Reason
+		r.Probe.CalculatedVerdict = calculated
+		r.Probe.CalculatedReason = r.Reason
 	}
 	doubt := r.Doubt
-	r.Verdict, r.Doubt, r.Fault = f.verdict, "", f.fault
+	r.Verdict = f.verdict
+	r.Doubt = ""
+	r.Fault = f.fault
 	switch {
 	case f.verdict == explain.Delivered && calculated == explain.Delivered:
 		unproven := func(b backend) bool { return !b.Outcome.works() }
-		if r.Reason = f.reason; j.seen.Status >= 400 || j.untried > 0 || slices.ContainsFunc(j.backends, unproven) {
+		r.Reason = f.reason
+		if j.seen.Status >= 400 || j.untried > 0 || slices.ContainsFunc(j.backends, unproven) {
 			r.Doubt = doubt
 		} else if doubt != "" {
 			r.Advice = nil
@@ -147,18 +155,22 @@ func (j *judge) conclude() {
 		r.Reason, r.Advice = f.reason+"; "+doubt, slices.Concat(r.Advice, f.advice)
 		r.Fix = cmp.Or(r.Fix, found.Fix)
 	case f.verdict == explain.Delivered:
-		r.Reason, r.Advice = f.reason+", although the calculation says "+string(calculated), f.advice
+		r.Reason = f.reason + ", although the calculation says " + string(calculated)
+		r.Advice = f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
 		f.certain || j.misled():
 		// Sockets cannot show that the selector is meant for other pods.
-		if r.Reason, r.Advice = f.reason, f.advice; !f.local {
+		r.Reason = f.reason
+		r.Advice = f.advice
+		if !f.local {
 			r.Advice = slices.Concat(r.AdviceFromOtherPods, f.advice)
 		}
 		behind := r.Diagnosis()
 		r.SetDiagnosis(found.Fixf("%s", cmp.Or(r.Advice...)))
 		// A Gateway with a fault may have no address, and so no DNS record.
 		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && behind.Text != "" {
-			r.Cause, r.Fix = behind.Text+"; also, "+f.reason, cmp.Or(behind.Fix, r.Fix)
+			r.Cause = behind.Text + "; also, " + f.reason
+			r.Fix = cmp.Or(behind.Fix, r.Fix)
 		}
 	default: // some networks reject what others drop, for the same reason
 		r.Probe.CalculatedReason = ""
@@ -238,7 +250,8 @@ func (j *judge) lacksCertificate() bool {
 
 // success returns the verdict if no step has failed.
 func (j *judge) success(connected bool) finding {
-	status, f := j.seen.Status, finding{verdict: explain.Delivered}
+	status := j.seen.Status
+	f := finding{verdict: explain.Delivered}
 	switch {
 	case status >= 400 && j.r.HTTP != nil && j.r.Verdict == explain.Refused:
 		return finding{verdict: explain.Refused} // the error of the Ingress proxy that was calculated
@@ -261,7 +274,8 @@ func (j *judge) success(connected bool) finding {
 			reason: fmt.Sprintf("%s accepts the connection, but gives no HTTP answer", j.addr()),
 			advice: []string{"check that the port speaks " + j.steps.URL.Scheme + ", and read the log of the program"}}
 		if detail := j.seen.HTTP.Detail; detail != "" { // the client gets an error at once
-			f.verdict, f.reason = explain.Refused, f.reason+": "+detail
+			f.verdict = explain.Refused
+			f.reason = f.reason + ": " + detail
 		}
 		return f
 	case len(j.seen.Tries) == 0:
@@ -284,13 +298,15 @@ func (j *judge) success(connected bool) finding {
 
 // record returns the steps for the output.
 func (j *judge) record() (steps []explain.ProbeStep) {
-	r, seen := j.r, j.seen
+	r := j.r
+	seen := j.seen
 	add := func(step, target string, o Observation, differs bool) *explain.ProbeStep {
 		steps = append(steps, explain.ProbeStep{Step: step, Target: target, Outcome: string(o.Outcome), Detail: o.Detail,
 			Differs: differs})
 		return &steps[len(steps)-1]
 	}
-	if o := seen.Name; j.steps.Name != "" {
+	o := seen.Name
+	if j.steps.Name != "" {
 		o.Detail = strings.TrimSpace(few(seen.Addrs) + " " + o.Detail)
 		add("name", j.steps.Name, o, o.Outcome != Unknown && o.Outcome.works() == (r.Verdict == explain.NoSuchName) ||
 			j.misled())
@@ -298,7 +314,8 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 	isBackend := func(b backend) bool { return b.Addr == j.addr() && b.Outcome != "" }
 	if len(seen.Tries) > 0 && !slices.ContainsFunc(j.backends, isBackend) {
 		first, failed := j.failedTry()
-		o, expected := cmp.Or(first, seen.Tries[0]), r.Verdict
+		o := cmp.Or(first, seen.Tries[0])
+		expected := r.Verdict
 		if r.HTTP != nil {
 			expected = explain.Delivered
 		}
@@ -316,7 +333,9 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 			o.Detail = "listens at " + cmp.Or(few(b.sockets), "no "+j.steps.Protocol+" port")
 		}
 		s := add("backend", b.Addr.String(), o, differs(o, b.Verdict))
-		s.Pod, s.Node, s.Listening = b.Pod, b.Node, b.sockets
+		s.Pod = b.Pod
+		s.Node = b.Node
+		s.Listening = b.sockets
 	}
 	if seen.HTTP.Outcome != "" {
 		add("http", "GET "+explain.ShortenURL(j.steps.URL.RequestURI()), seen.HTTP,

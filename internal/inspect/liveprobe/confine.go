@@ -23,7 +23,8 @@ type confined struct {
 // Run resolves the name in a run of its own, and then connects to the address that it has checked. The prober gets no
 // name for that, so a second answer of DNS cannot lead it elsewhere.
 func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
-	inside, again := isInside(*c.next), s.URL != nil && s.URL.Hostname() == c.host
+	inside := isInside(*c.next)
+	again := s.URL != nil && s.URL.Hostname() == c.host
 	if !inside && !again {
 		return Observations{}, errOutside
 	}
@@ -43,10 +44,12 @@ func (c confined) Run(ctx context.Context, s Steps) (Observations, error) {
 		return Observations{}, errOutside
 	}
 	if !inside {
-		s.Backends, s.Behind = nil, netip.AddrPort{}
+		s.Backends = nil
+		s.Behind = netip.AddrPort{}
 	}
 	seen, err := c.Prober.Run(ctx, s)
-	seen.Name, seen.Addrs = name.Name, name.Addrs
+	seen.Name = name.Name
+	seen.Addrs = name.Addrs
 	return seen, err
 }
 
@@ -55,7 +58,8 @@ func (c confined) owns(at netip.AddrPort) bool {
 	if !at.Addr().IsGlobalUnicast() || at.Port() == 0 {
 		return false
 	}
-	r, err := *c.next, error(nil)
+	r := *c.next
+	err := error(nil)
 	if at != r.Addr {
 		r, err = c.explainer(at.String())
 	}

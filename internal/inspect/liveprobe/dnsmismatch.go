@@ -31,15 +31,19 @@ func (j *judge) continueWith(next explain.Result) {
 		next.Probe.Steps = append(next.Probe.Steps, last)
 		if next.Verdict == explain.Delivered && j.gatewayError() {
 			f := j.gatewayFailure(nil)
-			next.Verdict, next.Reason, next.Advice = f.verdict, f.reason, f.advice
+			next.Verdict = f.verdict
+			next.Reason = f.reason
+			next.Advice = f.advice
 			next.SetDiagnosis(model.Finding{Code: f.code(), Text: f.cause})
 		} else if next.Verdict == explain.Delivered && last.Status == 0 {
 			next.NotChecked.Add(model.Unchecked.Findingf("the HTTP status: the request got no answer"))
 		}
 	}
 	next.Probe.Steps[0].Differs = true
-	next.Probe.CalculatedVerdict, next.Probe.CalculatedReason = r.Verdict, r.Reason
+	next.Probe.CalculatedVerdict = r.Verdict
+	next.Probe.CalculatedReason = r.Reason
 	next.Reason = strings.TrimSuffix(j.steps.Name+" really leads to Service "+next.Service+"; "+next.Reason, "; ")
-	next.To, next.Target = r.To, r.Target
+	next.To = r.To
+	next.Target = r.Target
 	*r = next
 }

@@ -63,10 +63,14 @@ func (d LocalProber) request(
 	}
 	if s.UsesTLS() {
 		secure := s.secure(c)
-		if c, err = secure, secure.Handshake(); err == nil {
+		c, err = secure, secure.Handshake()
+		if err == nil {
 			a.Certificate = describe(secure.ConnectionState().PeerCertificates[0], s.URL.Hostname())
-		} else if a.Expects = wireAfter(err); a.Expects == explain.TLS {
-			a.Expects = ""
+		} else {
+			a.Expects = wireAfter(err)
+			if a.Expects == explain.TLS {
+				a.Expects = ""
+			}
 		}
 	}
 	if err == nil {
@@ -183,12 +187,14 @@ func StripControlChars(s string) string {
 // askForProtocol begins a TLS handshake with the program whose protocol may be the reason why a request has failed.
 // Programs that do not speak TLS answer that with an error in their own protocol.
 func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observations) {
-	to, unanswered := netip.AddrPortFrom(seen.Addr, s.Port), seen.HTTP.Outcome == NoAnswer
+	to := netip.AddrPortFrom(seen.Addr, s.Port)
+	unanswered := seen.HTTP.Outcome == NoAnswer
 	switch behind := s.Behind.IsValid(); {
 	case seen.Expects != "" || s.ViaProxy:
 		return
 	case behind && slices.Contains([]int{400, 502, 503}, seen.Status):
-		if to = s.Behind; d.DialInPod != nil && s.BehindPod != "" {
+		to = s.Behind
+		if d.DialInPod != nil && s.BehindPod != "" {
 			d.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 				return d.DialInPod(ctx, s.BehindPod, network, address)
 			}

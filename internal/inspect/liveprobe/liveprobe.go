@@ -180,7 +180,8 @@ func observe(ctx context.Context, r *explain.Result, p Prober, cookies []string)
 		seen.Tries = append(seen.Tries, seen.HTTP)
 	}
 	if steps.H2C && seen.HTTP.Outcome == NoAnswer && seen.Expects == explain.H2C {
-		seen.HTTP, seen.Expects = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}, ""
+		seen.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
+		seen.Expects = ""
 	}
 	j := &judge{r: r, steps: steps, seen: seen, untried: untried}
 	for i, c := range backends {
@@ -225,12 +226,16 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	}
 	s = Steps{Addr: r.Addr.Addr(), IPv6: r.From.Addr.Is6(), Protocol: r.Protocol, Tries: 1}
 	port, _ := strconv.ParseUint(r.Target.Port, 10, 16) // 0 for the name of a port
-	s.Name, s.Port, s.URL, s.H2C = r.Target.Name, uint16(port), r.Target.URL, r.Target.H2C
+	s.Name = r.Target.Name
+	s.Port = uint16(port)
+	s.URL = r.Target.URL
+	s.H2C = r.Target.H2C
 	if !hostName.MatchString(s.Name) { // a program could take it for an option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
 	if a := r.Target.GatewayAddr; a.IsValid() {
-		s.Name, s.Addr = "", cmp.Or(s.Addr, a)
+		s.Name = ""
+		s.Addr = cmp.Or(s.Addr, a)
 	}
 	all := r.Backends
 	if r.HTTP != nil {
@@ -240,14 +245,17 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		s.Tries = balancedTries
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
-	if s.Port = cmp.Or(r.Addr.Port(), s.Port); s.Port == 0 && len(all) > 0 {
+	s.Port = cmp.Or(r.Addr.Port(), s.Port)
+	if s.Port == 0 && len(all) > 0 {
 		s.Port = all[0].Addr.Port() // of a headless Service
 	}
 	if s.URL != nil && !s.Addr.IsValid() { // the calculation does not need the address of another Ingress controller
 		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
 	}
-	if backends = sample(all, r.From.Node); r.HTTP != nil && len(backends) > 0 {
-		s.Behind, s.BehindPod = backends[0].Addr, backends[0].Pod
+	backends = sample(all, r.From.Node)
+	if r.HTTP != nil && len(backends) > 0 {
+		s.Behind = backends[0].Addr
+		s.BehindPod = backends[0].Pod
 	}
 	// Outside the cluster, the addresses of pods may belong to other machines. A headless Service has no other ones.
 	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
@@ -267,7 +275,8 @@ func sample(all []explain.Backend, own string) []explain.Backend {
 	if len(all) <= maxBackends {
 		return all
 	}
-	rank, onNode := map[netip.AddrPort]int{}, map[string]int{own: -1}
+	rank := map[netip.AddrPort]int{}
+	onNode := map[string]int{own: -1}
 	for _, c := range all {
 		rank[c.Addr] = onNode[c.Node]
 		onNode[c.Node]++

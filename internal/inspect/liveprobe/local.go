@@ -39,7 +39,8 @@ func (d LocalProber) Run(ctx context.Context, s Steps) (Observations, error) {
 		seen.Addrs, seen.Name = d.resolve(ctx, s.Name)
 	}
 	var wg sync.WaitGroup
-	if seen.Addr = s.ChooseAddr(seen.Addrs); seen.Addr.IsValid() && s.Port != 0 {
+	seen.Addr = s.ChooseAddr(seen.Addrs)
+	if seen.Addr.IsValid() && s.Port != 0 {
 		to := netip.AddrPortFrom(seen.Addr, s.Port)
 		seen.Tries = make([]Observation, s.Tries)
 		for i := range seen.Tries {

@@ -20,7 +20,8 @@ import (
 // redirects follows redirects within the cluster. ended says that it has seen their end, with all certificates on the
 // way.
 func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observations) (ended bool, err error) {
-	last, asked := *r, r.Target
+	last := *r
+	asked := r.Target
 	p := confined{
 		follower: f,
 		host:     strings.ToLower(asked.URL.Hostname()),
@@ -30,7 +31,8 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 	p.resolved[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // it has no errors
 	chain := []string{cmp.Or(explain.ResolveRedirect(asked.URL, asked.URL.String()), asked.URL).String()}
-	visited, blind := map[string]bool{chain[0] + " ": true}, false
+	visited := map[string]bool{chain[0] + " ": true}
+	blind := false
 	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, seen.Status) {
 		from := last.Target.URL
 		to := explain.ResolveRedirect(from, seen.Location)
@@ -38,12 +40,14 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.Uncheckedf("where the redirect of %s leads", explain.ShortenURL(from.String()))
 			return false, nil
 		}
-		cookies, short := exchange(jar, from, seen.Cookies, to), explain.ShortenURL(to.String())
+		cookies := exchange(jar, from, seen.Cookies, to)
+		short := explain.ShortenURL(to.String())
 		visit := to.String() + " " + strings.Join(cookies, ";") // with other cookies, a URL may give another answer
 		chain = append(chain, to.String())
 		r.Redirects = redact.Texts(chain[1:])
 		if visited[visit] || explain.TooManyRedirects(chain) {
-			r.Advice, r.Probe.CalculatedVerdict = nil, explain.Delivered
+			r.Advice = nil
+			r.Probe.CalculatedVerdict = explain.Delivered
 			r.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), loopCause(last, seen, to, chain))
 			return true, nil
 		}
@@ -53,7 +57,8 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 		// Even the calculation would send a query for an unknown name to the upstream servers.
 		if host := to.Hostname(); host == p.host || asked.IsKnownHost != nil && asked.IsKnownHost(host) {
 			if calculated, unclear := f.explainer(last.Target.RedirectDestination(to)); unclear == nil {
-				next, p.next = calculated, &calculated
+				next = calculated
+				p.next = &calculated
 				seen, err = again(ctx, p, &next, cookies)
 			}
 		}
@@ -75,7 +80,8 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.Probe.CalculatedVerdict = explain.Delivered
 		} else if next.Reason != "" {
 			r.Reason = fmt.Sprintf("after the redirect to %s: %s", short, next.Reason)
-			r.Doubt, r.Advice = next.Doubt, next.Advice
+			r.Doubt = next.Doubt
+			r.Advice = next.Advice
 			r.SetDiagnosis(next.Diagnosis())
 		}
 		last, blind = next, blind || explain.UsesTLS(to) && seen.Certificate == nil
@@ -117,7 +123,9 @@ func again(ctx context.Context, p confined, r *explain.Result, cookies []string)
 
 // blameOwnPort corrects the diagnosis of next if the backend of r has redirected to the port at which it listens.
 func blameOwnPort(r explain.Result, next *explain.Result) {
-	from, to, backends := r.Target.URL, next.Target.URL, r.Backends
+	from := r.Target.URL
+	to := next.Target.URL
+	backends := r.Backends
 	if r.HTTP != nil {
 		backends = r.HTTP.Backends
 	}
@@ -137,7 +145,8 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 	from, h, short := r.Target.URL, r.Target.LastHop, explain.ShortenURL(to.String())
 	page := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
-	toHTTPS, forcedBy := page && explain.UsesTLS(from) && explain.UsesTLS(to), ""
+	toHTTPS := page && explain.UsesTLS(from) && explain.UsesTLS(to)
+	forcedBy := ""
 	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
 		forcedBy = r.Target.TLSRedirectIngress()
 	}

@@ -16,7 +16,11 @@ import (
 // reopen takes back a calculated failure above TCP, so that the probe can judge the connection below it.
 func reopen(r *explain.Result) {
 	if r.Fault != "" {
-		r.Verdict, r.Reason, r.Doubt, r.Advice, r.Redirects = explain.Delivered, "", "", nil, nil
+		r.Verdict = explain.Delivered
+		r.Reason = ""
+		r.Doubt = ""
+		r.Advice = nil
+		r.Redirects = nil
 		r.SetDiagnosis(model.Finding{})
 	}
 }
@@ -29,15 +33,23 @@ func reconcile(r *explain.Result, calculated explain.Result, settled bool) {
 		r.Notef("the calculation also says: %s", calculated.Reason)
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
 	case r.Fails() || !settled: // the calculation knows which object to change
-		r.Verdict, r.Reason, r.Doubt, r.Fault = calculated.Verdict, calculated.Reason, "", calculated.Fault
-		r.Advice, r.Redirects = calculated.Advice, calculated.Redirects
+		r.Verdict = calculated.Verdict
+		r.Reason = calculated.Reason
+		r.Doubt = ""
+		r.Fault = calculated.Fault
+		r.Advice = calculated.Advice
+		r.Redirects = calculated.Redirects
 		r.SetDiagnosis(calculated.Diagnosis())
 	default:
-		r.Fault, r.Reason = "", r.Reason+", although the calculation says "+string(calculated.Verdict)
+		r.Fault = ""
+		r.Reason = r.Reason + ", although the calculation says " + string(calculated.Verdict)
 	}
 	if p := r.Probe; p != nil {
-		if p.CalculatedVerdict, p.CalculatedReason = "", ""; r.Verdict != calculated.Verdict {
-			p.CalculatedVerdict, p.CalculatedReason = calculated.Verdict, calculated.Reason
+		p.CalculatedVerdict = ""
+		p.CalculatedReason = ""
+		if r.Verdict != calculated.Verdict {
+			p.CalculatedVerdict = calculated.Verdict
+			p.CalculatedReason = calculated.Reason
 		}
 	}
 }
@@ -142,7 +154,8 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 	s := Steps{Name: proxy.Hostname(), IPv6: r.From.Addr.Is6(), Port: explain.ParsePort(cmp.Or(proxy.Port(), "80")),
 		Protocol: "tcp", Tries: 1, URL: r.Target.URL, ViaProxy: true}
 	if a, err := netip.ParseAddr(s.Name); err == nil {
-		s.Name, s.Addr = "", a
+		s.Name = ""
+		s.Addr = a
 	}
 	if proxy.Scheme != "http" || !hostName.MatchString(s.Name) {
 		r.AddDoubt(d)
@@ -155,7 +168,8 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 	o := cmp.Or(seen.HTTP, seen.Name)
 	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{Step: "proxy", Target: proxy.Host, Outcome: string(o.Outcome),
 		Detail: o.Detail, Status: seen.Status})
-	verdict, what := explain.Refused, ""
+	verdict := explain.Refused
+	what := ""
 	switch status := seen.Status; {
 	case status != 0 && (status == direct.Status || status < 400):
 		r.Notef("the request also works through %s, the client's HTTP proxy", proxy.Host)
@@ -163,15 +177,18 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 	case status >= 500 || status == http.StatusForbidden || status == http.StatusNotFound:
 		what = fmt.Sprintf("answers with status %d", status)
 	case o.Outcome.fails():
-		verdict, what = o.Outcome.verdict(), happened(o, 1)
+		verdict = o.Outcome.verdict()
+		what = happened(o, 1)
 	case o.Outcome == NotFound:
-		verdict, what = explain.NoSuchName, "has no address"
+		verdict = explain.NoSuchName
+		what = "has no address"
 	default: // it may want the password, which the probe does not send
 		r.NotChecked.Add(model.UncheckedDetour.Findingf("whether %s passes the client's request on", proxy.Host))
 		r.AddDoubt(d)
 		return nil
 	}
-	r.Advice, r.Probe.CalculatedVerdict = nil, explain.Delivered
+	r.Advice = nil
+	r.Probe.CalculatedVerdict = explain.Delivered
 	r.FailRequest(explain.FaultHTTPProxy,
 		fmt.Sprintf("the client's HTTP proxy %s %s; without it, the request arrives", proxy.Host, what), d)
 	r.Verdict = verdict

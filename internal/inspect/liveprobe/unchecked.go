@@ -15,7 +15,8 @@ import (
 // the packets have passed everything that it could not see. Only a mesh can accept a connection in place of a backend,
 // and the probe uses no HTTP proxy.
 func (j *judge) updateUnchecked(f finding) {
-	r, seen := j.r, j.seen
+	r := j.r
+	seen := j.seen
 	silent := func(o Observation) bool { return o.Outcome == NoAnswer }
 	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
 	failed := f.verdict != "" && f.verdict != explain.Delivered

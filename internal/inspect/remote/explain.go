@@ -33,7 +33,8 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	c.agents.Annotate(&r)
 	code := model.Unchecked
 	if namespace := c.unreadPolicies(r); namespace != "" {
-		if code = model.UncheckedPolicy; r.Verdict == explain.Delivered && c.World.PoliciesEnforced {
+		code = model.UncheckedPolicy
+		if r.Verdict == explain.Delivered && c.World.PoliciesEnforced {
 			r.RecordUnknown(code.Findingf("this account may not list the NetworkPolicies of namespace %s, which can block the "+
 				"connection", namespace).Fixf("use an account that may, or try --probe"))
 			r.Finalize()
@@ -91,7 +92,8 @@ func (c *Cluster) unread(matters func(resource string) bool) []string {
 		return !matters(resource)
 	})
 	if i := slices.Index(whole, "configmaps"); i >= 0 {
-		whole, all = slices.Delete(whole, i, i+1), append(all, "the Corefile (ConfigMap kube-system/coredns)")
+		whole = slices.Delete(whole, i, i+1)
+		all = append(all, "the Corefile (ConfigMap kube-system/coredns)")
 	}
 	if len(whole) > 0 {
 		all = append(all, strings.Join(whole, ", ")+" in the whole cluster")

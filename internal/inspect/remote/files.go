@@ -52,9 +52,11 @@ func (f *files) explain(q explain.Query) (explain.Result, error) {
 	if err != nil {
 		return r, err
 	}
-	backends, service := r.Backends, r.Service
+	backends := r.Backends
+	service := r.Service
 	if r.HTTP != nil {
-		backends, service = r.HTTP.Backends, r.HTTP.Service
+		backends = r.HTTP.Backends
+		service = r.HTTP.Service
 	}
 	f.placeRoute(&r)
 	namespace, name, _ := strings.Cut(service, "/")
@@ -96,7 +98,9 @@ func (f *files) addGap(r *explain.Result) {
 	gap.Text = fmt.Sprintf("%s may exist outside the files: %s", what, gap.Text)
 	r.RecordUnknown(gap)
 	if r.Code.Doc().ChangedBy&model.UnreadPolicies == 0 {
-		r.Cause, r.Fix, r.Advice = gap.Text, gap.Fix, nil
+		r.Cause = gap.Text
+		r.Fix = gap.Fix
+		r.Advice = nil
 	}
 }
 
@@ -130,7 +134,8 @@ func (f *files) placeRoute(r *explain.Result) {
 	if g := r.Gateway; g != nil && g.Rule != nil {
 		route, field = g.Source, fmt.Sprintf("spec.rules[%d]", *g.Rule)
 	} else if r.HTTP != nil {
-		route, field = r.HTTP.Source, r.HTTP.Field
+		route = r.HTTP.Source
+		field = r.HTTP.Field
 	}
 	if at := f.set.FormatPosition(route.Kind, route.Namespace, route.Name, field); at != "" {
 		r.Notef("the rule of %s is at %s", route, at)

@@ -18,7 +18,9 @@ import (
 func (f *files) check() check.Report {
 	r := check.Run(f.cluster.World, "")
 	f.cluster.addUnread(&r, "")
-	findings, unknownPorts, inPart := r.Findings, map[string]bool{}, map[model.ObjectRef]bool{}
+	findings := r.Findings
+	unknownPorts := map[string]bool{}
+	inPart := map[model.ObjectRef]bool{}
 	r.Findings = nil
 	for s := range f.cluster.World.Snapshot.Services() {
 		if !f.set.Has("Service", s.Name.Namespace, s.Name.Name) {
@@ -88,8 +90,10 @@ func (f *files) calls() (r check.Report) {
 }
 
 func setPosition(found *check.Entry, p manifest.Position) {
-	if found.Position = p.String(); p.File != "stdin" {
-		found.File, found.Line = filepath.ToSlash(p.File), p.Line
+	found.Position = p.String()
+	if p.File != "stdin" {
+		found.File = filepath.ToSlash(p.File)
+		found.Line = p.Line
 	}
 }
 
@@ -147,7 +151,8 @@ func (f *files) finish(r *check.Report) {
 
 func (f *files) hasOnlyScaledToZero(s *model.Service) (some bool) {
 	for b := range s.AllBackends() {
-		if some = true; !f.isScaledToZero(b.Pod) {
+		some = true
+		if !f.isScaledToZero(b.Pod) {
 			return false
 		}
 	}

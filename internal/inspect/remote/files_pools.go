@@ -33,7 +33,9 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 	pending := s.Edit(func(e *model.Editor) {
 		for svc := range s.Services() {
 			created := *svc
-			created.LoadBalancerAddrs, created.LoadBalancer.StatusAuthor = nil, model.AuthorMinato // as with an empty status
+			// as with an empty status
+			created.LoadBalancerAddrs = nil
+			created.LoadBalancer.StatusAuthor = model.AuthorMinato
 			e.SetService(&created)
 		}
 	})

@@ -61,13 +61,15 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 		}
 		one, failed := f.explain(q)
 		if i == 0 {
-			r, err = one, failed
+			r = one
+			err = failed
 		}
 		if failed == nil && concerns(one) {
 			answers, roots = append(answers, one), append(roots, set.Root)
 		}
 	}
-	if unread = manifest.Errors(sets); len(answers) == 0 || len(sets) == 1 {
+	unread = manifest.Errors(sets)
+	if len(answers) == 0 || len(sets) == 1 {
 		return r, unread, err
 	}
 	if i := slices.IndexFunc(answers, func(a explain.Result) bool { return a.Verdict != answers[0].Verdict }); i > 0 {

@@ -87,7 +87,9 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 	}
 	c.Namespace, c.World.ResolveUpstream, c.World.LANClient = namespace, resolve(ctx), shell{}
 	if w := &c.World; isInstance(w.Snapshot) {
-		c.IsServiceProxy, w.LocalDNS, w.ProxyService = true, true, model.IngressService
+		c.IsServiceProxy = true
+		w.LocalDNS = true
+		w.ProxyService = model.IngressService
 		w.SetPolicyEngine(i.PolicyEngine)
 	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
 		w.IPTables = true
@@ -103,7 +105,8 @@ func (c *Cluster) setVendors(in thirdparty.Input) {
 
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.
 func isInstance(s *model.Snapshot) bool {
-	dns, front := s.Service(model.DNSService), s.Service(model.IngressService)
+	dns := s.Service(model.DNSService)
+	front := s.Service(model.IngressService)
 	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (front == nil || front.Selector == "")
 }
 
@@ -122,7 +125,8 @@ func FromManifests(ctx context.Context, objects []inventory.Object, unseen inven
 }
 
 func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
-	s, zone := i.Snapshot, dns.Zone{Domain: i.Domain, Service: i.DNSService}
+	s := i.Snapshot
+	zone := dns.Zone{Domain: i.Domain, Service: i.DNSService}
 	table, err := dns.NewTable(zone)
 	if err != nil {
 		return nil, err
@@ -132,7 +136,8 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 		Assumptions: i.Assumptions, FlannelVXLAN: i.FlannelVXLAN, CalicoTunnels: i.CalicoTunnels,
 		NodesUnreadable: slices.Contains(i.ForbiddenResources, "nodes"), UnreadReason: i.UnseenReason}
 	if proxy, err := kubeproxy.ParseConfig(i.KubeProxyConfig); err == nil { // many clusters have no such file
-		w.ProxySettings, w.IPTables = &proxy.Proxy, proxy.Mode == "iptables"
+		w.ProxySettings = &proxy.Proxy
+		w.IPTables = proxy.Mode == "iptables"
 	}
 	if s.DNS != nil {
 		w.Corefile = readCorefile(s.DNS, table, i)

@@ -30,7 +30,8 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		case a.Reason != 0:
 			row.Reason = a.Reason.String()
 		case !a.UsesLayer2(): // for older clients, which do not read row.BGP
-			row.Announced, row.Reason = row.BGP.Reason == "", row.BGP.Reason
+			row.Announced = row.BGP.Reason == ""
+			row.Reason = row.BGP.Reason
 		case a.Node == "":
 			row.Reason = whyNone(a.SkippedNodes())
 		}
@@ -90,7 +91,8 @@ func PlannedAddresses(plan *announce.Plan) []Address {
 	rows := MergePlannedAddresses(nil, plan)
 	for i := range rows {
 		row := &rows[i]
-		if row.Announced = row.Announced || row.Node != ""; row.BGP != nil {
+		row.Announced = row.Announced || row.Node != ""
+		if row.BGP != nil {
 			row.BGP.Advertised = len(row.BGP.Entries) > 0
 		}
 	}
@@ -149,7 +151,8 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 	}
 	for _, p := range l.Pools {
 		for _, ipv6 := range []bool{false, true} {
-			if row := (Pool{Name: p.Name, IPv6: ipv6}); !p.Replaced && p.HasFamily(ipv6) {
+			row := (Pool{Name: p.Name, IPv6: ipv6})
+			if !p.Replaced && p.HasFamily(ipv6) {
 				row.Size, row.Used = p.Size(ipv6), used[row]
 				for _, svc := range waiting {
 					if ipam.CanAllocateFromPool(&p, ipv6, svc) {

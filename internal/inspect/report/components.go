@@ -64,7 +64,8 @@ func (o *Overview) AddAddressOutages(all []Address, a Allocation) {
 		return !a.IsUnreachable() && (!a.Unadvertised || o.AdvertisedByCNI)
 	})
 	if len(lost) > 0 {
-		first, more := lost[0], ""
+		first := lost[0]
+		more := ""
 		if len(lost) > 1 {
 			more = fmt.Sprintf(" (and %d more)", len(lost)-1)
 		}

@@ -65,7 +65,8 @@ func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []Componen
 		problems = append(problems, ComponentError{Part: "set aside", Error: a.String()})
 	}
 	for _, f := range b.Findings() {
-		if p := (ComponentError{Part: f.Part, Error: f.Text}); f.Broken {
+		p := (ComponentError{Part: f.Part, Error: f.Text})
+		if f.Broken {
 			problems = append(problems, p)
 		} else {
 			warnings = append(warnings, p)

@@ -67,9 +67,11 @@ func WriteSessions(w io.Writer, all []status.BGPSession) error {
 // SessionWarnings has a sentence for each peer with which a session has a problem. These are only warnings, because the
 // cause is often the router, and no restart of minato would help.
 func SessionWarnings(all []status.BGPSession) (warnings []string) {
-	byPeer, total := map[string][]status.BGPSession{}, map[string]int{}
+	byPeer := map[string][]status.BGPSession{}
+	total := map[string]int{}
 	for _, s := range all {
-		if total[s.Peer]++; problemOf(s) != "" {
+		total[s.Peer]++
+		if problemOf(s) != "" {
 			byPeer[s.Peer] = append(byPeer[s.Peer], s)
 		}
 	}

@@ -39,9 +39,11 @@ func writeDirect(w io.Writer, rows []Announcement) error {
 	header := "\nDIRECT SERVER RETURN\tSERVICE\tIF IT ENTERS AT\tSHARES\tLEFT OUT\n"
 	for _, a := range rows {
 		for _, p := range a.DSR {
-			shares, why := strings.Join(model.Strings(p.Shares), ", "), strings.Join(model.Strings(p.Excluded), "; ")
+			shares := strings.Join(model.Strings(p.Shares), ", ")
+			why := strings.Join(model.Strings(p.Excluded), "; ")
 			if shares == "" {
-				shares, why = "plain Local", "all other nodes"+model.PrefixIfNotEmpty(": ", p.FallbackReason)
+				shares = "plain Local"
+				why = "all other nodes" + model.PrefixIfNotEmpty(": ", p.FallbackReason)
 			}
 			fmt.Fprintf(t, "%s%s\t%s\t%s\t%s\t%s\n", header, netip.AddrPortFrom(a.Address, p.Port), p.Service, p.Node,
 				shares, cmp.Or(why, "-"))

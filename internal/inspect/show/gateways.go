@@ -69,9 +69,11 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 				listener.Problem = c.Message
 			}
 			for i, r := range l.Rules {
-				if rule := gatewayRule(r); all || leadsTo(r.Spec, only) {
+				rule := gatewayRule(r)
+				if all || leadsTo(r.Spec, only) {
 					if i > 0 && !l.Protocol.IsProxied() {
-						rule.Problem, rule.target = "an older route has the listener", "nothing"
+						rule.Problem = "an older route has the listener"
+						rule.target = "nothing"
 					}
 					listener.Rules = append(listener.Rules, rule)
 				}

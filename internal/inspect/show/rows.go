@@ -221,7 +221,8 @@ func announcements(list []*announce.Announcement, w World) []Announcement {
 		if a.Reason != 0 {
 			r.Reason = a.Reason.String()
 		}
-		if r.ExcludedNodes = notBy(a.SkippedNodes()); a.UsesBGP() {
+		r.ExcludedNodes = notBy(a.SkippedNodes())
+		if a.UsesBGP() {
 			r.BGP = routing(a, byNode)
 		}
 		out = append(out, r)

@@ -51,18 +51,23 @@ func (c *check) runs() bool { return c.Verdict == "" }
 // record stores an observation.
 func (c *check) record(o probe.Observation, l *layout) {
 	c.Attempts++
-	c.Outcome, c.Source, c.SourceAddress, c.detail = Answered, "", "", ""
+	c.Outcome = Answered
+	c.Source = ""
+	c.SourceAddress = ""
+	c.detail = ""
 	right := slices.Equal(o.Answers, c.answers)
 	if c.oneOf {
 		right = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
 	}
 	switch {
 	case o.Failure != "":
-		if c.Outcome = Outcome(o.Failure); c.Outcome == Errored {
+		c.Outcome = Outcome(o.Failure)
+		if c.Outcome == Errored {
 			c.detail = o.Error
 		}
 	case !right:
-		c.Outcome, c.detail = WrongAnswer, "got "+strings.Join(o.Answers, " and ")
+		c.Outcome = WrongAnswer
+		c.detail = "got " + strings.Join(o.Answers, " and ")
 	case o.Source.IsValid() && c.source == changingSource:
 		c.SourceAddress = o.Source.String()
 	case o.Source.IsValid():

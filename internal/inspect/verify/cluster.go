@@ -177,7 +177,8 @@ func readProxySettings(ctx context.Context, api kubernetes.Interface) proxySetti
 		}
 		var p proxySettings
 		if text := cmp.Or(m.Data["config.conf"], m.Data["config"]); text != "" && yaml.Unmarshal([]byte(text), &p) == nil {
-			p.found, p.MasqueradeAll = true, p.IPTables.MasqueradeAll
+			p.found = true
+			p.MasqueradeAll = p.IPTables.MasqueradeAll
 			if p.Mode == "nftables" {
 				p.MasqueradeAll = p.NFTables.MasqueradeAll
 			}

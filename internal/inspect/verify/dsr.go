@@ -25,7 +25,8 @@ func (s *Session) createDirect(ctx context.Context) error {
 	}
 	svc := newService(directService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
 	svc.Annotations = map[string]string{model.DSRAnnotation: "true"}
-	svc.Spec.Ports, svc.Spec.LoadBalancerClass = svc.Spec.Ports[:1], local.Spec.LoadBalancerClass
+	svc.Spec.Ports = svc.Spec.Ports[:1]
+	svc.Spec.LoadBalancerClass = local.Spec.LoadBalancerClass
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	if err := s.create(ctx, svc); err != nil {
 		return err

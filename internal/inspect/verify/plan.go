@@ -69,7 +69,8 @@ func (p *planner) add(kind, to, network string, t target, e expectation) *check 
 		t.missing = cmp.Or(p.missing[pod], t.missing)
 	}
 	if t.missing != "" {
-		c.Verdict, c.Reason = Skipped, t.missing
+		c.Verdict = Skipped
+		c.Reason = t.missing
 	} else {
 		c.Address = net.JoinHostPort(t.host, strconv.Itoa(int(t.port)))
 		c.probe = probe.Probe{Kind: probe.KindBackend, Network: network, Address: c.Address}
@@ -212,13 +213,17 @@ func (p *planner) frontDoors(local expectation) {
 	s := p.balanced()
 	local.answers = []string{s.object(backendPod)}
 	for _, name := range []string{balancerService, localBalancerService} {
-		to, e := "real load balancer", from(s, backendPod, changingSource)
+		to := "real load balancer"
+		e := from(s, backendPod, changingSource)
 		if name == localBalancerService {
-			to, e = to+", policy Local", local
+			to = to + ", policy Local"
+			e = local
 		}
 		c := p.add(kindLoadBalancer, to+", endpoint on "+s.name, tcp, p.balancer(name), e)
 		if svc := p.services[name]; p.balancersAsked && svc != nil && len(svc.Status.LoadBalancer.Ingress) == 0 {
-			c.Verdict, c.Outcome, c.Reason = Failed, Errored, "no controller has given the Service an address"
+			c.Verdict = Failed
+			c.Outcome = Errored
+			c.Reason = "no controller has given the Service an address"
 		}
 	}
 	if p.ingressClass != "" {
@@ -226,7 +231,9 @@ func (p *planner) frontDoors(local expectation) {
 			from(s, backendPod, changingSource))
 		c.probe.Name = p.ingressHost()
 		if len(p.ingressAddresses) == 0 {
-			c.Verdict, c.Outcome, c.Reason = Failed, Errored, "no controller has given the Ingress an address"
+			c.Verdict = Failed
+			c.Outcome = Errored
+			c.Reason = "no controller has given the Ingress an address"
 		}
 	}
 }

@@ -14,7 +14,8 @@ const dnsQueries = 4
 // names adds the DNS queries. They go to the name server of the pods, also from a node.
 func (p *insider) names() {
 	recordType := map[family]uint16{ipv4: dns.TypeA, ipv6: dns.TypeAAAA}[p.family]
-	service, name := p.clusterIP(spreadService), p.fullName(spreadService)+"."
+	service := p.clusterIP(spreadService)
+	name := p.fullName(spreadService) + "."
 	for _, network := range []string{udp, tcp} {
 		p.query("name of a Service", network, name, recordType, service.host)
 	}
@@ -24,7 +25,8 @@ func (p *insider) names() {
 	var endpoints []string
 	for _, pod := range p.sharedPods() {
 		if a := p.family.first(p.shared()[pod]); a.IsValid() {
-			if endpoints = append(endpoints, a.String()); len(endpoints) == 1 {
+			endpoints = append(endpoints, a.String())
+			if len(endpoints) == 1 {
 				p.query("name of a pod", udp, p.fullName(pod+"."+headlessService)+".", recordType, a.String())
 			}
 		}
@@ -49,7 +51,8 @@ func (p *insider) query(what, network, name string, recordType uint16, want ...s
 	c.probe = probe.Probe{Kind: probe.KindRecords, Network: network, Address: p.nameserver, Name: name, Type: recordType,
 		Count: dnsQueries}
 	if p.domain == "" {
-		c.Verdict, c.Outcome = Failed, Errored
+		c.Verdict = Failed
+		c.Outcome = Errored
 		c.Reason = "the resolv.conf of pods names no DNS of the cluster; check clusterDNS and clusterDomain of the kubelet"
 	}
 }

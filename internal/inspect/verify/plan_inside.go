@@ -11,7 +11,8 @@ import (
 func planInside(l *layout) (all []*check) {
 	for _, s := range l.sites {
 		for _, kind := range []string{clientPod, hostPod} {
-			pod, name := s.object(kind), map[string]string{clientPod: fromPod, hostPod: fromNode}[kind]+s.name
+			pod := s.object(kind)
+			name := map[string]string{clientPod: fromPod, hostPod: fromNode}[kind] + s.name
 			if why := l.missing[pod]; why != "" {
 				all = append(all, skipped(name, "everything", "", why))
 				continue
@@ -129,7 +130,9 @@ func (p *insider) externalAddresses(s *site, toPod *check) {
 			return p.at(addresses(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
 		}), e)
 	e = p.policyLocal(p.home, s)
-	e.answers, e.invented, e.direct = []string{s.object(backendPod)}, !p.isPod, toPod
+	e.answers = []string{s.object(backendPod)}
+	e.invented = !p.isPod
+	e.direct = toPod
 	p.add(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+s.name, tcp, p.balancer(s.object(localService)), e)
 }
 

@@ -28,8 +28,10 @@ func (s *Session) findEntrances(ctx context.Context) entrances {
 		for _, node := range l.sites {
 			for _, a := range l.entrances(node, f) {
 				// An address stays open once it has answered, so that a later round fails and is not skipped.
-				if s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil; !s.reached[a] {
-					p, at := planner{layout: l, family: f}, []netip.Addr{a}
+				s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil
+				if !s.reached[a] {
+					p := planner{layout: l, family: f}
+					at := []netip.Addr{a}
 					p.direct(node, at)
 					p.add(kindNodePort, "", tcp, p.nodePort(node.object(clusterService), tcp, at), from(node, backendPod, anySource))
 					knocks = append(knocks, p.checks...)

@@ -129,7 +129,8 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	created, err := api.Create(ctx, svc, metav1.CreateOptions{})
 	if refused(err) {
 		s.layout.missing[svc.Name] = err.Error()
-		svc.Spec.Type, svc.Spec.LoadBalancerClass = corev1.ServiceTypeNodePort, nil
+		svc.Spec.Type = corev1.ServiceTypeNodePort
+		svc.Spec.LoadBalancerClass = nil
 		return s.create(ctx, svc)
 	} else if err != nil {
 		return fmt.Errorf("create the Service %s: %w", svc.Name, err)
@@ -176,7 +177,8 @@ func (s *Session) create(ctx context.Context, all ...*corev1.Service) error {
 			s.layout.services[svc.Name] = created
 		case refused(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // its ClusterIP can still be probed
 			s.layout.missing[svc.Name] = err.Error()
-			svc.Spec.Type, svc.Spec.ExternalTrafficPolicy = corev1.ServiceTypeClusterIP, ""
+			svc.Spec.Type = corev1.ServiceTypeClusterIP
+			svc.Spec.ExternalTrafficPolicy = ""
 			if err := s.create(ctx, svc); err != nil {
 				return err
 			}

@@ -34,7 +34,10 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 		cfg.Progress = io.Discard
 	}
 	config := rest.CopyConfig(cfg.REST)
-	config.QPS, config.Burst, config.RateLimiter, config.Timeout = 100, 200, nil, 20*time.Second
+	config.QPS = 100
+	config.Burst = 200
+	config.RateLimiter = nil
+	config.Timeout = 20 * time.Second
 	config.WarningHandler = rest.NoWarnings{}
 	api, err := kube.NewCommandClient(config)
 	if err != nil {

@@ -87,7 +87,9 @@ func (r Report) writeSkipped(b *strings.Builder) {
 		b.WriteString("\nSkipped:\n")
 	}
 	for len(skipped) > 0 {
-		first, before, more := skipped[0], len(skipped), ""
+		first := skipped[0]
+		before := len(skipped)
+		more := ""
 		skipped = slices.DeleteFunc(skipped, func(p Result) bool { return p.Reason == first.Reason })
 		if n := before - len(skipped) - 1; n > 0 {
 			more = fmt.Sprintf(", and %d more", n)

@@ -236,7 +236,8 @@ func (p *Plan) Diff(older *Plan, changed func(addr netip.Addr, old, new *Announc
 
 // plan decides which node announces an address. before is its last plan, and may be nil.
 func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announcement) *Announcement {
-	a, l := &Announcement{Addr: addr}, r.LoadBalancing
+	a := &Announcement{Addr: addr}
+	l := r.LoadBalancing
 	for _, s := range services {
 		a.Services = append(a.Services, s.Name)
 	}
@@ -244,7 +245,8 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	if pool != nil {
 		a.Pool = pool.Name
 	}
-	allowed, routed := advertisements(pool, services), routedBy(pool, services)
+	allowed := advertisements(pool, services)
+	routed := routedBy(pool, services)
 	elsewhere := l != nil && l.Elsewhere != ""
 	served, ready := state(addr, services)
 	switch {
@@ -268,12 +270,14 @@ func (r *round) plan(addr netip.Addr, services []*model.Service, before *Announc
 	case !ready:
 		a.Reason = NoEndpoint
 	default:
-		a.reach, a.routed = newReach(addr, services), routed
+		a.reach = newReach(addr, services)
+		a.routed = routed
 		if len(allowed) > 0 {
 			if c := r.choose(a.reach, allowed, before); !elsewhere || !r.staysElsewhere(c) {
 				a.take(c)
 			} else if len(routed) == 0 {
-				a.Reason, a.reach = OtherLoadBalancerActive, nil
+				a.Reason = OtherLoadBalancerActive
+				a.reach = nil
 			}
 		}
 	}
@@ -293,5 +297,7 @@ func (r *round) staysElsewhere(c *choice) bool {
 }
 
 func (a *Announcement) take(c *choice) {
-	a.choice, a.Node, a.Interfaces = c, c.best.node, c.best.interfaces
+	a.choice = c
+	a.Node = c.best.node
+	a.Interfaces = c.best.interfaces
 }

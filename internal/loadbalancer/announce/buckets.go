@@ -81,7 +81,8 @@ func balance(members []DSRMember, best *[NumBuckets][]int) (chosen []int) {
 				if from := chosen[b]; (2*buckets[to]+1)*members[from].Weight < (2*buckets[from]-1)*members[to].Weight {
 					buckets[from]--
 					buckets[to]++
-					chosen[b], moved = to, true
+					chosen[b] = to
+					moved = true
 				}
 			}
 		}

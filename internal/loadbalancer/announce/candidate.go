@@ -67,9 +67,13 @@ func (c candidate) reluctant() bool { return c.unfit == NodeRecovering || c.unfi
 // An agent that is heard is alive, even if its pod is not ready yet, and agents that do not read the agents' Service
 // expect it to announce. An agent that hears only itself knows that the others do not hear it.
 func (c cluster) judge(n *model.Node) candidate {
-	judged, state, heard := candidate{Node: n}, model.PeerHealthy, false
+	judged := candidate{Node: n}
+	state := model.PeerHealthy
+	heard := false
 	if i := slices.IndexFunc(c.Peers, func(p model.Peer) bool { return p.NodeName == n.Name }); i >= 0 {
-		judged.links, state, heard = c.Peers[i].Interfaces, c.Peers[i].State, len(c.Peers) > 1
+		judged.links = c.Peers[i].Interfaces
+		state = c.Peers[i].State
+		heard = len(c.Peers) > 1
 		judged.spreads = c.Peers[i].SupportsDSR
 	}
 	switch {

@@ -147,7 +147,8 @@ func (r *round) follow(c *choice) *choice {
 
 // elect sets the announcer of a new choice.
 func (r *round) elect(c *choice) {
-	c.best, c.passesOn = r.best(c), false
+	c.best = r.best(c)
+	c.passesOn = false
 	if c.best.node == "" && c.mayPassOn() {
 		c.best = r.bestWithoutPod(c)
 		c.passesOn = c.best.node != ""

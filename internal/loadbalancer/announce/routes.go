@@ -96,7 +96,8 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 	rank, serves := a.reach.serves(n)
 	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
 	draining := n.Leaving || rank == terminating && !a.reach.anywhere
-	l, ipv6 := a.cluster.LoadBalancing, a.Addr.Is6()
+	l := a.cluster.LoadBalancing
+	ipv6 := a.Addr.Is6()
 	pool := l.PoolByAddr(a.Addr)
 	why = NotSelectedForBGP
 	for _, ad := range a.routed {

@@ -16,7 +16,8 @@ func (l *shortlist) add(s score) {
 		return
 	}
 	i, _ := slices.BinarySearchFunc(l.scores, s, score.compare)
-	if l.scores = slices.Insert(l.scores, i, s); len(l.scores) > shortlistLength {
+	l.scores = slices.Insert(l.scores, i, s)
+	if len(l.scores) > shortlistLength {
 		l.scores, l.cut = l.scores[:shortlistLength], l.scores[shortlistLength]
 	}
 }
@@ -40,7 +41,8 @@ func (r *round) updateShortlist(c *choice, old *shortlist) *shortlist {
 		if !slices.ContainsFunc(l.scores, listed) && (why != 0 || !s.beats(l.cut)) {
 			continue
 		}
-		if l = (&shortlist{slices.DeleteFunc(slices.Clone(l.scores), listed), l.cut}); why == 0 {
+		l = (&shortlist{slices.DeleteFunc(slices.Clone(l.scores), listed), l.cut})
+		if why == 0 {
 			l.add(s)
 		}
 	}

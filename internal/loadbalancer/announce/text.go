@@ -24,7 +24,8 @@ func WriteText(w io.Writer, list []*Announcement) error {
 		fmt.Fprintln(t, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
 	}
 	for _, a := range onLAN {
-		node, notBy := cmp.Or(a.Node, "<none>"), reasonsOf(a.SkippedNodes())
+		node := cmp.Or(a.Node, "<none>")
+		notBy := reasonsOf(a.SkippedNodes())
 		if a.Interfaces != nil {
 			node += " (" + strings.Join(a.Interfaces, ",") + ")"
 		}

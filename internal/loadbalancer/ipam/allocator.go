@@ -142,7 +142,8 @@ func (a *allocator) keep(r *request, f *family) {
 	case want.Pool != "" && want.Pool != pool.Name:
 		f.dropped = fmt.Sprintf("the Service asks for pool %q, and %s is in pool %q", want.Pool, f.had, pool.Name)
 	default:
-		if f.dropped = a.conflict(r, f.had, pool).String(); f.dropped == "" {
+		f.dropped = a.conflict(r, f.had, pool).String()
+		if f.dropped == "" {
 			a.take(r, f, f.had, pool)
 		}
 	}
@@ -153,7 +154,8 @@ func (a *allocator) giveAsked(r *request, f *family) {
 	if !f.asked.IsValid() {
 		return
 	}
-	pool, want := a.l.PoolByAddr(f.asked), r.svc.LoadBalancer
+	pool := a.l.PoolByAddr(f.asked)
+	want := r.svc.LoadBalancer
 	switch {
 	case len(a.l.Pools) == 0:
 		f.problem = problemf("%s", a.noPools())
@@ -168,7 +170,8 @@ func (a *allocator) giveAsked(r *request, f *family) {
 	case want.Pool != "" && want.Pool != pool.Name:
 		f.problem = problemf("%q is in pool %q, and the Service asks for pool %q", f.asked, pool.Name, want.Pool)
 	default:
-		if f.problem = cmp.Or(a.conflict(r, f.asked, pool), a.reserved(r, f.asked)); f.problem.Text == "" {
+		f.problem = cmp.Or(a.conflict(r, f.asked, pool), a.reserved(r, f.asked))
+		if f.problem.Text == "" {
 			a.take(r, f, f.asked, pool)
 		}
 	}
@@ -230,8 +233,11 @@ func (a *allocator) giveShared(r *request, f *family) bool {
 }
 
 func (a *allocator) take(r *request, f *family, addr netip.Addr, p *model.Pool) {
-	f.got, f.pool, f.problem = addr, p.Name, model.Finding{}
-	if a.users[addr] = append(a.users[addr], r); len(a.users[addr]) > 1 {
+	f.got = addr
+	f.pool = p.Name
+	f.problem = model.Finding{}
+	a.users[addr] = append(a.users[addr], r)
+	if len(a.users[addr]) > 1 {
 		return
 	}
 	a.assigned[PoolFamily{a.l.PoolByAddr(addr).Object, f.ipv6}]++

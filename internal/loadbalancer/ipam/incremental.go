@@ -22,7 +22,8 @@ type IncrementalAllocator struct {
 // Next returns a Plan with the decisions that may be new, all that have a Problem or must be written, and those about
 // the Services in also. If Services can no longer share an address, the edited ones leave it, however old they are.
 func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, edited, also ServiceSet) *Plan {
-	l, last := s.LoadBalancing, f.last
+	l := s.LoadBalancing
+	last := f.last
 	f.last = nil // so that the next call starts anew after a panic
 	if l == nil || l.Elsewhere != "" {
 		return nil
@@ -33,7 +34,8 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 		changes = model.Diff(last, s)
 	}
 	if last == nil || changes.LoadBalancing || NodeChangesAffectPlan(l, changes.NodeChanges) {
-		f.allocator, names = newAllocator(s), ServiceSet{}
+		f.allocator = newAllocator(s)
+		names = ServiceSet{}
 		for svc := range s.Services() {
 			if !irrelevant(svc) {
 				names[svc.Name] = true
@@ -54,7 +56,8 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 	maps.Copy(names, f.open)
 	maps.Copy(names, also)
 	p := &Plan{Revision: s.Revision, Warnings: slices.Concat(l.Notes, outside(l), offLink(s))}
-	if services := f.release(s, given, names); len(l.Pools) == 0 && l.Problem == "" {
+	services := f.release(s, given, names)
+	if len(l.Pools) == 0 && l.Problem == "" {
 		p.Decisions = takeBack(l, services, given)
 	} else {
 		p.Decisions = f.decide(services, given, edited)
@@ -65,7 +68,8 @@ func (f *IncrementalAllocator) Next(s *model.Snapshot, given RecentAssignments, 
 		}
 	}
 	slices.SortFunc(p.Decisions, func(a, b Decision) int { return a.Service.Compare(b.Service) })
-	p.AssignedCounts, f.last = maps.Clone(f.allocator.assigned), s
+	p.AssignedCounts = maps.Clone(f.allocator.assigned)
+	f.last = s
 	return p
 }
 
@@ -116,7 +120,8 @@ func (f *IncrementalAllocator) decide(
 	}
 	a.settle(requests)
 	for _, r := range requests {
-		if all = append(all, r.decision()); r.waits(a.l) {
+		all = append(all, r.decision())
+		if r.waits(a.l) {
 			f.open[r.svc.Name] = true
 		}
 	}

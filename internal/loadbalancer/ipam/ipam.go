@@ -105,8 +105,12 @@ func SameAllocationInputs(a, b *model.Service) bool {
 		return irrelevant(a) && irrelevant(b)
 	}
 	x, y := *a, *b
-	x.Slices, x.Shares, x.Findings = nil, nil, nil
-	y.Slices, y.Shares, y.Findings = nil, nil, nil
+	x.Slices = nil
+	x.Shares = nil
+	x.Findings = nil
+	y.Slices = nil
+	y.Shares = nil
+	y.Findings = nil
 	return reflect.DeepEqual(x, y)
 }
 

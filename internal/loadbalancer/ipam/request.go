@@ -59,7 +59,8 @@ func (r *request) decision() Decision {
 		}
 		if f.problem.Text != "" {
 			earlier := problem.String()
-			if problem = f.problem; earlier != "" {
+			problem = f.problem
+			if earlier != "" {
 				problem.Text = earlier + "; " + problem.Text
 			}
 		}

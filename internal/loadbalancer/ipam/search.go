@@ -43,9 +43,11 @@ func (a *allocator) free(p *model.Pool, ipv6, last bool) (netip.Addr, bool) {
 }
 
 func (a *allocator) search(c cursor) (netip.Addr, bool) {
-	first, step := c.within.First, netip.Addr.Next
+	first := c.within.First
+	step := netip.Addr.Next
 	if c.last {
-		first, step = c.within.Last, netip.Addr.Prev
+		first = c.within.Last
+		step = netip.Addr.Prev
 	}
 	s := a.searches[c]
 	if s == nil {
@@ -65,7 +67,8 @@ func (a *allocator) search(c cursor) (netip.Addr, bool) {
 			return s.next, true
 		}
 		if pods, ok := a.podRange(s.next); ok { // it may have 2^64 addresses, so the search goes on behind it
-			if s.next = model.RangeFromPrefix(pods).Last; c.last {
+			s.next = model.RangeFromPrefix(pods).Last
+			if c.last {
 				s.next = model.RangeFromPrefix(pods).First
 			}
 		}
@@ -113,7 +116,8 @@ func (a *allocator) forget(name model.ServiceName) {
 // without removes a value from a list in a map, and reports whether it was the last one there.
 func without[K, V comparable](lists map[K][]V, key K, value V) (emptied bool) {
 	list, found := lists[key]
-	if list = slices.DeleteFunc(list, func(v V) bool { return v == value }); len(list) > 0 {
+	list = slices.DeleteFunc(list, func(v V) bool { return v == value })
+	if len(list) > 0 {
 		lists[key] = list
 		return false
 	}

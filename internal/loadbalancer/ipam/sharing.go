@@ -13,7 +13,8 @@ import (
 // ports. With policy Local they also need the same selector, because all traffic for an address goes to one node
 // (MetalLB's rule), unless that node passes it on by direct server return.
 func sharing(s, o *model.Service, addr netip.Addr) model.Finding {
-	key, theirs := s.LoadBalancer.SharingKey, o.LoadBalancer.SharingKey
+	key := s.LoadBalancer.SharingKey
+	theirs := o.LoadBalancer.SharingKey
 	if key == "" || key != theirs {
 		return problemf("can't change sharing key for %q, address also in use by %s", addr, o.Name).
 			Fixf(chooseAnother + ", or give both Services the same annotation metallb.universe.tf/allow-shared-ip")
@@ -69,7 +70,8 @@ func (a *allocator) foreignUser(s *model.Service, addr netip.Addr) *model.Servic
 // sharingHint continues the advice for a Service without an address, if it could share one on request.
 func (a *allocator) sharingHint(r *request, f *family) string {
 	for _, addr := range slices.SortedFunc(slices.Values(a.shared[r.svc.LoadBalancer.SharingKey]), netip.Addr.Compare) {
-		pool, user := a.l.PoolByAddr(addr), a.foreignUser(r.svc, addr)
+		pool := a.l.PoolByAddr(addr)
+		user := a.foreignUser(r.svc, addr)
 		if user != nil && addr.Is6() == f.ipv6 && eligible(pool, r.svc) && a.conflict(r, addr, pool).Text == "" {
 			return fmt.Sprintf(". With externalTrafficPolicy Local, %s of Service %s is shared with another namespace "+
 				"only on request, by the annotation metallb.io/loadBalancerIPs", addr, user.Name)

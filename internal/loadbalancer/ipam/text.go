@@ -14,9 +14,13 @@ func (p *Plan) WriteText(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tADDRESSES\tPOOL\tREMARK")
 	for _, d := range p.Decisions {
-		addrs, pool, remark := strings.Join(model.Strings(d.Addrs), ","), d.Pool, "kept"
+		addrs := strings.Join(model.Strings(d.Addrs), ",")
+		pool := d.Pool
+		remark := "kept"
 		if addrs == "" {
-			addrs, pool, remark = "<none>", "-", ""
+			addrs = "<none>"
+			pool = "-"
+			remark = ""
 		} else if d.Changed() {
 			remark = "new"
 		}

@@ -38,9 +38,11 @@ type cleaner struct {
 // pod returns a pod that runs minato-agent with one flag in the network of a node. It has the namespace and the
 // account of the agents, because the cluster admits such pods there.
 func (c *cleaner) pod(node, flag string) *corev1.Pod {
-	namespace, like := preflight.SystemNamespace, &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
+	namespace := preflight.SystemNamespace
+	like := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
 	if agents := c.cluster.Agents(); len(agents) > 0 {
-		namespace, like = agents[0].Namespace, &agents[0].Spec.Template.Spec
+		namespace = agents[0].Namespace
+		like = &agents[0].Spec.Template.Spec
 	}
 	seLinux := ptr.Deref(like.Containers[0].SecurityContext, corev1.SecurityContext{}).SELinuxOptions
 	return &corev1.Pod{
@@ -90,7 +92,8 @@ func (c *cleaner) runOn(ctx context.Context, node, flag string) error {
 		case err != nil || now.Status.Phase == corev1.PodSucceeded:
 			return err
 		case c.Direction == Revert && kube.DiagnosePod(now).IsImagePullError():
-			if err = fmt.Errorf("%w (%w)", errNoImage, notReady(now)); !c.cluster.MinatoPods.HasRunningAgent(node) {
+			err = fmt.Errorf("%w (%w)", errNoImage, notReady(now))
+			if !c.cluster.MinatoPods.HasRunningAgent(node) {
 				return finalError{err} // the revert goes on without this pod
 			}
 			return err

@@ -183,7 +183,8 @@ func (m *mover) plan(of part) (p plan, err error) {
 	default:
 		p, err = m.planDNS()
 	}
-	p.record, p.verify = m.probes.record, m.probes.verify
+	p.record = m.probes.record
+	p.verify = m.probes.verify
 	return p, err
 }
 

@@ -84,7 +84,8 @@ func unfence(d *appsv1.DaemonSet) error {
 	if err := json.Unmarshal([]byte(text), &before); err != nil {
 		return fmt.Errorf("read the annotation %s: %w", beforeAnnotation, err)
 	}
-	d.Spec.UpdateStrategy.Type, d.Spec.Template.Spec.Affinity = before.Strategy, before.Affinity
+	d.Spec.UpdateStrategy.Type = before.Strategy
+	d.Spec.Template.Spec.Affinity = before.Affinity
 	delete(d.Annotations, beforeAnnotation)
 	return nil
 }
@@ -110,7 +111,8 @@ func resume(d *appsv1.DaemonSet) error {
 func overrideComponents(c *corev1.Container, jobs []preflight.Component) {
 	const flag = "--components="
 	if i := len(c.Command) - 1; i > 0 && strings.HasPrefix(c.Command[i], flag) {
-		if c.Command = c.Command[:i]; slices.Equal(c.Command, []string{agentProgram}) {
+		c.Command = c.Command[:i]
+		if slices.Equal(c.Command, []string{agentProgram}) {
 			c.Command = nil
 		}
 	}
@@ -208,7 +210,8 @@ func (p *proxy) evict(ctx context.Context, node string) error {
 // keepOff sets or removes the label that keeps the program off a node.
 func (p *daemons) keepOff(ctx context.Context, node string, off bool) error {
 	return amend(ctx, p.env, p.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
-		if delete(n.Labels, p.label); off {
+		delete(n.Labels, p.label)
+		if off {
 			metav1.SetMetaDataLabel(&n.ObjectMeta, p.label, p.off)
 		}
 	})

@@ -79,7 +79,9 @@ func (d deployments) awaitRollout(ctx context.Context, o *appsv1.Deployment) (*c
 		if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !podReady(p) }); i >= 0 {
 			return nil, notReady(&pods[i])
 		}
-		if n, s := preflight.Replicas(now), now.Status; s.ObservedGeneration < now.Generation || len(pods) == 0 ||
+		n := preflight.Replicas(now)
+		s := now.Status
+		if s.ObservedGeneration < now.Generation || len(pods) == 0 ||
 			s.Replicas != n || s.UpdatedReplicas != n || s.AvailableReplicas != n {
 			return nil, fmt.Errorf("%d of %d pods are new and available", min(s.UpdatedReplicas, s.AvailableReplicas), n)
 		}

@@ -21,7 +21,8 @@ func (j journal) guard(ctx context.Context, p part) error {
 	err := ensure(ctx, j.env, j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings(),
 		&admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: p.binding()}},
 		func(o *admissionv1.ValidatingAdmissionPolicyBinding) {
-			o.Spec.PolicyName, o.Spec.ValidationActions = guardPolicy, []admissionv1.ValidationAction{admissionv1.Deny}
+			o.Spec.PolicyName = guardPolicy
+			o.Spec.ValidationActions = []admissionv1.ValidationAction{admissionv1.Deny}
 		})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		j.say("warning: nothing will keep `helm uninstall` from stopping %s: %v", p, err)

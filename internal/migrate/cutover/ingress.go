@@ -68,7 +68,8 @@ func planIngress(m *mover, class string) (plan, error) {
 			"docs/migrate/ingress-nginx.md", class)
 	}
 	i := ingress{deployments{m}, all[at]}
-	old, own := nginxPods{i}, minatoPods{i}
+	old := nginxPods{i}
+	own := minatoPods{i}
 	r := requests{ingress: i, from: old.server(), to: own.server()}
 	p := plan{route: func(context.Context, []route) error { return nil },
 		down: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0}
@@ -76,7 +77,8 @@ func planIngress(m *mover, class string) (plan, error) {
 	if m.Direction == Revert {
 		r.from, r.to, prepare = r.to, r.from, old.startFenced
 	}
-	p.record, p.verify = r.record, r.verify
+	p.record = r.record
+	p.verify = r.verify
 	p.from, p.to = m.orient(program{"ingress-nginx", !i.Nginx.Stopped, old.start, old.stop},
 		program{"minato", i.SwitchStarted(), own.start, own.stop})
 	p.try = func(ctx context.Context, e *entry) error {
@@ -108,7 +110,8 @@ func (i ingress) tell(format string, args ...any) {
 func (i ingress) settle(ctx context.Context) error {
 	wait := propagation
 	if slices.ContainsFunc(i.Services, preflight.HasLocalTrafficPolicy) {
-		if wait = balancerTime; i.cluster.MayUseCloudLB() {
+		wait = balancerTime
+		if i.cluster.MayUseCloudLB() {
 			wait = cloudTime
 		}
 		i.tell("waiting %s for the load balancer", wait)

@@ -96,7 +96,8 @@ func (p minatoPods) grant(ctx context.Context) error {
 			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
 		}
 	}
-	meta, api := metav1.ObjectMeta{Name: p.role()}, p.Client.RbacV1()
+	meta := metav1.ObjectMeta{Name: p.role()}
+	api := p.Client.RbacV1()
 	subjects := []rbacv1.Subject{
 		{
 			Kind:      rbacv1.ServiceAccountKind,
@@ -132,7 +133,8 @@ func ensure[T metav1.Object](ctx context.Context, env *env, api creatable[T], o 
 	exists := false
 	err := env.retry(ctx, "create "+o.GetName(), func() error {
 		_, err := api.Create(ctx, o, metav1.CreateOptions{FieldManager: ownName})
-		if exists = apierrors.IsAlreadyExists(err); exists {
+		exists = apierrors.IsAlreadyExists(err)
+		if exists {
 			return nil
 		}
 		return err

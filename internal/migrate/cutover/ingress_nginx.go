@@ -110,7 +110,8 @@ func (p nginxPods) run(ctx context.Context) error {
 		}
 		return p.editDeployment(ctx, d, disown)
 	}
-	api, name := p.Client.AppsV1().DaemonSets(p.namespace()), p.Nginx.GetName()
+	api := p.Client.AppsV1().DaemonSets(p.namespace())
+	name := p.Nginx.GetName()
 	if _, err := edit(ctx, p.env, api, name, resume); err != nil {
 		return err
 	}
@@ -166,7 +167,8 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 					{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
 			}}
 			pod.Labels[placeholderLabel] = p.Class
-			pod.Spec.NodeName, pod.Spec.SchedulingGates = "", []corev1.PodSchedulingGate{{Name: placeholderLabel}}
+			pod.Spec.NodeName = ""
+			pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}
 			_, err := p.Client.CoreV1().Pods(of.Namespace).Create(ctx, pod, metav1.CreateOptions{})
 			if err != nil && !apierrors.IsAlreadyExists(err) {
 				return err

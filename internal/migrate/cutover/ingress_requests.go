@@ -47,13 +47,15 @@ func (r requests) urls() (all []string) {
 	if outlook := r.cluster.TakeOverChecks[r.Class]; outlook != nil {
 		closed = outlook.FailClosed
 	}
-	paths, closedHosts := map[string]string{}, map[string]bool{}
+	paths := map[string]string{}
+	closedHosts := map[string]bool{}
 	for _, o := range r.cluster.Ingresses {
 		if !r.Serves(&o) {
 			continue
 		}
 		for _, rule := range o.Spec.Rules {
-			host, path := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1), ""
+			host := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1)
+			path := ""
 			if rule.HTTP != nil && len(rule.HTTP.Paths) > 0 {
 				path = rule.HTTP.Paths[0].Path
 			}

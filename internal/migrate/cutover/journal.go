@@ -39,7 +39,8 @@ func (j journal) data() map[string]string {
 
 // begin returns the entry of an interrupted move in the same direction, or else writes a new one.
 func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
-	e, key := &entry{}, preflight.JournalKey(part.component, part.class)
+	e := &entry{}
+	key := preflight.JournalKey(part.component, part.class)
 	if json.Unmarshal([]byte(j.data()[key]), e) == nil && e.Direction == j.Direction {
 		j.say("%s: resuming an interrupted migration", part)
 	} else {
@@ -49,7 +50,8 @@ func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
 			Down:          e.Down, // the interrupted move may have left a node without sessions
 		}
 	}
-	e.Components, e.Classes = j.Components, j.Classes
+	e.Components = j.Components
+	e.Classes = j.Classes
 	if err := p.record(ctx, e); err != nil {
 		return nil, err
 	}
@@ -79,7 +81,8 @@ func (j journal) save(ctx context.Context, part part, e *entry) error {
 		return fmt.Errorf("encode the journal: %w", err)
 	}
 	return j.edit(ctx, func(data map[string]string) {
-		if data[preflight.JournalKey(part.component, part.class)] = string(text); part.component == preflight.Proxy {
+		data[preflight.JournalKey(part.component, part.class)] = string(text)
+		if part.component == preflight.Proxy {
 			data[preflight.JournalImageKey] = j.image()
 		}
 	})
@@ -93,7 +96,8 @@ func (j journal) end(ctx context.Context, part part, reverted bool) error {
 		}
 	}
 	return j.edit(ctx, func(data map[string]string) {
-		if delete(data, preflight.JournalKey(part.component, part.class)); reverted && part.component == preflight.Proxy {
+		delete(data, preflight.JournalKey(part.component, part.class))
+		if reverted && part.component == preflight.Proxy {
 			delete(data, preflight.JournalImageKey)
 		}
 	})
@@ -106,7 +110,8 @@ func (j journal) edit(ctx context.Context, change func(map[string]string)) error
 		o, err := api.Get(ctx, preflight.JournalName, metav1.GetOptions{})
 		exists := err == nil
 		if apierrors.IsNotFound(err) {
-			o, err = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: preflight.JournalName}}, nil
+			o = &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: preflight.JournalName}}
+			err = nil
 		}
 		if err != nil {
 			return err
@@ -114,7 +119,8 @@ func (j journal) edit(ctx context.Context, change func(map[string]string)) error
 		if o.Data == nil {
 			o.Data = map[string]string{}
 		}
-		switch change(o.Data); {
+		change(o.Data)
+		switch {
 		case exists && len(o.Data) == 0:
 			err = api.Delete(ctx, preflight.JournalName, metav1.DeleteOptions{})
 		case exists:

@@ -71,7 +71,8 @@ func (l lock) acquire(ctx context.Context, holder string) error {
 			}
 		case err != nil:
 		case first == nil:
-			first, start = lease, time.Now()
+			first = lease
+			start = time.Now()
 			l.say("%s holds the lock; waiting up to %s to see whether it still runs", holderOf(lease), takeAfter)
 		case holderOf(lease) != holderOf(first) || !lease.Spec.RenewTime.Equal(first.Spec.RenewTime):
 			return fmt.Errorf("another migration is in progress, run by %s; wait until it has finished", holderOf(lease))

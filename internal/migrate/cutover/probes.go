@@ -78,7 +78,8 @@ func (v *probes) prober(ctx context.Context, nodes []string) (Prober, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
-	v.running, v.nodes = p, nodes
+	v.running = p
+	v.nodes = nodes
 	return p, nil
 }
 
@@ -116,7 +117,8 @@ func (v *probes) baseline(ctx context.Context, nodes []string, repairs bool) (*v
 		v.say("%s failed before the change; probing again", plural.Count(len(r.WithVerdict(verify.Failed)), "probe"))
 		r, err = p.Probe(ctx)
 	}
-	passed, failed := r.WithVerdict(verify.Passed), r.WithVerdict(verify.Failed)
+	passed := r.WithVerdict(verify.Passed)
+	failed := r.WithVerdict(verify.Failed)
 	switch {
 	case err != nil:
 	case len(passed) == 0:

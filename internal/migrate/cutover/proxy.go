@@ -25,7 +25,8 @@ func (m *mover) planProxy() (plan, error) {
 	agents := &proxy{daemons: daemons{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanup: "--cleanup"}
 	for _, d := range c.Agents() {
 		if slices.Contains(c.AgentComponents(d), preflight.Proxy) {
-			if agents.sets = append(agents.sets, d); !preflight.IsStopped(d) {
+			agents.sets = append(agents.sets, d)
+			if !preflight.IsStopped(d) {
 				agents.keep = c.NonProxyComponents(d)
 			}
 		}
@@ -57,7 +58,8 @@ func (m *mover) planProxy() (plan, error) {
 // staleRulesFirst lets a revert begin with the proxy if agents are dead. Their rules come before kube-proxy's, and
 // would go on sending queries to the DNS pods that the revert replaces.
 func (m *mover) staleRulesFirst(order []preflight.Component) ([]preflight.Component, error) {
-	c, last := m.cluster, len(order)-1
+	c := m.cluster
+	last := len(order) - 1
 	stale := slices.DeleteFunc(readyNodes(c.Nodes), func(node string) bool { return !m.agentDied(node) })
 	switch {
 	case m.Direction == Switch || len(stale) == 0 || c.IsWorkloadDown(preflight.DNSName) ||

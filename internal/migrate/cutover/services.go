@@ -129,7 +129,8 @@ func (d dns) reroute(ctx context.Context, name string, change func(*corev1.Servi
 		return err
 	}
 	after := before.DeepCopy()
-	if change(after); !reflect.DeepEqual(before.Spec, after.Spec) {
+	change(after)
+	if !reflect.DeepEqual(before.Spec, after.Spec) {
 		d.say("dns: pointing Service %s at %s", name, labels.Set(after.Spec.Selector))
 		keep := func() error { return d.keepLeaving(ctx, after) }
 		if err := d.retry(ctx, "keep the endpoints of Service "+name, keep); err != nil {

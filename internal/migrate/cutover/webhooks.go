@@ -50,7 +50,8 @@ func (h webhooks) editAdmission(ctx context.Context, behind func(*corev1.Service
 					changed = change(&o.Webhooks[i], changed)
 				}
 			}
-			if delete(o.Annotations, beforeAnnotation); len(changed) > 0 {
+			delete(o.Annotations, beforeAnnotation)
+			if len(changed) > 0 {
 				annotate(o, beforeAnnotation, strings.Join(changed, " "))
 			}
 		}); err != nil {

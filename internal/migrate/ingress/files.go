@@ -18,7 +18,8 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		return Migration{}, err
 	}
 	var all Migration
-	ingresses, notRead := []IngressCheck{}, []string(nil)
+	ingresses := []IngressCheck{}
+	notRead := []string(nil)
 	for i, set := range sets {
 		m, err := checkSet(ctx, set, policy)
 		if err != nil {

@@ -33,7 +33,8 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 			return fmt.Errorf("read the flags of %s: %w", s.title(), err)
 		}
 		preview, err := m.Preview(ctx, s.mainClass(), policy)
-		s.snapshot, s.unread = preview.Snapshot, cmp.Or(s.unread, preview.ConfigMapSearchError)
+		s.snapshot = preview.Snapshot
+		s.unread = cmp.Or(s.unread, preview.ConfigMapSearchError)
 		return err
 	}
 	name, named := m.chosen.ClassConfigMap(s.mainClass())
@@ -61,7 +62,9 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 		if err != nil {
 			return nil, err
 		}
-		if data, s.unread = found.Data, found.UnreadReason; !found.Missing || named {
+		data = found.Data
+		s.unread = found.UnreadReason
+		if !found.Missing || named {
 			s.config.ConfigMap = name.String()
 		}
 	}

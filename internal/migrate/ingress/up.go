@@ -31,7 +31,8 @@ func upFlags(all []*successor) (flags, notes, steps []string) {
 					"the first one", c.Class))
 				continue
 			}
-			classes, shares = append(classes, c.Class), shares || s.config.ShareHosts
+			classes = append(classes, c.Class)
+			shares = shares || s.config.ShareHosts
 			steps = append(steps, s.upSteps(c, c.Class == shared)...)
 			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
 				flags = append(flags, flag)

@@ -144,7 +144,8 @@ func sameBut(a, b, section string) bool {
 			return nil
 		}
 		settings, _ := all[section].(map[string]any)
-		if delete(settings, "disabled"); len(settings) == 0 {
+		delete(settings, "disabled")
+		if len(settings) == 0 {
 			delete(all, section)
 		}
 		return all

@@ -46,7 +46,8 @@ func checkAdmission(c *checker) {
 	}
 	// The status of this refusal differs from that of RBAC only in its text.
 	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
-	if level, _, _ := strings.Cut(violation, ": "); refused {
+	level, _, _ := strings.Cut(violation, ": ")
+	if refused {
 		c.block(bySteps, components[0], "pod-security", "Pod Security enforces "+level+", which rejects the agents, because "+
 			"they need hostNetwork", "label only minato's namespace, as in the steps")
 	} else {

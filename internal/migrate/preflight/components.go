@@ -39,7 +39,8 @@ func overviewOf(c *Cluster) report.Overview {
 		AdvertisedByCNI: podNetworkRoutes(c), Warnings: append(withoutPool(c), c.undoneSteps()...)}
 	for _, judge := range []func(*Cluster, *report.ClusterComponent){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
 		j := report.ClusterComponent{ServedBy: []string{}}
-		if judge(c, &j); !c.knowsAll() { // the server may be among the objects that were not read
+		judge(c, &j)
+		if !c.knowsAll() { // the server may be among the objects that were not read
 			j.Outages = nil
 		}
 		o.Components = append(o.Components, j)
@@ -76,7 +77,8 @@ func hasReadyPod(d *appsv1.Deployment) bool {
 
 // judgeProxy looks for nodes without a proxy. It knows none that runs outside of pods, unless the distribution has it.
 func judgeProxy(c *Cluster, j *report.ClusterComponent) {
-	j.Name, j.Needed = report.ComponentProxy, true
+	j.Name = report.ComponentProxy
+	j.Needed = true
 	for _, o := range otherProxies(c) {
 		j.AddProvider(o.name)
 	}
@@ -110,7 +112,8 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 			bare = append(bare, n.Name)
 		}
 	}
-	if slices.Sort(j.ServedBy); len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
+	slices.Sort(j.ServedBy)
+	if len(bare) > 0 && !everywhere && len(sets)+len(agents)+len(c.StaticKubeProxies()) > 0 {
 		j.AddOutage("neither kube-proxy nor an agent is ready on "+AbbreviateList(bare)+
 			", so Services fail there, or route to stale "+
 			"endpoints",
@@ -121,7 +124,8 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 
 // judgeDNS goes by the endpoints of the DNS Services, because they decide who gets the queries.
 func judgeDNS(c *Cluster, j *report.ClusterComponent) {
-	j.Name, j.Needed = report.ComponentDNS, true
+	j.Name = report.ComponentDNS
+	j.Needed = true
 	services := c.DNSServices()
 	if len(services) == 0 && c.MinatoDNS() != nil && c.Distribution() != OpenShift {
 		j.AddOutage("kube-system has no DNS Service, so no pod gets queries",
@@ -153,7 +157,8 @@ func judgeDNS(c *Cluster, j *report.ClusterComponent) {
 // strayClusterDNS returns the DNS address of pods if it is in the range of Services, and leads nowhere. Other addresses
 // belong to caches on the nodes.
 func strayClusterDNS(c *Cluster) string {
-	addr, inRange := kubeadmNetwork(c).dns, false
+	addr := kubeadmNetwork(c).dns
+	inRange := false
 	if !addr.IsValid() || len(c.running("node-cache")) > 0 {
 		return ""
 	}

@@ -18,13 +18,15 @@ import (
 // judgeIngress judges each class that has Ingresses or Gateways, if it is minato's or that of ingress-nginx.
 func judgeIngress(c *Cluster, j *report.ClusterComponent) {
 	j.Name = report.ComponentIngress
-	ready, used := readyClasses(c), usedClasses(c)
+	ready := readyClasses(c)
+	used := usedClasses(c)
 	for _, class := range used {
 		programs, known := ready[class]
 		for _, name := range programs {
 			j.AddProvider(name)
 		}
-		if j.Needed = true; known && len(programs) == 0 {
+		j.Needed = true
+		if known && len(programs) == 0 {
 			j.AddOutage(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
 				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
 		}

@@ -37,9 +37,11 @@ func checkCorefile(c *checker) {
 	if config.Corefile == "" && len(config.Custom) == 0 {
 		return
 	}
-	level, advice := Blocks, "remove it, with its block if it has one, or switch with --force if you can do without it"
+	level := Blocks
+	advice := "remove it, with its block if it has one, or switch with --force if you can do without it"
 	if c.MinatoServesDNS() && !slices.ContainsFunc(c.CoreDNS(), getsQueries) {
-		level, advice = Differs, "if you need it, roll back with `minato migrate cluster --revert dns`"
+		level = Differs
+		advice = "if you need it, roll back with `minato migrate cluster --revert dns`"
 	}
 	parsed, err := c.parseCorefile(c.dnsWatchesPods())
 	if err != nil {
@@ -50,7 +52,8 @@ func checkCorefile(c *checker) {
 	for _, p := range parsed.Warnings {
 		f := Item{Level: Differs, Component: DNS, Topic: "corefile", Code: p.Code, Text: p.Text, Advice: p.Advice}
 		if !corefile.IsHarmless(p) {
-			f.Level, f.Advice = level, cmp.Or(p.Advice, advice)
+			f.Level = level
+			f.Advice = cmp.Or(p.Advice, advice)
 		}
 		if !c.installed() && !slices.Contains(withPods.Warnings, p) {
 			f.remedy = bySteps

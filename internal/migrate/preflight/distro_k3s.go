@@ -130,7 +130,9 @@ func checkServiceLB(c *checker) {
 	c.add(Differs, LoadBalancer, "other-balancer", "ServiceLB gives load balancers the addresses of the nodes, and "+
 		"erases other addresses. When it is disabled, its finalizers keep these Services from getting minato's addresses",
 		"give minato no pool while it runs; the optional steps replace it")
-	if front, holders := c.front(), webPortHolders(c.Cluster); front != nil && len(holders) > 1 &&
+	front := c.front()
+	holders := webPortHolders(c.Cluster)
+	if front != nil && len(holders) > 1 &&
 		front.Spec.Type == corev1.ServiceTypeLoadBalancer && front.Spec.LoadBalancerClass == nil {
 		c.add(Differs, Ingress, "host-ports",
 			AbbreviateList(holders)+" request the same host ports, and any of them can win when "+

@@ -65,7 +65,8 @@ func checkMetalLB(c *checker, d *appsv1.DaemonSet) {
 	advice := "migrate them with `" + MigrateCommand("switch", []Component{LoadBalancer}, nil) + "`"
 	text := "MetalLB keeps the addresses while it runs"
 	if IsStopped(d) {
-		text, advice = "MetalLB is stopped", `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
+		text = "MetalLB is stopped"
+		advice = `to remove it, see "Remove MetalLB" in docs/migrate/metallb.md`
 	}
 	if d.Spec.Template.Labels[NameLabel] != "" { // its chart has the CRDs among its templates
 		advice += ". `helm uninstall` deletes the pools too"

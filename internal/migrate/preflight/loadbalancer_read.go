@@ -24,7 +24,8 @@ func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Inter
 		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) }})
 	for _, u := range unread {
 		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
-			s, err = nil, errors.Join(err, u)
+			s = nil
+			err = errors.Join(err, u)
 		}
 	}
 	return s, err
@@ -49,7 +50,8 @@ func RouteCounts(s *model.Snapshot, node string) map[string]int {
 		peer   string
 		prefix netip.Prefix
 	}
-	counts, seen := map[string]int{}, map[key]bool{}
+	counts := map[string]int{}
+	seen := map[key]bool{}
 	for _, a := range announce.New(s).Announcements() {
 		for _, r := range a.Routes(node) {
 			if k := (key{r.Peer, r.Prefix}); !seen[k] {

@@ -82,7 +82,8 @@ func IsNodeTakenOver(n *corev1.Node) bool { return n.Labels[model.BGPNodeLabel] 
 
 // SchedulesOnNode reports whether a DaemonSet of MetalLB has a pod for a node, unless a move keeps it off.
 func SchedulesOnNode(d *appsv1.DaemonSet, n *corev1.Node) bool {
-	pod, node := &corev1.Pod{Spec: d.Spec.Template.Spec}, *n
+	pod := &corev1.Pod{Spec: d.Spec.Template.Spec}
+	node := *n
 	node.Labels = maps.Clone(n.Labels)
 	delete(node.Labels, model.BGPNodeLabel)
 	selected, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(&node) // the API has validated the selectors

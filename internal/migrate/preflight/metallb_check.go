@@ -137,7 +137,8 @@ func checkRoutes(c *checker, speakers []*appsv1.DaemonSet, speaks map[string]boo
 		paths := 0
 		for _, n := range c.Nodes {
 			if speaks[n.Name] && len(a.Routes(n.Name)) > 0 {
-				if paths++; paths > 1 {
+				paths++
+				if paths > 1 {
 					break
 				}
 			}

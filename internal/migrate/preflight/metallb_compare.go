@@ -32,7 +32,8 @@ func releaseOf(d *appsv1.DaemonSet) string {
 // asSpeakerReads returns a snapshot with which minato would plan what a speaker announces today. An unknown release may
 // be an old one.
 func asSpeakerReads(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
-	release, l := releaseOf(d), *s.LoadBalancing
+	release := releaseOf(d)
+	l := *s.LoadBalancing
 	if bgpMode(d) != nativeMode && (release == "" || version.IsOlder(release, "0.15")) {
 		l.Peers = slices.Clone(l.Peers)
 		for i := range l.Peers {
@@ -68,7 +69,8 @@ func routesOf(a *announce.Announcement, nodes []string, whole bool) map[peerRout
 	all := map[peerRoute]bool{}
 	for _, node := range nodes {
 		for _, r := range a.Routes(node) {
-			if length := r.Advertisement.Length4; whole {
+			length := r.Advertisement.Length4
+			if whole {
 				if a.Addr.Is6() {
 					length = r.Advertisement.Length6
 				}
@@ -132,7 +134,8 @@ func (c comparison) compareAnnouncement(before *announce.Announcement, speaking 
 	if before.Node != "" && after.Node == "" {
 		c.lose(describe(before), "no node would announce these addresses on the LAN any more: %s", c.howToUnexclude())
 	}
-	kept, planned := routesOf(after, c.nodes, false), routesOf(after, c.nodes, true)
+	kept := routesOf(after, c.nodes, false)
+	planned := routesOf(after, c.nodes, true)
 	for _, r := range slices.SortedFunc(maps.Keys(routesOf(before, speaking, true)), func(a, b peerRoute) int {
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
 	}) {
@@ -176,7 +179,8 @@ func (c comparison) compareStatuses() {
 			onLAN, idle := false, true
 			for _, addr := range s.LoadBalancerAddrs {
 				if a := c.after.Lookup(addr); a != nil && a.Reason != announce.NoEndpoint && a.Reason != announce.NoPool {
-					onLAN, idle = onLAN || a.Node != "", false
+					onLAN = onLAN || a.Node != ""
+					idle = false
 					for _, r := range a.Routes(field("node")) {
 						peers = slices.DeleteFunc(peers, func(p string) bool { return p == r.Peer })
 					}

@@ -9,7 +9,9 @@ import (
 )
 
 func checkKubeProxy(c *checker) {
-	distro, sets, static := c.distro(), c.KubeProxies(), c.StaticKubeProxies()
+	distro := c.distro()
+	sets := c.KubeProxies()
+	static := c.StaticKubeProxies()
 	for _, d := range sets {
 		if IsStopped(d) {
 			c.program(Proxy, "kube-proxy", "DaemonSet "+nameOf(d), "stopped")

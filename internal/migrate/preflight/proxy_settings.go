@@ -39,7 +39,8 @@ func (c *Cluster) parseProxySettings(text string) (s proxySettings, err error) {
 
 // forAgent returns the flags with which an agent does the same as kube-proxy.
 func forAgent(c kubeproxy.Config) AgentFlags {
-	all, s := AgentFlags{}, c.Proxy
+	all := AgentFlags{}
+	s := c.Proxy
 	add := func(key, value string, set bool) {
 		if set {
 			all.set(key, value)

@@ -119,7 +119,8 @@ func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.Ing
 
 // TakeOvers returns the classes that take over from ingress-nginx, and those that a switch has left traces of.
 func (c *Cluster) TakeOvers() (all []*TakeOver) {
-	byClass, controllers := map[string]*TakeOver{}, c.controllers()
+	byClass := map[string]*TakeOver{}
+	controllers := c.controllers()
 	for _, d := range c.ingressDeployments() {
 		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Deployment: d,
 			policy: c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec)}
@@ -195,7 +196,8 @@ func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
 // MapPorts returns the ports of minato's pods for those of a Service, and the ports of the Service that they lack.
 func (t *TakeOver) MapPorts(s *corev1.Service) (found []discoveryv1.EndpointPort, missing []corev1.ServicePort) {
 	for _, p := range s.Spec.Ports {
-		number, protocol := t.Nginx.target(p), cmp.Or(p.Protocol, corev1.ProtocolTCP)
+		number := t.Nginx.target(p)
+		protocol := cmp.Or(p.Protocol, corev1.ProtocolTCP)
 		if number == 0 {
 			continue
 		}

@@ -123,7 +123,8 @@ func (c takeOverChecker) checkStatus() {
 		return "add --" + flag + "=" + value + " to " + c.value("config.take-over-flag")
 	}
 	for _, class := range c.policy.TakenOverClasses() {
-		own, old := c.flags(class), c.Nginx.Flags
+		own := c.flags(class)
+		old := c.Nginx.Flags
 		moves := slices.ContainsFunc(c.Services, func(s *corev1.Service) bool { return nameOf(s) == c.published(class) })
 		switch {
 		case len(c.Services) == 0 || old.HasBool("update-status", false):
@@ -250,7 +251,8 @@ func (c takeOverChecker) checkExposure() {
 			"install the chart, and leave ingress out of agent.components")
 		return
 	}
-	own, hostPorts := admitted(c.front), hasHostPorts(&c.Deployment.Spec.Template.Spec)
+	own := admitted(c.front)
+	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
 	if c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts || len(c.Services) == 0 {
 		return
 	}

@@ -139,9 +139,11 @@ func valuesOf(c *checker) Values {
 
 func ingressValues(c *Cluster, agentsClass string) (v IngressValues) {
 	if own := c.ownIngress(); own != nil && own.Kind == "DaemonSet" {
-		v.Kind, v.Tolerations = own.Kind, own.Spec.Template.Spec.Tolerations
+		v.Kind = own.Kind
+		v.Tolerations = own.Spec.Template.Spec.Tolerations
 	} else if own == nil && slices.ContainsFunc(c.ciliums(), c.ciliumAnnouncesAnywhere) {
-		v.Kind, v.Tolerations = "DaemonSet", []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+		v.Kind = "DaemonSet"
+		v.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
 	front := c.front()
 	balanced := front != nil && front.Spec.Type == corev1.ServiceTypeLoadBalancer

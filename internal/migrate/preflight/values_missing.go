@@ -14,7 +14,8 @@ func neededValues(c *Cluster) (all []report.Fault) {
 	need := func(text, value string) {
 		all = append(all, report.Fault{Text: text, Advice: "set " + value + " in the chart's values"})
 	}
-	domain, otherDomain := c.network().domain, false
+	domain := c.network().domain
+	otherDomain := false
 	lacksDomain := func(values []string) bool {
 		return domain != "" && domain != "cluster.local" && !slices.Contains(values, domain)
 	}

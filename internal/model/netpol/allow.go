@@ -47,7 +47,8 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	if denied.Allowed != No || i < 0 {
 		return -1
 	}
-	isolating, apart := denied.Policies[i], map[Direction]model.Selector{}
+	isolating := denied.Policies[i]
+	apart := map[Direction]model.Selector{}
 	for i, other := range others {
 		if other.match(selectorOf(c.From.Pod.Labels, apart[d]).Selector) == No {
 			continue
@@ -67,7 +68,8 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	var p model.PolicyPeer
 	switch {
 	case peer.Pod == nil:
-		if p.CIDR, g.where = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs); !peer.Addrs.IsSingleIP() {
+		p.CIDR, g.where = peer.Addrs, fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
+		if !peer.Addrs.IsSingleIP() {
 			g.where += " # the address is not known: narrow this range"
 		}
 	case peer.Pod.Namespace != g.namespace:
@@ -122,7 +124,8 @@ func (a *PolicyBuilder) YAML() string {
 			continue
 		}
 		g := a.grants[key]
-		p, peer := policy{g.direction, g.namespace, g.own.String()}, g.where
+		p := policy{g.direction, g.namespace, g.own.String()}
+		peer := g.where
 		if g.peersArePods {
 			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peers.String())
 		}

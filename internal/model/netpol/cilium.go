@@ -79,7 +79,8 @@ func OverridingPolicy(
 	policies []model.NetworkPolicy, d Direction, c Connection, allowed Tristate,
 ) (model.NetworkPolicy, bool) {
 	subject, _ := d.Endpoints(c)
-	partly, whole := -1, false
+	partly := -1
+	whole := false
 	for i, p := range policies {
 		rules, applies := d.Rules(p)
 		if !applies || subject.SelectedBy(p) == No {

@@ -48,9 +48,11 @@ func (d Direction) PeerField() string {
 
 func describePeer(p model.PolicyPeer, namespace string) string {
 	if p.CIDR.IsValid() {
-		text, separator := p.CIDR.String(), " except "
+		text := p.CIDR.String()
+		separator := " except "
 		for _, except := range p.Except {
-			text, separator = text+separator+except.String(), ", "
+			text = text + separator + except.String()
+			separator = ", "
 		}
 		return text
 	}

@@ -17,7 +17,8 @@ func KubeRouterDeviation(
 		a, reason := c.kubeRouterAllows(p, d, pods)
 		if a != Yes && p.Ingress && p.Egress && peer.SelectedBy(p) == Yes {
 			if opposite, _ := c.kubeRouterAllows(p, other, pods); opposite == Yes {
-				a, reason = Yes, "if a policy selects both pods, it applies the rules of each direction to the other one too"
+				a = Yes
+				reason = "if a policy selects both pods, it applies the rules of each direction to the other one too"
 			}
 		}
 		if a != c.allowedBy(p, d) {
@@ -42,12 +43,15 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 		selected := anyOf(r.Peers, func(q model.PolicyPeer) Tristate {
 			return min(FromBool(!q.CIDR.IsValid()), peer.MatchesPeer(q, p.Namespace))
 		})
-		peers, ports := peer.isAny(r.Peers, p.Namespace), c.usesAny(r.Ports)
+		peers := peer.isAny(r.Peers, p.Namespace)
+		ports := c.usesAny(r.Ports)
 		if peers == Yes && selected == No && peer.hidden(r.Peers) {
-			peers, why = No, "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
+			peers = No
+			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
 		if selected == Yes && ports == No && c.unresolved(p, d, r, pods) {
-			ports, why = Yes, "a rule allows all ports if none of its pods has one of its named ports"
+			ports = Yes
+			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
 		if d == Egress && selected == No {
 			// Names are resolved only for selected pods. A rule without peers takes the numbers from its own namespace.
@@ -61,7 +65,8 @@ func (c Connection) kubeRouterAllows(p model.NetworkPolicy, d Direction,
 				}
 			}
 			if theirs := numbered.usesAny(r.Ports); theirs != ports && peers != No {
-				ports, why = theirs, "it resolves a named port of an egress rule without selectors in another way"
+				ports = theirs
+				why = "it resolves a named port of an egress rule without selectors in another way"
 			}
 		}
 		a = max(a, min(peers, ports))
@@ -94,11 +99,13 @@ func (e Endpoint) hidden(peers []model.PolicyPeer) (hidden bool) {
 	bits := -1
 	for _, p := range peers {
 		if e.within(p.CIDR) == Yes && p.CIDR.Bits() >= bits {
-			bits, hidden = p.CIDR.Bits(), false
+			bits = p.CIDR.Bits()
+			hidden = false
 		}
 		for _, except := range p.Except {
 			if e.within(except) == Yes && except.Bits() >= bits {
-				bits, hidden = except.Bits(), true
+				bits = except.Bits()
+				hidden = true
 			}
 		}
 	}

@@ -265,7 +265,9 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 	allows func(model.NetworkPolicy) Tristate) Decision {
 	subject, _ := d.Endpoints(c)
 	var selecting []model.NetworkPolicy
-	isolated, best, worst := No, No, Yes
+	isolated := No
+	best := No
+	worst := Yes
 	for _, p := range policies {
 		selected := subject.SelectedBy(p)
 		if _, isolates := d.Rules(p); !isolates || selected == No {
@@ -275,9 +277,11 @@ func decide(policies []model.NetworkPolicy, d Direction, c Connection,
 		if min(selected, allowed) == Yes {
 			return Decision{Yes, []model.NetworkPolicy{p}}
 		}
-		if best = max(best, allowed); !p.NonIsolating {
+		best = max(best, allowed)
+		if !p.NonIsolating {
 			selecting = append(selecting, p)
-			isolated, worst = max(isolated, selected), min(worst, allowed)
+			isolated = max(isolated, selected)
+			worst = min(worst, allowed)
 		}
 	}
 	switch {

@@ -59,7 +59,8 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 	}
 	level = min(level, highest)
 	s := &stream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
-	switch s.encoder, _ = s.idle.Get().(encoder); {
+	s.encoder, _ = s.idle.Get().(encoder)
+	switch {
 	case s.encoder != nil:
 		s.encoder.Reset(&s.out)
 	case c == Brotli:
@@ -88,7 +89,8 @@ func (s *stream) Ready() bool {
 
 func (s *stream) Read(p []byte) (int, error) {
 	for s.out.Len() == 0 && s.end == nil && len(p) > 0 {
-		if s.end = s.encode(p); s.end != nil {
+		s.end = s.encode(p)
+		if s.end != nil {
 			s.release() // a slow client keeps no encoder for the last bytes
 		}
 	}

@@ -47,7 +47,8 @@ func judge(x *exchange, a *model.AccessControl) *denial {
 		return nil
 	}
 	if a.Basic != nil {
-		if d = checkPassword(x, a.Basic); d == nil && a.SatisfyAny || d != nil && !a.SatisfyAny {
+		d = checkPassword(x, a.Basic)
+		if d == nil && a.SatisfyAny || d != nil && !a.SatisfyAny {
 			return d
 		}
 	}

@@ -55,7 +55,8 @@ type report struct {
 // it first measures the head, and copies the header if the log needs it.
 func (x *exchange) closeResponse() (head int64) {
 	if x.class != nil && !x.silent {
-		if head = headSize(&x.response); x.class.AccessLog != nil && x.class.AccessLog.UsesSentHeaders {
+		head = headSize(&x.response)
+		if x.class.AccessLog != nil && x.class.AccessLog.UsesSentHeaders {
 			x.response.Header = x.response.Header.Clone()
 		}
 	}
@@ -70,7 +71,8 @@ func (x *exchange) reportToClass(outcome record.Request, head int64) {
 		r.attempts = x.call.Trace.Attempts
 	}
 	if !r.matched() {
-		port, name := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS)), table.NormalizeHost(x.in.Host)
+		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
+		name := table.NormalizeHost(x.in.Host)
 		if port.ServesHost(name) {
 			r.host = port.Host(name)
 		}

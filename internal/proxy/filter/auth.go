@@ -15,7 +15,8 @@ import (
 // checkExternal asks the server of auth-url. Only a status from 200 to 299 lets the request in.
 func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 	answer, err := askExternal(x, e)
-	status, header := answer.Status, answer.Header
+	status := answer.Status
+	header := answer.Header
 	x.authHeader = header
 	switch {
 	case status >= 200 && status < 300:
@@ -32,7 +33,8 @@ func checkExternal(x *exchange, e *model.ExternalAuth) *denial {
 func (x *exchange) authFailure(answer upstream.FetchResult, err error) *denial {
 	text := "The server for authentication did not answer."
 	if err == nil {
-		text, err = "The server for authentication has failed.", upstream.StatusError(answer.Status)
+		text = "The server for authentication has failed."
+		err = upstream.StatusError(answer.Status)
 	}
 	x.debug("ingress: authentication failed", err)
 	x.reportFailure("the server for authentication", err)
@@ -90,7 +92,8 @@ func authRequest(x *exchange, e *model.ExternalAuth) *message.Request {
 		askAsNginx(x, e, r)
 	}
 	for _, h := range e.RequestHeaders {
-		if value := x.expand(h.Value); strings.EqualFold(h.Name, "Host") {
+		value := x.expand(h.Value)
+		if strings.EqualFold(h.Name, "Host") {
 			r.Host = value
 		} else {
 			replace(&r.Header, h.Name, value)

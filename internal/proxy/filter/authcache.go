@@ -20,7 +20,8 @@ func authCacheKey(x *exchange, server string, c *model.AuthCache) upstream.Cache
 		add(part)
 	}
 	for i, part := range c.Key {
-		if variable := c.Key[i : i+1]; part.Variable != "" {
+		variable := c.Key[i : i+1]
+		if part.Variable != "" {
 			add(x.expand(variable))
 			add(x.texts.Expand(variable, func(name string) string { return writtenValue(x, name) }))
 		}

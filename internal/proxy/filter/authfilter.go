@@ -19,7 +19,8 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	if f.MaxBody > 0 && x.in.Body.Stream != nil {
 		from := &upload{Stream: x.in.Body.Stream, client: x.responder, silence: x.chain.BodyReadTimeout, limit: f.MaxBody}
 		content, err := io.ReadAll(from)
-		if x.received, x.out.Body = from.stop(), message.BytesBody(content); err != nil {
+		x.received, x.out.Body = from.stop(), message.BytesBody(content)
+		if err != nil {
 			return x.failBody(err)
 		}
 	}

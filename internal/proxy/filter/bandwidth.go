@@ -10,7 +10,9 @@ import (
 
 // limitSpeed sends the body of a backend's response at a limited rate.
 func limitSpeed(x *exchange) {
-	if p, body := x.policy, &x.response.Body; p.ResponseRate > 0 && body.Stream != nil {
+	p := x.policy
+	body := &x.response.Body
+	if p.ResponseRate > 0 && body.Stream != nil {
 		body.Stream = &slowStream{body.Stream, x.ctx, tokens.NewLimiter(tokens.Limit(p.ResponseRate), p.ResponseRate),
 			p.ResponseRateAfter}
 	}

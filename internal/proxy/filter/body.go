@@ -49,7 +49,8 @@ func takeBody(x *exchange) bool {
 		}
 		var n int
 		n, err = in.Stream.Read(x.content[x.received:])
-		if x.received += int64(n); x.received > in.Length {
+		x.received += int64(n)
+		if x.received > in.Length {
 			err = message.ErrAmbiguousFraming
 		}
 	}

@@ -30,7 +30,8 @@ func claimRoom(x *exchange) bool {
 	}
 	x.claimed = true
 	var more int64
-	if x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0; x.flush {
+	x.flush = x.in.Conn.HTTP2 && rand.IntN(sampled) == 0
+	if x.flush {
 		more += sampled * tailMemory
 	}
 	if x.in.Conn.HTTP2 {
@@ -75,7 +76,8 @@ func (x *exchange) holder() connlimit.Holder {
 		h.Client = netip.Addr{} // the proxy asks one of its own hosts, for all clients
 	}
 	if r := x.rule; r != nil {
-		h.Namespace, h.Host = r.Source.Namespace, cmp.Or(r.Host, r.Source.Name)
+		h.Namespace = r.Source.Namespace
+		h.Host = cmp.Or(r.Host, r.Source.Name)
 	}
 	return h
 }
@@ -83,7 +85,11 @@ func (x *exchange) holder() connlimit.Holder {
 // overloaded answers without a body and without the rule's policy, so that the answer holds nothing.
 func (x *exchange) overloaded() bool {
 	x.answer(http.StatusServiceUnavailable)
-	x.source, x.policy, x.share, x.authHeader, x.response.CloseConn = fromRefusal, noPolicy, nil, nil, true
+	x.source = fromRefusal
+	x.policy = noPolicy
+	x.share = nil
+	x.authHeader = nil
+	x.response.CloseConn = true
 	x.response.Header.Add("Retry-After", "1")
 	return true
 }
@@ -124,7 +130,8 @@ func (all *windows) count(x *exchange, sign int64) bool {
 		w.claims[needed].Release()
 		w.claims = w.claims[:needed]
 	}
-	if all.byConn[x.in.Conn] = w; w.ahead == 0 {
+	all.byConn[x.in.Conn] = w
+	if w.ahead == 0 {
 		delete(all.byConn, x.in.Conn)
 	}
 	return true

@@ -29,7 +29,8 @@ func (x *exchange) bufferBody(silence time.Duration) (answered bool) {
 	from := &upload{Stream: in.Stream, client: x.responder, silence: silence, limit: x.policy.MaxBody}
 	x.spooled = x.chain.Spool.NewBody(x.addr, x.policy.ProxyOptions.BufferMemory)
 	err := x.spooled.Fill(from)
-	switch x.received = from.stop(); {
+	x.received = from.stop()
+	switch {
 	case err == nil:
 		x.out.Body = x.spooled.Content()
 	case errors.Is(err, spool.ErrFull):

@@ -15,7 +15,9 @@ import (
 // enterClass sets the settings of a request, which may be nil, and believes the headers that their ConfigMap names. If
 // minato has been told which proxies to trust, that decides instead.
 func (x *exchange) enterClass(c *model.ProxyConfig) {
-	if x.settings, x.class = c, nil; c.IsTakenOver() {
+	x.settings = c
+	x.class = nil
+	if c.IsTakenOver() {
 		x.class = c
 	}
 	switch {
@@ -34,7 +36,8 @@ func (x *exchange) enterClass(c *model.ProxyConfig) {
 func (x *exchange) believeAsNginx(c *model.ProxyConfig) {
 	if conn := x.in.Conn; c.TrustedProxies.ProxyProtocol && conn.TrustsProxyHeader != nil {
 		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
-		x.port, x.secure = strconv.Itoa(int(conn.LocalPort)), conn.TLS
+		x.port = strconv.Itoa(int(conn.LocalPort))
+		x.secure = conn.TLS
 	}
 	if c.TrustedProxies.UseRealIP {
 		x.believeAddresses(c.TrustedProxies.ForwardedForHeader, c.TrustedProxies.Ranges)
@@ -42,7 +45,8 @@ func (x *exchange) believeAsNginx(c *model.ProxyConfig) {
 	if c.TrustedProxies.TrustForwarded {
 		// Of a list, the first one is that of the client. Some proxies write "wss" for WebSockets.
 		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
-		if scheme = strings.ToLower(scheme); scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
+		scheme = strings.ToLower(scheme)
+		if scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
 			x.scheme = scheme
 		}
 		x.believeHostAndPort()
@@ -83,7 +87,9 @@ func (x *exchange) aliasesTrusted(name string) bool {
 
 // applyClass changes the request for the backend, before the rule does.
 func (x *exchange) applyClass() {
-	edge, in, h := &x.class.TrustedProxies, x.in.Header, &x.out.Header
+	edge := &x.class.TrustedProxies
+	in := x.in.Header
+	h := &x.out.Header
 	if edge.TrustForwarded && len(x.chain.TrustedProxies) == 0 {
 		x.out.Host = cmp.Or(x.host, x.out.Host)
 	}
@@ -98,7 +104,8 @@ func (x *exchange) applyClass() {
 		h.Set("X-Original-URI", x.uri())
 	}
 	for _, header := range x.class.Headers.Request {
-		if value := x.expand(header.Value); header.Name == "Host" {
+		value := x.expand(header.Value)
+		if header.Name == "Host" {
 			x.out.Host = cmp.Or(value, x.out.Host)
 		} else {
 			x.setForBackend(header.Name, value)
@@ -117,7 +124,8 @@ func (x *exchange) setForBackend(name, value string) {
 
 // replace sets a header. As in nginx, an empty value removes it.
 func replace(h *message.Header, name, value string) {
-	if h.Del(name); value != "" {
+	h.Del(name)
+	if value != "" {
 		h.Add(name, value)
 	}
 }
@@ -127,7 +135,8 @@ func setClassHeaders(x *exchange) {
 	if x.settings == nil {
 		return
 	}
-	all, h := &x.settings.Headers, &x.response.Header
+	all := &x.settings.Headers
+	h := &x.response.Header
 	if x.source == fromBackend {
 		for _, name := range all.Hidden {
 			h.Del(name)

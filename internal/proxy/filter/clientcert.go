@@ -56,7 +56,8 @@ const verdictLife = time.Minute
 
 // checkCertificate verifies with the CAs that the host has now, whichever it had during the handshake.
 func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
-	a, text := x.clients, "This host needs a client certificate."
+	a := x.clients
+	text := "This host needs a client certificate."
 	if len(s.PeerCertificates) > 0 {
 		v := s.Verdict.Load()
 		if v == nil || v.ClientAuth != a || x.start.Sub(v.VerifiedAt) > verdictLife {
@@ -70,7 +71,8 @@ func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 			}
 			s.Verdict.Store(v)
 		}
-		if x.verdict = v; v.Failure == "" ||
+		x.verdict = v
+		if v.Failure == "" ||
 			a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA() {
 			return false
 		}

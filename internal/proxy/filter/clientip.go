@@ -23,10 +23,12 @@ type origin struct {
 
 // identifyClient finds the origin of a request.
 func identifyClient(x *exchange) bool {
-	c, conn := x.chain, x.in.Conn
+	c := x.chain
+	conn := x.in.Conn
 	x.origin = origin{addr: conn.Peer, client: conn.PeerString, scheme: "http", host: x.in.Host, port: c.httpPort}
 	if conn.TLS {
-		x.scheme, x.port = "https", c.httpsPort
+		x.scheme = "https"
+		x.port = c.httpsPort
 	}
 	if x.gateway != nil {
 		x.port = x.gateway.PublicString
@@ -70,7 +72,8 @@ func (x *exchange) believeAddresses(header string, trusted []netip.Prefix) {
 			}
 			addr = withPort.Addr()
 		}
-		x.addr, hops = addr.Unmap().WithZone(""), hops[:max(gap, 0)]
+		x.addr = addr.Unmap().WithZone("")
+		hops = hops[:max(gap, 0)]
 		x.client = x.addr.String()
 	}
 }

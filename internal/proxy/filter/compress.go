@@ -17,7 +17,9 @@ func compressBody(x *exchange) {
 	if x.settings == nil || x.settings.Compression == nil || !x.compressible() {
 		return
 	}
-	c, res, asked := x.settings.Compression, &x.response, x.in.Header
+	c := x.settings.Compression
+	res := &x.response
+	asked := x.in.Header
 	brotli, gzip := covers(c.Brotli, res), covers(c.Gzip, res)
 	if (brotli || gzip) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
@@ -53,7 +55,8 @@ func covers(e *model.CompressionOptions, res *message.Response) bool {
 
 // encode compresses the response if the client accepts the coding, and an encoder is free.
 func (x *exchange) encode(coding compress.Encoding, level int) (done bool) {
-	body, h := &x.response.Body, &x.response.Header
+	body := &x.response.Body
+	h := &x.response.Header
 	if !acceptsCoding(x.in.Header.Get("Accept-Encoding"), coding.String()) {
 		return false
 	}

@@ -19,7 +19,8 @@ func (x *exchange) preflight(c *model.CORS) (answered bool) {
 	if c == nil || x.in.Method != http.MethodOptions {
 		return false
 	}
-	if h := x.in.Header; c.GatewaySemantics { // also for an origin that is not allowed, which then gets no permission
+	h := x.in.Header
+	if c.GatewaySemantics { // also for an origin that is not allowed, which then gets no permission
 		return h.Get("Origin") != "" && h.Get("Access-Control-Request-Method") != "" && x.answer(http.StatusNoContent)
 	}
 	return allowedOrigin(x, c) != "" && x.answer(http.StatusNoContent)
@@ -89,7 +90,9 @@ func addStandardCORS(x *exchange, c *model.CORS) {
 	if origin == "" || !slices.ContainsFunc(c.Origins, func(o string) bool { return coversOrigin(o, origin) }) {
 		return
 	}
-	methods, headers, expose := c.Methods, c.Headers, c.ExposeHeaders
+	methods := c.Methods
+	headers := c.Headers
+	expose := c.ExposeHeaders
 	if methods == "*" {
 		methods = x.in.Header.Get("Access-Control-Request-Method")
 	}

@@ -16,7 +16,8 @@ func redirectRoot(x *exchange) bool {
 	}
 	scheme, host := x.scheme, x.host
 	if x.class != nil { // ingress-nginx does not ask a proxy in front here
-		scheme, host = x.value("scheme"), x.in.Host
+		scheme = x.value("scheme")
+		host = x.in.Host
 	}
 	return x.redirect(http.StatusFound, scheme+"://"+host+x.policy.AppRoot)
 }

@@ -109,7 +109,8 @@ func (x *exchange) end() {
 		r.Backend = x.call.Endpoint.Addr
 		x.call.End()
 	}
-	if x.claim.Release(); x.inWindow {
+	x.claim.Release()
+	if x.inWindow {
 		c.windows.count(x, -1)
 	}
 	if x.rule != nil {

@@ -53,20 +53,25 @@ func replaceError(x *exchange) {
 		}
 		return
 	}
-	before, last := x.response.Header.Clone(), x.response.CloseConn
-	x.pool, x.failure = pool, x.response.Status
+	before := x.response.Header.Clone()
+	last := x.response.CloseConn
+	x.pool = pool
+	x.failure = x.response.Status
 	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
-	method, body := http.MethodGet, message.Body{}
+	method := http.MethodGet
+	body := message.Body{}
 	repeats := x.class != nil && (x.in.Body.Stream == nil || x.out.Body.Length > 0 && x.out.Body.IsBuffered())
 	if repeats {
-		method, body = x.in.Method, x.out.Body
+		method = x.in.Method
+		body = x.out.Body
 	}
 	x.out = message.Request{Method: method, Path: "/", Header: x.out.Header, Body: body}
 	if x.class != nil {
 		x.out.Query = x.in.Query
 	}
 	buildHeader(x)
-	if x.out.Upgrade = ""; !repeats {
+	x.out.Upgrade = ""
+	if !repeats {
 		x.out.Header.Del("Content-Type")
 	}
 	forward(x)

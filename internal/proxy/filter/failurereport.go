@@ -20,7 +20,8 @@ func (x *exchange) reportFailure(server string, err error) {
 	if x.ctx.Err() != nil || !x.chain.failures.due(failure{f.Route, x.pool, server, cause}, f.At) {
 		return
 	}
-	if f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail); x.call.Endpoint != nil {
+	f.Text = fmt.Sprintf("a request to %s failed, because %s%s", server, cause, detail)
+	if x.call.Endpoint != nil {
 		f.Backend = x.call.Endpoint.Addr
 	}
 	x.chain.Log.Warn("ingress: a request has failed", "route", f.Route.String(), "server", server, "cause", cause,

@@ -41,9 +41,11 @@ func (x *exchange) forwardedHeader(h message.Header) message.Header {
 
 // buildHeader makes the header for the backend.
 func buildHeader(x *exchange) bool {
-	in, out := x.in, &x.out
-	out.Header, out.Host, out.InterimWriter = x.forwardedHeader(out.Header.Reset()),
-		cmp.Or(in.Host, "backend"), x.responder
+	in := x.in
+	out := &x.out
+	out.Header = x.forwardedHeader(out.Header.Reset())
+	out.Host = cmp.Or(in.Host, "backend")
+	out.InterimWriter = x.responder
 	out.Upgrade = x.upgrade()
 	if tunnelsHTTP(out.Upgrade) {
 		out.Upgrade = ""
@@ -113,7 +115,8 @@ func tunnelsHTTP(protocols string) bool {
 
 // applyPolicy changes the request for the backend as the rule of an Ingress wants it.
 func (x *exchange) applyPolicy() {
-	policy, h := x.policy, &x.out.Header
+	policy := x.policy
+	h := &x.out.Header
 	x.out.CloseConn = policy.ProxyOptions.DisableKeepAlive
 	if len(policy.Host) > 0 {
 		x.out.Host = cmp.Or(x.expand(policy.Host), "backend")
@@ -132,7 +135,8 @@ func forward(x *exchange) bool {
 		return true
 	}
 	x.answer(0)
-	x.source, x.call.Downstream = fromBackend, upstream.Downstream{Request: x.in, Addr: x.addr}
+	x.source = fromBackend
+	x.call.Downstream = upstream.Downstream{Request: x.in, Addr: x.addr}
 	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {
 		return x.fail(err)

@@ -8,7 +8,9 @@ import (
 
 // setHeaders changes the headers of a response as the rule's policy wants it.
 func setHeaders(x *exchange) {
-	h, status, policy := &x.response.Header, x.response.Status, x.policy
+	h := &x.response.Header
+	status := x.response.Status
+	policy := x.policy
 	var values []string // they may read headers of the backend that are then removed
 	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
 		values = make([]string, 0, 16)
@@ -39,7 +41,8 @@ func setHeaders(x *exchange) {
 		}
 	}
 	if x.gateway != nil {
-		if x.modify(h, policy.ResponseHeaders); x.share != nil {
+		x.modify(h, policy.ResponseHeaders)
+		if x.share != nil {
 			x.modify(h, x.share.ResponseHeaders)
 		}
 		return

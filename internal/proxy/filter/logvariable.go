@@ -47,7 +47,8 @@ func (r *report) lookUp(name string) (value string, set bool) {
 }
 
 func (r *report) logValue(name string) string {
-	in, end := r.in, r.start.Add(r.outcome.Duration)
+	in := r.in
+	end := r.start.Add(r.outcome.Duration)
 	switch name {
 	case model.UnknownVariable:
 		return ""
@@ -101,7 +102,8 @@ func (r *report) sentHeader(name string) (value string, set bool) {
 	if r.silent {
 		return "", false
 	}
-	if length := r.response.Body.Length; name == "content_length" {
+	length := r.response.Body.Length
+	if name == "content_length" {
 		return decimal(length), length != message.UnknownLength && message.HasBody(http.MethodGet, r.response.Status)
 	}
 	value = r.response.Header.Join(strings.ReplaceAll(name, "_", "-"))

@@ -56,7 +56,8 @@ func (m *mirrors) end(c *requestCopy) {
 	c.claim.Release()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.copies[c.pool]--; m.copies[c.pool] == 0 {
+	m.copies[c.pool]--
+	if m.copies[c.pool] == 0 {
 		delete(m.copies, c.pool)
 	}
 }
@@ -103,7 +104,8 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 	out := &x.out
 	c := &requestCopy{mirrors: &x.chain.mirrors, server: m.Server, pool: pool}
 	if !m.WithoutBody {
-		if c.size = out.Body.Length; c.size == message.UnknownLength {
+		c.size = out.Body.Length
+		if c.size == message.UnknownLength {
 			c.size = maxCopiedBody
 		}
 	}
@@ -156,7 +158,8 @@ func (c *requestCopy) add(p []byte, err error) {
 	case err != nil && err != io.EOF || int64(len(c.body)+len(p)) > c.size:
 		c.drop()
 	default:
-		if c.body = append(c.body, p...); err != nil {
+		c.body = append(c.body, p...)
+		if err != nil {
 			c.send()
 		}
 	}
@@ -165,7 +168,8 @@ func (c *requestCopy) add(p []byte, err error) {
 // drop gives up a copy that was not sent.
 func (c *requestCopy) drop() {
 	if !c.ended {
-		c.ended, c.body = true, nil
+		c.ended = true
+		c.body = nil
 		c.mirrors.end(c)
 	}
 }

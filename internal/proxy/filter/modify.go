@@ -51,7 +51,8 @@ func (x *exchange) modify(h *message.Header, changes []model.Header) {
 			*h = append(*h, f)
 			f.Value = h.JoinWith(f.Name, separator)
 		}
-		if h.Del(f.Name); f.Value != "" {
+		h.Del(f.Name)
+		if f.Value != "" {
 			*h = append(*h, f)
 		}
 	}

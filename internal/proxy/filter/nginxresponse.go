@@ -19,7 +19,8 @@ var hiddenByNginx = forNginx.With("Date", "X-Pad")
 
 // adaptResponse changes a response for an Ingress as nginx does before it adds headers.
 func adaptResponse(x *exchange) {
-	h, p := &x.response.Header, &x.policy.ProxyOptions
+	h := &x.response.Header
+	p := &x.policy.ProxyOptions
 	switch {
 	case x.gateway != nil:
 	case x.source == fromBackend:
@@ -111,10 +112,12 @@ func (x *exchange) replaceDomain(r *model.Replacement, value string) (string, bo
 }
 
 func (x *exchange) replaceInCookie(p *model.ProxyOptions, cookie string) string {
-	parts, changed := strings.Split(cookie, ";"), false
+	parts := strings.Split(cookie, ";")
+	changed := false
 	for i, part := range parts {
 		name, value, has := strings.Cut(part, "=")
-		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
+		name = strings.TrimSpace(name)
+		value = strings.TrimSpace(value)
 		var done bool
 		switch {
 		case !has && i == 0:
@@ -127,7 +130,8 @@ func (x *exchange) replaceInCookie(p *model.ProxyOptions, cookie string) string 
 		case i > 0 && strings.EqualFold(name, "Path"):
 			value, done = x.replace(p.CookiePath, value)
 		}
-		parts[i], changed = name+"="+value, changed || done
+		parts[i] = name + "=" + value
+		changed = changed || done
 	}
 	if !changed {
 		return cookie

@@ -33,18 +33,21 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, about *message
 		x.drop(http.StatusForbidden)
 		return
 	}
-	pool, how := rule.FirstPool(), upstream.StreamOptions{TLSTerminated: terminated, Postgres: about.Postgres}
+	pool := rule.FirstPool()
+	how := upstream.StreamOptions{TLSTerminated: terminated, Postgres: about.Postgres}
 	if x.gateway != nil {
 		b := rule.ChooseBackend(rand.Int())
 		if b == nil || b.ErrorStatus != 0 {
 			x.drop(http.StatusInternalServerError)
 			return
 		}
-		pool, how.IdleTimeout = b.Pool, b.Pool.Upstream.ReadTimeout
+		pool = b.Pool
+		how.IdleTimeout = b.Pool.Upstream.ReadTimeout
 	}
 	backend, err := x.call.Connect(ctx, x.routes.Pools.Get(pool), how)
 	if err != nil {
-		if x.drop(http.StatusBadGateway); errors.Is(err, upstream.ErrNoBackend) {
+		x.drop(http.StatusBadGateway)
+		if errors.Is(err, upstream.ErrNoBackend) {
 			x.drop(http.StatusServiceUnavailable)
 		} else {
 			x.reportFailure(x.routes.Pools.Get(pool).DisplayName(), err)

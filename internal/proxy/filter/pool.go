@@ -13,7 +13,9 @@ func choosePool(x *exchange) bool {
 	if a := x.policy.StaticResponse; a != nil { // see model.StaticResponse.Late
 		return x.refuse(a.Status, noRule)
 	}
-	x.call.MaxTries, x.call.Retry, x.call.AttemptTimeout = x.policy.MaxAttempts, x.policy.Retry, x.policy.AttemptTimeout
+	x.call.MaxTries = x.policy.MaxAttempts
+	x.call.Retry = x.policy.Retry
+	x.call.AttemptTimeout = x.policy.AttemptTimeout
 	if x.policy.Timeout > 0 {
 		x.call.Deadline = x.start.Add(x.policy.Timeout)
 	}
@@ -34,7 +36,8 @@ func choosePool(x *exchange) bool {
 		}
 		return x.refuse(status, "The rule for this address has no valid backend, or it is closed.")
 	}
-	if x.share = b.Policy; x.share != nil {
+	x.share = b.Policy
+	if x.share != nil {
 		if x.preflight(x.share.CORS) || x.share.Redirect != nil && x.redirectAs(x.share.Redirect) {
 			return true
 		}
@@ -48,7 +51,8 @@ func choosePool(x *exchange) bool {
 		return false
 	}
 	if instead := pools.Get(x.rule.ErrorPool.OrZero()); x.policy.DefaultBackend.Service != "" && instead.Ready() {
-		x.pool, x.failure = instead, http.StatusServiceUnavailable
+		x.pool = instead
+		x.failure = http.StatusServiceUnavailable
 		return false
 	}
 	// The answer need not wait for the body, unless a mirror gets the request all the same.
@@ -76,6 +80,7 @@ func (x *exchange) sessionBackend() *table.Backend {
 
 // poolOf returns the pool of a server that the rule names by a URL.
 func (x *exchange) poolOf(s upstream.Server) (*upstream.Pool, error) {
-	s.Namespace, s.Class = x.rule.Source.Namespace, x.chain.Class
+	s.Namespace = x.rule.Source.Namespace
+	s.Class = x.chain.Class
 	return x.chain.Resolver.ServerPool(s)
 }

@@ -71,7 +71,8 @@ func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client ne
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if c.running[client]--; c.running[client] == 0 {
+		c.running[client]--
+		if c.running[client] == 0 {
 			delete(c.running, client)
 		}
 	}, true
@@ -79,7 +80,8 @@ func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client ne
 
 // clientOf returns the key for an address. An IPv6 client has all addresses of its network.
 func clientOf(a netip.Addr) netip.Addr {
-	if network, _ := a.Prefix(64); a.Is6() {
+	network, _ := a.Prefix(64)
+	if a.Is6() {
 		return network.Addr()
 	}
 	return a
@@ -148,7 +150,8 @@ func (r *rate) take(client netip.Addr, now time.Time) bool {
 		return false
 	}
 	if !ok && len(r.recent) >= maxClients {
-		r.older, r.recent = r.recent, map[netip.Addr]time.Time{}
+		r.older = r.recent
+		r.recent = map[netip.Addr]time.Time{}
 	}
 	r.recent[client] = until.Add(r.interval)
 	return true

@@ -8,7 +8,9 @@ func rewriteTarget(x *exchange) bool {
 	if err != nil {
 		return x.refuse(http.StatusBadRequest, "The path is ambiguous.")
 	}
-	x.out.Method, x.out.Path, x.out.Query = x.in.Method, path.Escaped, x.in.Query
+	x.out.Method = x.in.Method
+	x.out.Path = path.Escaped
+	x.out.Query = x.in.Query
 	if run := x.rule.SnippetResult; run != nil && run.QueryRewritten {
 		x.out.Query = run.Query
 	}
@@ -16,7 +18,8 @@ func rewriteTarget(x *exchange) bool {
 		x.out.Path = x.rule.ApplyPathChange(x.path, change)
 	}
 	if query := x.policy.RewriteQuery; len(query) > 0 {
-		if x.out.Query = x.texts.Expand(query, x.escapedQuery); x.out.Query == "?" {
+		x.out.Query = x.texts.Expand(query, x.escapedQuery)
+		if x.out.Query == "?" {
 			x.out.Query = ""
 		}
 	}

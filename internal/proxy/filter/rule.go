@@ -35,7 +35,8 @@ func findRule(x *exchange) bool {
 	if found.SnippetRule != nil {
 		found = x.runSnippetsAgain(q, found)
 	}
-	if x.rule = cmp.Or(found.Rule, found.Unmatched); x.rule == nil {
+	x.rule = cmp.Or(found.Rule, found.Unmatched)
+	if x.rule == nil {
 		x.enterClass(x.routes.Plan.Port(q.Port).Controller)
 		return x.refuse(http.StatusNotFound, noRule)
 	}
@@ -54,7 +55,8 @@ func (x *exchange) follow(found table.Result) (answered bool) {
 
 // findRoute is findRule at the port of a Gateway.
 func findRoute(x *exchange) bool {
-	conn, plan := x.in.Conn, x.routes.Plan
+	conn := x.in.Conn
+	plan := x.routes.Plan
 	port := LookupPort(plan, x.gateway, conn.TLS)
 	if port == nil || conn.TLS && !admits(port.Listener(conn.ServerName), conn) ||
 		conn.TrustsProxyHeader != nil && !conn.TrustsProxyHeader(port.Controller) {
@@ -67,7 +69,8 @@ func findRoute(x *exchange) bool {
 	if found.Misdirected {
 		return x.refuse(http.StatusMisdirectedRequest, "Another listener has this host. Open a connection for this host.")
 	}
-	if x.rule = found.Rule; x.rule == nil {
+	x.rule = found.Rule
+	if x.rule == nil {
 		return x.refuse(http.StatusNotFound, "No route matches this request.")
 	}
 	return x.follow(found)

@@ -20,10 +20,12 @@ import (
 func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.Result {
 	before := x.origin
 	x.enterClass(found.SnippetRule.Controller)
-	addr, client := x.addr, x.client
+	addr := x.addr
+	client := x.client
 	x.origin = before
 	if addr != before.addr || x.verdict != nil || x.class != nil && x.class.TrustedProxies.AllowUnderscores {
-		x.addr, x.client = addr, client
+		x.addr = addr
+		x.client = client
 		found = x.routes.Plan.Lookup(q, x.variable)
 		x.origin = before
 	}
@@ -91,7 +93,9 @@ func (x *exchange) prepareResponse(s *model.Snippet) {
 // changeResponse applies the headers of a policy with their values. As in nginx, add_header comes last, wherever it is
 // written.
 func (x *exchange) changeResponse(values []string) {
-	h, status, all := &x.response.Header, x.response.Status, x.policy.ResponseHeaders
+	h := &x.response.Header
+	status := x.response.Status
+	all := x.policy.ResponseHeaders
 	for i, header := range all {
 		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
 			replaceField(h, header.Name, values[i])

@@ -16,7 +16,8 @@ func substituteBody(x *exchange) {
 	if x.policy.Snippet == nil || x.policy.Snippet.SubFilter == nil {
 		return
 	}
-	sub, res := x.policy.Snippet.SubFilter, &x.response
+	sub := x.policy.Snippet.SubFilter
+	res := &x.response
 	wanted := model.CompressionOptions{Types: sub.Types, MinLength: 1}
 	if len(sub.Types) == 0 {
 		wanted.Types = onlyHTML
@@ -29,7 +30,8 @@ func substituteBody(x *exchange) {
 	if len(pairs) == 0 {
 		return
 	}
-	if res.Body.Length = message.UnknownLength; x.in.Method != http.MethodHead {
+	res.Body.Length = message.UnknownLength
+	if x.in.Method != http.MethodHead {
 		res.Body.Stream = newSubstituted(res.Body.Stream, pairs, sub.Once == nil || *sub.Once)
 	}
 	if sub.LastModified != nil && *sub.LastModified {
@@ -46,7 +48,8 @@ type textPair struct{ from, to string }
 func (x *exchange) expandPairs(all []model.SubFilterPair) (pairs []textPair) {
 	var texts model.Expander // of its own, because the response is of use without these pairs
 	for _, p := range all {
-		from, to := texts.Expand(p.From, x.variable), texts.Expand(p.To, x.variable)
+		from := texts.Expand(p.From, x.variable)
+		to := texts.Expand(p.To, x.variable)
 		if from != "" && len(from) <= model.MaxSubFilterLength && !texts.LimitExceeded() {
 			pairs = append(pairs, textPair{from, to})
 		}
@@ -82,14 +85,16 @@ func (s *substituted) Read(p []byte) (n int, err error) {
 	if !s.advance() && s.end == nil {
 		held := copy(s.buffer[:], s.in)
 		got, end := s.Stream.Read(s.buffer[held:])
-		s.in, s.end = s.buffer[:held+got], end
+		s.in = s.buffer[:held+got]
+		s.end = end
 	}
 	for s.advance() {
 		if n == len(p) {
 			return n, nil
 		}
 		copied := copy(p[n:], s.out)
-		n, s.out = n+copied, s.out[copied:]
+		n = n + copied
+		s.out = s.out[copied:]
 	}
 	return n, s.end
 }
@@ -100,11 +105,13 @@ func (s *substituted) advance() bool {
 		at, pair := s.search()
 		switch {
 		case at > 0:
-			s.out, s.in = message.UnsafeString(s.in[:at]), s.in[at:]
+			s.out = message.UnsafeString(s.in[:at])
+			s.in = s.in[at:]
 		case pair < 0:
 			return false
 		default:
-			s.out, s.in = s.pairs[pair].to, s.in[len(s.pairs[pair].from):]
+			s.out = s.pairs[pair].to
+			s.in = s.in[len(s.pairs[pair].from):]
 			if s.once {
 				s.pairs = slices.Delete(s.pairs, pair, pair+1)
 			}
@@ -120,7 +127,8 @@ func (s *substituted) search() (at, pair int) {
 			continue
 		}
 		for pair, p := range s.pairs {
-			same, rest := 0, s.in[at:]
+			same := 0
+			rest := s.in[at:]
 			for same < min(len(rest), len(p.from)) && lowerByte(rest[same]) == lowerByte(p.from[same]) {
 				same++
 			}

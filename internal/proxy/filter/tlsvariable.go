@@ -50,7 +50,8 @@ func suiteName(id uint16) string {
 // certificateValue is tlsValue for a client that has shown a certificate to this host.
 func (x *exchange) certificateValue(name string) string {
 	const date = "Jan _2 15:04:05 2006 GMT"
-	c, v := x.in.Conn.Session.PeerCertificates[0], x.verdict
+	c := x.in.Conn.Session.PeerCertificates[0]
+	v := x.verdict
 	switch name {
 	case "client_verify":
 		if v.Failure != "" {

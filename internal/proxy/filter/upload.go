@@ -46,8 +46,10 @@ func (u *upload) Read(p []byte) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.reading = false
-	if u.size += int64(n); u.limit > 0 && u.size > u.limit {
-		n, err = 0, errTooLarge
+	u.size += int64(n)
+	if u.limit > 0 && u.size > u.limit {
+		n = 0
+		err = errTooLarge
 	}
 	if err == io.EOF {
 		_ = u.client.SetReadDeadline(time.Time{}) // the engine goes on reading the connection by its own times
@@ -80,7 +82,8 @@ func (u *upload) begin() error {
 func (u *upload) Close() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.closed = true; u.reading {
+	u.closed = true
+	if u.reading {
 		return u.client.SetReadDeadline(wire.ExpiredDeadline())
 	}
 	return nil
@@ -121,7 +124,8 @@ func (a *answering) Read(p []byte) (int, error) {
 	// With HTTP/2, each deadline costs a message to the connection's goroutine.
 	if u := a.upload; time.Since(a.extended) > u.silence/64 {
 		u.mu.Lock()
-		if a.extended = time.Now(); u.reading && !u.closed {
+		a.extended = time.Now()
+		if u.reading && !u.closed {
 			_ = u.client.SetReadDeadline(a.extended.Add(u.silence + u.silence/64)) // an error shows in upload.Read
 		}
 		u.mu.Unlock()

@@ -54,7 +54,8 @@ func (b *body) Read(p []byte) (n int, err error) {
 	}
 	n, err = b.r.Read(p[:min(int64(len(p)), b.left)])
 	b.extensions = max(0, b.extensions-n)
-	switch b.left -= int64(n); {
+	b.left -= int64(n)
+	switch {
 	case b.left == 0 && !b.chunked:
 		b.err = io.EOF
 	case err != nil:
@@ -106,7 +107,9 @@ func (b *body) nextChunk() error {
 		b.extensions > maxExtensions {
 		return message.ErrAmbiguousFraming
 	}
-	if b.left, b.inChunk = size, true; size > 0 {
+	b.left = size
+	b.inChunk = true
+	if size > 0 {
 		return nil
 	}
 	return b.readTrailer()
@@ -142,7 +145,8 @@ func copyBody(w io.Writer, out []byte, from message.Stream, length int64, chunke
 			out = out[:0]
 		}
 		before := len(out)
-		n, err := 0, error(nil)
+		n := 0
+		err := error(nil)
 		if chunked {
 			out, n, err = appendChunk(out, from)
 		} else {
@@ -150,17 +154,23 @@ func copyBody(w io.Writer, out []byte, from message.Stream, length int64, chunke
 			out = out[:len(out)+n]
 		}
 		if length >= 0 && (sent+int64(n) > length || err == io.EOF && sent+int64(n) < length) {
-			out, n, err = out[:before], 0, errMalformed // the receiver would take other bytes for the next message
+			// the receiver would take other bytes for the next message
+			out = out[:before]
+			n = 0
+			err = errMalformed
 		}
-		if sent += int64(n); err == nil {
+		sent += int64(n)
+		if err == nil {
 			continue
 		}
 		if err == io.EOF {
-			if err = nil; chunked {
+			err = nil
+			if chunked {
 				out = append(appendFields(append(out, "0\r\n"...), from.Trailer()), "\r\n"...)
 			}
 		}
-		if _, writeErr := w.Write(out); err == nil {
+		_, writeErr := w.Write(out)
+		if err == nil {
 			err = writeErr
 		}
 		return sent, err

@@ -50,7 +50,8 @@ var calls = sync.Pool{New: func() any { return &call{in: bufio.NewReaderSize(nil
 // request is repeatable, RoundTrip then sends it once more, over a new connection.
 func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) (err error) {
 	x := calls.Get().(*call)
-	x.client, x.sloppy = c, false
+	x.client = c
+	x.sloppy = false
 	if x.out, err = appendRequest(x.out, req); err == nil {
 		err = x.send(ctx, req, c.idle.take(x.scratch[:]))
 	}
@@ -66,7 +67,8 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 
 // send writes the request, and waits until the response begins. kept may be nil.
 func (x *call) send(ctx context.Context, req *message.Request, kept *backendConn) error {
-	if x.conn = kept; kept == nil {
+	x.conn = kept
+	if kept == nil {
 		top, socket, err := x.client.dial(ctx)
 		if err != nil {
 			return err
@@ -132,7 +134,8 @@ func (x *call) release(whole bool) {
 		return
 	}
 	keep := c.socket.UnwatchContext() && whole && x.reusable && x.in.Buffered() == 0 && x.upload.succeeds()
-	if x.conn = nil; keep {
+	x.conn = nil
+	if keep {
 		x.client.idle.keep(c)
 	} else {
 		c.socket.Close()
@@ -147,7 +150,10 @@ func (x *call) Close() error {
 	x.release(false)
 	x.head.reset(0)
 	x.in.Reset(nil)
-	if x.client, x.upload, x.out = nil, nil, x.out[:0]; cap(x.out) > blockSize {
+	x.client = nil
+	x.upload = nil
+	x.out = x.out[:0]
+	if cap(x.out) > blockSize {
 		x.out = nil
 	}
 	calls.Put(x)

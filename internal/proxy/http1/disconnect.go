@@ -70,5 +70,7 @@ func (w *watch) stop() {
 		_ = w.conn.SetReadDeadline(wire.ExpiredDeadline())
 		<-w.reading
 	}
-	w.wanted, w.allowed, w.reading = false, false, nil
+	w.wanted = false
+	w.allowed = false
+	w.reading = nil
 }

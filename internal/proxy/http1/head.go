@@ -40,7 +40,9 @@ type head struct {
 // reset forgets the message. It erases the text, so that a string that was kept by mistake shows no secret of it.
 func (h *head) reset(limit int) {
 	clear(h.text)
-	if h.text, h.left = h.text[:0], limit; cap(h.text) > 16<<10 {
+	h.text = h.text[:0]
+	h.left = limit
+	if cap(h.text) > 16<<10 {
 		h.text = nil
 	}
 }
@@ -51,7 +53,8 @@ func (h *head) line(r *bufio.Reader) (line string, crlf bool, err error) {
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		var part []byte
 		part, err = r.ReadSlice('\n')
-		if h.left -= len(part); h.left < 0 {
+		h.left -= len(part)
+		if h.left < 0 {
 			return "", false, errTooLarge
 		}
 		h.text = append(h.text, part...)

@@ -115,7 +115,8 @@ func parseTarget(r *message.Request) error {
 		return checkEscapes(r.Path)
 	}
 	scheme, rest, _ := strings.Cut(r.Path, "://")
-	r.Host, r.Path = rest, "/"
+	r.Host = rest
+	r.Path = "/"
 	if slash := strings.IndexByte(rest, '/'); slash >= 0 {
 		r.Host, r.Path = rest[:slash], rest[slash:]
 	}
@@ -172,7 +173,8 @@ func (x *exchange) readFields() error {
 			return errTooLarge
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.
-			if hosts++; f.Value == "" || r.Host != "" && !message.ValidHost(f.Value) {
+			hosts++
+			if f.Value == "" || r.Host != "" && !message.ValidHost(f.Value) {
 				return errHost
 			}
 			if r.Host == "" { // that of the target comes first

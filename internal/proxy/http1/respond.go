@@ -59,7 +59,8 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		sent, err = copyBody(x.conn, out, r.Body.Stream, r.Body.Length, chunked)
 	} else {
 		if hasBody {
-			out, sent = append(out, r.Body.Bytes...), int64(len(r.Body.Bytes))
+			out = append(out, r.Body.Bytes...)
+			sent = int64(len(r.Body.Bytes))
 		}
 		_, err = x.conn.Write(out)
 	}

@@ -53,8 +53,11 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 		}
 		if f, ok := field(line); ok {
 			res.Header.Add(f.Name, trim(f.Value))
-		} else if x.sloppy = true; mayFrame(line) {
-			return "", errMalformed
+		} else {
+			x.sloppy = true
+			if mayFrame(line) {
+				return "", errMalformed
+			}
 		}
 	}
 }
@@ -75,7 +78,8 @@ func mayFrame(line string) bool {
 
 // framing returns what the header of a response says about its body. ok is false if that is ambiguous.
 func framing(protocol string, h message.Header) (length int64, chunked, ok bool) {
-	length, digits := int64(message.UnknownLength), ""
+	length = int64(message.UnknownLength)
+	digits := ""
 	for _, f := range h {
 		switch {
 		case f.Is("Content-Length"):
@@ -107,10 +111,12 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	if !message.HasBody(req.Method, res.Status) {
 		// A backend that announces a body where none may be is likely to send it, too.
 		x.reusable = x.reusable && (res.Status != http.StatusNoContent || length <= 0 && !chunked)
-		length, chunked = 0, false
+		length = 0
+		chunked = false
 	}
 	x.reusable = x.reusable && (chunked || length >= 0)
-	if x.open(x.in, length, chunked); length == 0 {
+	x.open(x.in, length, chunked)
+	if length == 0 {
 		x.release(true)
 	}
 }

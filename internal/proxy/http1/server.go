@@ -71,7 +71,8 @@ func (c *conn) readEarly() error {
 		return nil
 	}
 	n, err := c.Conn.Read(c.first[:])
-	if c.early = n > 0; c.early {
+	c.early = n > 0
+	if c.early {
 		return nil
 	}
 	return err
@@ -146,7 +147,8 @@ func (c *conn) serveBurst() (open bool) {
 	x.conn = c
 	x.in.Reset(c)
 	for {
-		if open = c.wake() && x.serve() && c.rest(); !open {
+		open = c.wake() && x.serve() && c.rest()
+		if !open {
 			break
 		}
 		if err := x.awaitNext(); err != nil {
@@ -190,7 +192,8 @@ func (x *exchange) serve() bool {
 	c := x.conn
 	c.headBegins = true
 	err := x.readRequest()
-	if c.headBegins = false; err != nil {
+	c.headBegins = false
+	if err != nil {
 		if status := statusFor(err); status != 0 {
 			c.server.Rejections.Inc(faultOf(err))
 			if x.refuse(status) == nil {

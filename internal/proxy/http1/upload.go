@@ -31,7 +31,8 @@ func startUpload(c *backendConn, b message.Body) *upload {
 		u.resume()
 		// After other errors, the backend has closed the connection, and may have sent a response before.
 		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
-		if close(u.done); abort {
+		close(u.done)
+		if abort {
 			c.socket.Close()
 		}
 	}()

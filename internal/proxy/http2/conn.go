@@ -75,7 +75,8 @@ func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
 	c.relieved.L = &c.mu
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wake)
-	if c.in = socket; !about.TLS { // TLS has a buffer
+	c.in = socket
+	if !about.TLS { // TLS has a buffer
 		c.in = bufio.NewReaderSize(socket, 2<<10)
 	}
 	c.framer = h2.NewFramer(&c.out, c.in)
@@ -195,7 +196,8 @@ func (c *conn) leave() {
 		c.phase = leaving
 		_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
 		_ = c.framer.WritePing(false, [8]byte([]byte(leavePing)))
-		if c.timer.Reset(roundTrip); c.working > 0 || time.Since(c.idleSince) < busyRoundTrip {
+		c.timer.Reset(roundTrip)
+		if c.working > 0 || time.Since(c.idleSince) < busyRoundTrip {
 			c.timer.Reset(busyRoundTrip)
 		}
 	}
@@ -237,7 +239,8 @@ func (c *conn) expire() {
 func (c *conn) close(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.timer.Stop(); c.phase != finished {
+	c.timer.Stop()
+	if c.phase != finished {
 		c.phase = finished
 		defer time.AfterFunc(roundTrip, func() {
 			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or the alert of TLS waits for a blocked write
@@ -264,7 +267,8 @@ func (c *conn) abort(cause error) {
 	}
 	code, broken := errors.AsType[h2.ConnectionError](cause)
 	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF { // the Framer's error for a short frame
-		code, broken = h2.ConnectionError(h2.ErrCodeFrameSize), true
+		code = h2.ConnectionError(h2.ErrCodeFrameSize)
+		broken = true
 	}
 	if broken && cause != io.ErrUnexpectedEOF { // which is also how a client goes away
 		c.server.Rejections.Inc(message.BadFrame)

@@ -23,7 +23,8 @@ func (d *decoder) init() {
 }
 
 func (d *decoder) add(f hpack.HeaderField) {
-	if d.size += f.Size(); d.size > message.MaxRequestHead {
+	d.size += f.Size()
+	if d.size > message.MaxRequestHead {
 		d.block.Truncated = true
 		d.hpack.SetEmitEnabled(false) // the rest still changes the table
 		return
@@ -34,9 +35,11 @@ func (d *decoder) add(f hpack.HeaderField) {
 // read returns the block that begins with a frame. Its fields are not checked, and are valid until reset.
 func (d *decoder) read(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeadersFrame, error) {
 	d.block.HeadersFrame = first
-	fragment, last := first.HeaderBlockFragment(), first.HeadersEnded()
+	fragment := first.HeaderBlockFragment()
+	last := first.HeadersEnded()
 	for frames, size := 1, 0; ; frames++ {
-		if size += len(fragment); size > maxBlock || frames > maxFragments {
+		size += len(fragment)
+		if size > maxBlock || frames > maxFragments {
 			return nil, errFlood
 		}
 		if _, err := d.hpack.Write(fragment); err != nil || last && d.hpack.Close() != nil {
@@ -50,16 +53,19 @@ func (d *decoder) read(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeade
 			return nil, err
 		}
 		next := frame.(*h2.ContinuationFrame) // the Framer allows no other
-		fragment, last = next.HeaderBlockFragment(), next.HeadersEnded()
+		fragment = next.HeaderBlockFragment()
+		last = next.HeadersEnded()
 	}
 }
 
 // reset keeps the memory for the fields of a usual request.
 func (d *decoder) reset() {
 	fields := d.block.Fields
-	if clear(fields); cap(fields) > 40 {
+	clear(fields)
+	if cap(fields) > 40 {
 		fields = nil
 	}
-	d.block, d.size = h2.MetaHeadersFrame{Fields: fields[:0]}, 0
+	d.block = h2.MetaHeadersFrame{Fields: fields[:0]}
+	d.size = 0
 	d.hpack.SetEmitEnabled(true)
 }

@@ -36,7 +36,8 @@ func (e *encoder) head(status int, h message.Header, length int64) []byte {
 	e.addNumber(":status", int64(status))
 	dated := status < http.StatusOK
 	for _, f := range h {
-		if dated = dated || f.Is("Date"); allowed(f) {
+		dated = dated || f.Is("Date")
+		if allowed(f) {
 			e.add(f)
 		}
 	}
@@ -89,7 +90,8 @@ func (e *encoder) add(f message.Field) {
 
 func (e *encoder) end() []byte {
 	block := e.block.Bytes()
-	if e.block.Reset(); e.block.Cap() > headerTable {
+	e.block.Reset()
+	if e.block.Cap() > headerTable {
 		e.block = bytes.Buffer{}
 	}
 	e.count = 0

@@ -23,7 +23,9 @@ func (f *inflow) take(n int64) bool {
 // grant returns the increment for WINDOW_UPDATE. It is 0 while that is below least and the client has enough left.
 func (f *inflow) grant(least int64) (increment int64) {
 	if f.freed >= min(least, f.left) {
-		increment, f.left, f.freed = f.freed, f.left+f.freed, 0
+		increment = f.freed
+		f.left = f.left + f.freed
+		f.freed = 0
 	}
 	return increment
 }
@@ -78,14 +80,17 @@ type stall struct {
 
 // awaitTurn returns when the stream may queue frames. The caller must then call outflow.wake.
 func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
-	c, f := s.conn, &s.conn.outflow
-	if s.needsWindow = needsWindow; s.err != nil || s.canSend() && f.next() == nil {
+	c := s.conn
+	f := &s.conn.outflow
+	s.needsWindow = needsWindow
+	if s.err != nil || s.canSend() && f.next() == nil {
 		return s.err
 	}
 	if err := c.out.flush(s.queued, false); err != nil { // the client may need these frames to go on
 		return err
 	}
-	if s.waited = true; waited.since.IsZero() {
+	s.waited = true
+	if waited.since.IsZero() {
 		waited.since = time.Now()
 	}
 	for f.waiting = append(f.waiting, s); s.err == nil && f.next() != s; {

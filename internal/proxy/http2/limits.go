@@ -68,7 +68,8 @@ func (a *allowance) spend(n int) (overdrawn int64) {
 	if a.spent <= 0 {
 		a.refilled = time.Now()
 	} else if refill := time.Since(a.refilled) / refillTime; refill > 0 {
-		a.spent, a.refilled = max(a.spent-int64(refill), 0), a.refilled.Add(refill*refillTime)
+		a.spent = max(a.spent-int64(refill), 0)
+		a.refilled = a.refilled.Add(refill * refillTime)
 	}
 	a.spent += int64(n)
 	return max(a.spent-burst, 0)

@@ -39,7 +39,9 @@ type output struct {
 }
 
 func (o *output) init(socket net.Conn, mu *sync.Mutex, emptied func()) {
-	o.socket, o.wrote.L, o.emptied = socket, mu, emptied
+	o.socket = socket
+	o.wrote.L = mu
+	o.emptied = emptied
 	o.encoder.hpack = hpack.NewEncoder(&o.encoder.block)
 }
 
@@ -55,7 +57,8 @@ func (o *output) reserve() {
 
 // Write takes a control frame from the Framer.
 func (o *output) Write(frame []byte) (int, error) {
-	o.pending, o.queued = append(o.pending, frame...), o.queued+uint64(len(frame))
+	o.pending = append(o.pending, frame...)
+	o.queued = o.queued + uint64(len(frame))
 	o.flushSoon()
 	return len(frame), nil
 }
@@ -64,7 +67,8 @@ func (o *output) Write(frame []byte) (int, error) {
 func (o *output) frame(kind h2.FrameType, flags h2.Flags, id uint32, payload []byte) {
 	b := binary.BigEndian.AppendUint32(o.pending, uint32(len(payload))<<8|uint32(kind))
 	b = binary.BigEndian.AppendUint32(append(b, byte(flags)), id)
-	o.pending, o.queued = append(b, payload...), o.queued+uint64(frameHead+len(payload))
+	o.pending = append(b, payload...)
+	o.queued = o.queued + uint64(frameHead+len(payload))
 }
 
 func flagIf(set bool, flag h2.Flags) h2.Flags {
@@ -81,10 +85,12 @@ func (o *output) head(id uint32, status int, h message.Header, length int64, end
 func (o *output) trailer(id uint32, h message.Header) { o.headerBlock(id, o.encoder.trailer(h), true) }
 
 func (o *output) headerBlock(id uint32, block []byte, end bool) {
-	kind, flags := h2.FrameHeaders, flagIf(end, h2.FlagHeadersEndStream)
+	kind := h2.FrameHeaders
+	flags := flagIf(end, h2.FlagHeadersEndStream)
 	for ; len(block) > maxFrame; block = block[maxFrame:] {
 		o.frame(kind, flags, id, block[:maxFrame])
-		kind, flags = h2.FrameContinuation, 0
+		kind = h2.FrameContinuation
+		flags = 0
 	}
 	o.frame(kind, flags|h2.FlagHeadersEndHeaders, id, block)
 }
@@ -106,13 +112,17 @@ func (o *output) flush(end uint64, join bool) error {
 
 func (o *output) write(join bool) {
 	mu := o.wrote.L
-	if o.writing = true; join && o.hasRoom() {
+	o.writing = true
+	if join && o.hasRoom() {
 		mu.Unlock()
 		runtime.Gosched()
 		mu.Lock()
 	}
-	frames, buffer := o.pending, o.buffer
-	o.pending, o.buffer, o.answers = nil, nil, 0
+	frames := o.pending
+	buffer := o.buffer
+	o.pending = nil
+	o.buffer = nil
+	o.answers = 0
 	o.emptied()
 
 	mu.Unlock()
@@ -125,7 +135,9 @@ func (o *output) write(join bool) {
 	}
 	mu.Lock()
 
-	if o.writing, o.err = false, err; err == nil {
+	o.writing = false
+	o.err = err
+	if err == nil {
 		o.written += uint64(len(frames))
 	}
 	o.wrote.Broadcast()

@@ -102,7 +102,8 @@ func (c *conn) begin(id uint32) bool {
 	if id <= c.lastID || id%2 == 0 {
 		return false
 	}
-	if c.lastID = id; c.phase < finishing {
+	c.lastID = id
+	if c.phase < finishing {
 		c.lastTaken = id
 	}
 	return true
@@ -120,17 +121,20 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	case f.Truncated || len(f.RegularFields()) > message.MaxHeaderFields:
 		c.server.Rejections.Inc(message.HeaderTooLarge)
 		c.out.head(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
-		if c.out.flushSoon(); !f.StreamEnded() {
+		c.out.flushSoon()
+		if !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)
 		}
 		return c.spend(&c.resets, 1)
 	}
 	s := streams.Get().(*stream)
-	s.conn, s.id = c, id
+	s.conn = c
+	s.id = id
 	if err := readRequest(&s.request, f); err != nil {
 		return c.refuse(id, h2.ErrCodeProtocol, err)
 	}
-	if c.frames.earn(earnedByRequest); c.server.conns.Draining() {
+	c.frames.earn(earnedByRequest)
+	if c.server.conns.Draining() {
 		c.dismiss()
 	}
 	if !c.awaitPlace() {
@@ -174,13 +178,15 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.add(content, f.StreamEnded()):
 		err = c.refuse(id, h2.ErrCodeProtocol, errLength)
 	default:
-		if s.upload.free(size - int64(len(content))); len(content) == 0 { // the padding
+		s.upload.free(size - int64(len(content)))
+		if len(content) == 0 { // the padding
 			return c.spend(&c.frames, 1)
 		}
 		c.frames.earn(1)
 		return nil
 	}
-	if c.free(size); c.crossing > 0 && len(content) > 0 {
+	c.free(size)
+	if c.crossing > 0 && len(content) > 0 {
 		c.crossing--
 		return err
 	}
@@ -202,13 +208,15 @@ func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
 func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
 	switch s := c.streams[f.StreamID]; {
 	case f.StreamID == 0:
-		if c.outflow.window += int64(f.Increment); c.outflow.window > maxWindow {
+		c.outflow.window += int64(f.Increment)
+		if c.outflow.window > maxWindow {
 			return errFlowControl
 		}
 	case c.unused(f.StreamID):
 		return errProtocol
 	case s != nil:
-		if s.credit += int64(f.Increment); c.outflow.initial+s.credit > maxWindow {
+		s.credit += int64(f.Increment)
+		if c.outflow.initial+s.credit > maxWindow {
 			return c.refuse(s.id, h2.ErrCodeFlowControl, nil)
 		}
 	}

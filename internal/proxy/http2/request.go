@@ -47,7 +47,8 @@ var ofConnection = message.NewNameSet("Connection", "Keep-Alive", "Proxy-Connect
 
 // readRequest fills all of a request but its Conn and its Stream.
 func readRequest(r *message.Request, f *h2.MetaHeadersFrame) error {
-	r.Protocol, r.Body.Length = "HTTP/2.0", message.UnknownLength
+	r.Protocol = "HTTP/2.0"
+	r.Body.Length = message.UnknownLength
 	err := cmp.Or(checkBlock(f), readTarget(r, f.PseudoFields()), readFields(r, f))
 	if f.StreamEnded() {
 		if r.Body.Length > 0 {
@@ -110,7 +111,8 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
 		(strings.HasPrefix(r.Path, "/") || r.Target == "*" && r.Method == http.MethodOptions)
 	if r.Method == http.MethodConnect {
-		valid, r.Target = len(pseudo) == 2 && r.Host != "", r.Host
+		valid = len(pseudo) == 2 && r.Host != ""
+		r.Target = r.Host
 	}
 	if !valid {
 		return errTarget
@@ -128,7 +130,8 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		switch f.Name {
 		case "host":
 			r.Host = cmp.Or(r.Host, f.Value)
-			if hosts++; hosts > 1 || !sameHost(f.Value, r.Host, frame.PseudoValue("scheme")) {
+			hosts++
+			if hosts > 1 || !sameHost(f.Value, r.Host, frame.PseudoValue("scheme")) {
 				return errHost
 			}
 			continue

@@ -100,16 +100,19 @@ func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
 func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	block := blocks.Get().(*[blockSize]byte)
 	defer blocks.Put(block)
-	from, length := r.Body.Stream, r.Body.Length
+	from := r.Body.Stream
+	length := r.Body.Length
 	for p := (part{head: r}); err == nil; p.head = nil {
 		n := 0
 		if p.head == nil || from.Ready() {
 			n, err = from.Read(block[:])
 		}
 		if total := sent + int64(n); length >= 0 && (total > length || err == io.EOF && total < length) {
-			n, err = 0, errResponseLength
+			n = 0
+			err = errResponseLength
 		}
-		if p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !from.Ready(); p.last {
+		p.content, p.last, p.flush = block[:n], err == io.EOF, err != nil || !from.Ready()
+		if p.last {
 			p.trailer = from.Trailer()
 		}
 		if err := s.send(p); err != nil {
@@ -145,7 +148,8 @@ func (s *stream) queue(p part) error {
 		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {
 			return err
 		}
-		switch s.conn.out.reserve(); {
+		s.conn.out.reserve()
+		switch {
 		case p.head != nil:
 			s.queueHead(p.head, ends && len(p.content) == 0)
 			p.head = nil
@@ -161,7 +165,8 @@ func (s *stream) queue(p part) error {
 
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
-		if s.conn.resets.refund(); s.upload != nil {
+		s.conn.resets.refund()
+		if s.upload != nil {
 			s.upload.expects = false
 		}
 	}
@@ -174,7 +179,9 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	c := s.conn
 	n := int(min(int64(len(content)), max(s.window(), 0)))
 	content, rest = content[:n], content[n:]
-	s.credit, c.outflow.window, end = s.credit-int64(n), c.outflow.window-int64(n), end && len(rest) == 0
+	s.credit = s.credit - int64(n)
+	c.outflow.window = c.outflow.window - int64(n)
+	end = end && len(rest) == 0
 	if n >= tinyWindow || len(rest) == 0 {
 		c.frames.earn(earnedByFrame + n/bytesPerEarned)
 	}
@@ -188,7 +195,9 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 
 // record ends the stream's turn.
 func (s *stream) record(answered bool) {
-	if s.queued, s.answered = s.conn.out.queued, answered; answered {
+	s.queued = s.conn.out.queued
+	s.answered = answered
+	if answered {
 		s.update()
 	}
 	s.conn.outflow.wake()

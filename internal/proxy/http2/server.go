@@ -47,7 +47,8 @@ type Server struct {
 // left. Closing the socket cancels the requests.
 func (s *Server) Serve(socket net.Conn, about *message.Conn, ended func()) {
 	c := newConn(s, socket, about)
-	if s.conns.Add(c); s.conns.Closing() {
+	s.conns.Add(c)
+	if s.conns.Closing() {
 		c.CloseWhenIdle(true)
 	}
 	go func() { // the caller's stack has grown in the handshake of TLS

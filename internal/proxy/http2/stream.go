@@ -52,8 +52,10 @@ func (c *conn) awaitPlace() bool {
 
 // start opens the stream, and lets a worker serve it. The caller has the mutex.
 func (s *stream) start(ended bool) {
-	c, r := s.conn, &s.request
-	r.Conn, s.changed.L = c.about, &c.mu
+	c := s.conn
+	r := &s.request
+	r.Conn = c.about
+	s.changed.L = &c.mu
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if !ended {
 		s.upload = newUpload(s)
@@ -101,7 +103,8 @@ func (s *stream) end() {
 	s.reset(code, io.ErrClosedPipe)
 	s.hold(-s.unclaimed)
 	c.relieved.Signal()
-	if c.working--; c.working == 0 {
+	c.working--
+	if c.working == 0 {
 		c.idleSince = time.Now()
 		c.finishIfIdle()
 	}
@@ -116,7 +119,8 @@ func (s *stream) closed() bool { return s.err != nil || s.answered && s.upload.c
 
 // update is called after each change of the stream's state.
 func (s *stream) update() {
-	if s.changed.Broadcast(); s.closed() {
+	s.changed.Broadcast()
+	if s.closed() {
 		delete(s.conn.streams, s.id)
 	}
 }

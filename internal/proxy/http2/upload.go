@@ -32,13 +32,15 @@ func (u *upload) complete() bool { return u == nil || u.ended }
 
 // add takes content from the client. It returns false if that does not fit the length.
 func (u *upload) add(content []byte, end bool) bool {
-	if n := int64(len(content)); u.missing != message.UnknownLength {
+	n := int64(len(content))
+	if u.missing != message.UnknownLength {
 		if n > u.missing || end && n < u.missing {
 			return false
 		}
 		u.missing -= n
 	}
-	if grown := u.content.write(content); u.stream.unclaimed > 0 {
+	grown := u.content.write(content)
+	if u.stream.unclaimed > 0 {
 		u.stream.hold(grown)
 	}
 	u.ended = end
@@ -76,7 +78,8 @@ func (u *upload) readable() int {
 func (u *upload) ready() bool { return u.readable() > 0 || u.ended || u.stream.err != nil }
 
 func (u *upload) Read(p []byte) (n int, err error) {
-	s, c := u.stream, u.stream.conn
+	s := u.stream
+	c := u.stream.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if u.expects && s.err == nil {
@@ -94,7 +97,8 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	}
 	n = min(len(p), u.readable())
 	u.content.read(p[:n])
-	if u.free(int64(n)); u.ended && u.content.size == 0 {
+	u.free(int64(n))
+	if u.ended && u.content.size == 0 {
 		err = io.EOF
 	}
 	return n, err
@@ -144,10 +148,13 @@ func (q *queue) write(p []byte) (grown int) {
 			} else {
 				q.last.next = c
 			}
-			q.last, grown = c, grown+len(c.bytes)
+			q.last = c
+			grown = grown + len(c.bytes)
 		}
 		n := copy(q.last.bytes[q.last.to:], p)
-		q.last.to, q.size, p = q.last.to+n, q.size+n, p[n:]
+		q.last.to = q.last.to + n
+		q.size = q.size + n
+		p = p[n:]
 	}
 	return grown
 }
@@ -165,8 +172,12 @@ func (q *queue) discard(n int) {
 	for q.size -= n; n > 0; {
 		c := q.first
 		part := min(n, c.to-c.from)
-		if c.from, n = c.from+part, n-part; c.from == c.to {
-			q.first, c.next, c.from, c.to = c.next, nil, 0, 0
+		c.from, n = c.from+part, n-part
+		if c.from == c.to {
+			q.first = c.next
+			c.next = nil
+			c.from = 0
+			c.to = 0
 			chunks.Put(c)
 		}
 	}

@@ -33,7 +33,8 @@ func (w *workers) start(s *stream) {
 
 func (w *workers) work(s *stream) {
 	for next := make(chan *stream, 1); s != nil; s = <-next {
-		if s.serve(); !w.park(next) {
+		s.serve()
+		if !w.park(next) {
 			return
 		}
 	}
@@ -46,7 +47,8 @@ func (w *workers) park(next chan *stream) bool {
 	if w.stopped || len(w.idle) == maxIdleWorkers {
 		return false
 	}
-	if w.idle = append(w.idle, next); !w.expiring {
+	w.idle = append(w.idle, next)
+	if !w.expiring {
 		w.expiring = true
 		time.AfterFunc(workerTime, w.dismiss)
 	}
@@ -59,7 +61,8 @@ func (w *workers) dismiss() {
 	for _, next := range w.idle {
 		close(next)
 	}
-	w.idle, w.expiring = nil, false
+	w.idle = nil
+	w.expiring = false
 }
 
 // stop makes each worker end with its stream.

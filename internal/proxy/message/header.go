@@ -51,9 +51,11 @@ func (h Header) Join(name string) string { return h.JoinWith(name, ", ") }
 
 // JoinWith is Join with another separator.
 func (h Header) JoinWith(name, separator string) string {
-	first, n := "", 0
+	first := ""
+	n := 0
 	for value := range h.Values(name) {
-		first, n = value, n+1
+		first = value
+		n = n + 1
 	}
 	if n < 2 {
 		return first
@@ -144,7 +146,8 @@ func (h *Header) DelHopByHop() {
 	var named map[string]bool // a map, so that many names in many fields do not cost their product
 	for value := range h.Values("Connection") {
 		for name := range strings.SplitSeq(value, ",") {
-			if name = strings.Trim(name, " \t"); !hopByHop.Has(name) && !strings.EqualFold(name, "close") {
+			name = strings.Trim(name, " \t")
+			if !hopByHop.Has(name) && !strings.EqualFold(name, "close") {
 				if named == nil {
 					named = map[string]bool{}
 				}

@@ -20,7 +20,8 @@ func ValidHost(host string) bool {
 	}
 	special := ":[]"
 	if len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']' {
-		name, special = name[1:len(name)-1], "%[]"
+		name = name[1 : len(name)-1]
+		special = "%[]"
 	}
 	return name != "" && name != "." && httpguts.ValidHostHeader(name) && !strings.ContainsAny(name, special) &&
 		!strings.Contains(name, "..")

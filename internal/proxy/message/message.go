@@ -140,7 +140,8 @@ func (c *Conn) HasOnClose() bool { return c.atEnd.Load() != nil }
 
 // MarkClosed says that the connection brings no more requests.
 func (c *Conn) MarkClosed() {
-	if c.ended.Store(true); c.HasOnClose() {
+	c.ended.Store(true)
+	if c.HasOnClose() {
 		(*c.atEnd.Load())(c)
 	}
 }
@@ -190,7 +191,8 @@ func (r *Request) HeadSize() int {
 
 // SetTarget sets the path and the query from a text such as "/a?b".
 func (r *Request) SetTarget(target string) {
-	r.Path, r.Query = target, ""
+	r.Path = target
+	r.Query = ""
 	if i := strings.IndexByte(target, '?'); i >= 0 {
 		r.Path, r.Query = target[:i], target[i:]
 	}

@@ -141,7 +141,8 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 		return nil, err
 	}
 	query, has := strings.CutPrefix(req.Query, "?")
-	u.RawQuery, u.ForceQuery = strings.Clone(query), has
+	u.RawQuery = strings.Clone(query)
+	u.ForceQuery = has
 	out := &http.Request{Method: strings.Clone(req.Method), URL: u, Host: strings.Clone(req.Host),
 		Header: make(http.Header, len(req.Header)+1), ContentLength: req.Body.Length,
 		Close: req.CloseConn && req.Upgrade == ""}
@@ -193,7 +194,8 @@ func (c *call) resume() {
 func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.interim++; c.interim > message.MaxInterimResponses {
+	c.interim++
+	if c.interim > message.MaxInterimResponses {
 		return message.ErrTooManyInterim
 	}
 	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports it here, and has no upgrades
@@ -204,7 +206,9 @@ func (c *call) inform(status int, h textproto.MIMEHeader) error {
 	}
 	fields := appendHeader(nil, http.Header(h))
 	fields.DelHopByHop()
-	informer, previous, done := c.informer, c.informed, make(chan struct{})
+	informer := c.informer
+	previous := c.informed
+	done := make(chan struct{})
 	c.informed = done
 	go func() {
 		defer close(done)
@@ -220,8 +224,10 @@ func (c *call) inform(status int, h textproto.MIMEHeader) error {
 func (c *call) answered() net.Conn {
 	c.mu.Lock()
 	c.resume()
-	c.informer, c.done = nil, true
-	conn, informed := c.conn, c.informed
+	c.informer = nil
+	c.done = true
+	conn := c.conn
+	informed := c.informed
 	c.mu.Unlock()
 	if informed != nil {
 		<-informed
@@ -245,7 +251,8 @@ func (c *call) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.resume()
-	if c.closed = true; c.reading {
+	c.closed = true
+	if c.reading {
 		return c.body.Close()
 	}
 	return nil
@@ -260,7 +267,8 @@ type responseBody struct {
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.response.Body.Read(p)
-	b.begun, b.read = true, b.read+int64(n)
+	b.begun = true
+	b.read = b.read + int64(n)
 	return n, err
 }
 

@@ -69,7 +69,8 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 	if x.client.framed != nil {
 		x.prepareHTTP1(r)
 	}
-	if h.Serve(r.Context(), &x.request, x); !x.complete {
+	h.Serve(r.Context(), &x.request, x)
+	if !x.complete {
 		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
 			_ = x.control.SetReadDeadline(wire.ExpiredDeadline())
 		}

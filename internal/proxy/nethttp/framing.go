@@ -48,7 +48,8 @@ func (f *framing) scan(p []byte) (int, error) {
 		case inBody, inChunk:
 			n := min(f.left, int64(len(p)-i))
 			i += int(n)
-			if f.left -= n; f.left > 0 {
+			f.left -= n
+			if f.left > 0 {
 				break
 			}
 			if f.state == inBody {
@@ -59,7 +60,8 @@ func (f *framing) scan(p []byte) (int, error) {
 		default:
 			n := bytes.IndexByte(p[i:], '\n')
 			if n < 0 {
-				if f.line = append(f.line, p[i:]...); len(f.line) > maxLine {
+				f.line = append(f.line, p[i:]...)
+				if len(f.line) > maxLine {
 					return i, message.ErrAmbiguousFraming
 				}
 				return len(p), nil
@@ -71,7 +73,8 @@ func (f *framing) scan(p []byte) (int, error) {
 			if !f.endLine(line) {
 				return i, message.ErrAmbiguousFraming
 			}
-			if f.line = f.line[:0]; cap(f.line) > 1<<10 {
+			f.line = f.line[:0]
+			if cap(f.line) > 1<<10 {
 				f.line = nil
 			}
 			i += n + 1
@@ -85,7 +88,8 @@ func (f *framing) endLine(line []byte) bool {
 	text, crlf := bytes.CutSuffix(line, []byte("\r"))
 	switch f.state {
 	case requestLine:
-		f.state, f.http11 = headerLine, bytes.HasSuffix(text, []byte(" HTTP/1.1"))
+		f.state = headerLine
+		f.http11 = bytes.HasSuffix(text, []byte(" HTTP/1.1"))
 	case headerLine:
 		if len(text) == 0 {
 			f.endHead()
@@ -95,7 +99,9 @@ func (f *framing) endLine(line []byte) bool {
 	case chunkSize:
 		size, _, _ := bytes.Cut(text, []byte(";"))
 		n, ok := message.ParseNumber(string(bytes.TrimRight(size, " \t")), 16)
-		if f.left, f.state = n, inChunk; n == 0 {
+		f.left = n
+		f.state = inChunk
+		if n == 0 {
 			f.state = trailerLine
 		}
 		return ok && crlf && bytes.IndexByte(text, '\r') < 0
@@ -135,7 +141,8 @@ func (f *framing) header(line []byte) bool {
 		if !ok || f.length || f.chunked {
 			return false
 		}
-		f.length, f.left = true, n
+		f.length = true
+		f.left = n
 	case bytes.EqualFold(name, []byte("Transfer-Encoding")):
 		if f.length || f.chunked || !f.http11 || !bytes.EqualFold(value, []byte("chunked")) {
 			return false

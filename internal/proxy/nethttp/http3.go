@@ -115,7 +115,8 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 	})
 	served.Wait()
 	listener.Close() // it refuses the handshakes that are left
-	if late.Wait(); stop.Err() != nil {
+	late.Wait()
+	if stop.Err() != nil {
 		return nil
 	}
 	return err
@@ -227,7 +228,8 @@ const (
 // awaitQuiet returns when no request is left, and the last response has arrived.
 func (c *quicConn) awaitQuiet() {
 	for tries := 0; tries < quietTries; tries++ {
-		busy, sent := c.streams.Load() > 0, c.conn.ConnectionStats().PacketsSent
+		busy := c.streams.Load() > 0
+		sent := c.conn.ConnectionStats().PacketsSent
 		switch {
 		case wake.Sleep(c.abort, quiet) != nil:
 			return
@@ -269,7 +271,8 @@ func findBody(w http.ResponseWriter, r *http.Request, silence time.Duration) {
 	if r.ContentLength >= 0 || r.Method == http.MethodPost || r.Method == http.MethodConnect {
 		return
 	}
-	control, first := http.NewResponseController(w), make([]byte, 1)
+	control := http.NewResponseController(w)
+	first := make([]byte, 1)
 	_ = control.SetReadDeadline(time.Now().Add(silence)) // an error shows in Read
 	switch _, err := io.ReadFull(r.Body, first); err {
 	case io.EOF:

@@ -140,7 +140,9 @@ func (p *connPool) connect(ctx context.Context) (net.Conn, *wire.BackendConn, er
 	}
 	var top net.Conn
 	var socket *wire.BackendConn
-	result, gone, lasting := make(chan error), ctx.Done(), context.WithoutCancel(ctx)
+	result := make(chan error)
+	gone := ctx.Done()
+	lasting := context.WithoutCancel(ctx)
 	go func() {
 		defer p.detached.Store(false)
 		var err error

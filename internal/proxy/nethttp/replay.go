@@ -48,7 +48,9 @@ func (r *replay) fill() {
 	n, err := r.Stream.Read(piece[:])
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.kept, r.end, r.filling = append(r.kept, piece[:n]...), err, false
+	r.kept = append(r.kept, piece[:n]...)
+	r.end = err
+	r.filling = false
 	r.changed.Broadcast()
 }
 
@@ -67,7 +69,9 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 			continue
 		}
 		if r.final || len(r.kept) > maxReplay {
-			r.final, r.kept, r.offset = true, nil, 0
+			r.final = true
+			r.kept = nil
+			r.offset = 0
 			r.mu.Unlock()
 			return r.Stream.Read(p)
 		}
@@ -103,7 +107,8 @@ func (r *replayReader) commit() {
 
 func (r *replayReader) dropSent() {
 	if r.final && (r.closed || r.offset == len(r.kept)) {
-		r.kept, r.offset = nil, 0
+		r.kept = nil
+		r.offset = 0
 	}
 }
 

@@ -28,7 +28,8 @@ func (s *stall) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.writers.Add(1)
-	if s.writing, s.extended = true, false; s.timer == nil {
+	s.writing, s.extended = true, false
+	if s.timer == nil {
 		s.timer = time.AfterFunc(s.limit, s.expire)
 	} else {
 		s.timer.Reset(s.limit)

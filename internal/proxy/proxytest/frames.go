@@ -56,7 +56,8 @@ func (f *FrameClient) SendHeaders(id uint32, end bool, fields ...string) error {
 func (f *FrameClient) SendHeaderFragments(p http2.HeadersFrameParam, size int) error {
 	n := min(size, len(p.BlockFragment))
 	rest := p.BlockFragment[n:]
-	p.BlockFragment, p.EndHeaders = p.BlockFragment[:n], len(rest) == 0
+	p.BlockFragment = p.BlockFragment[:n]
+	p.EndHeaders = len(rest) == 0
 	err := f.WriteHeaders(p)
 	for ; len(rest) > 0 && err == nil; rest = rest[n:] {
 		n = min(size, len(rest))

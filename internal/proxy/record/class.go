@@ -148,7 +148,8 @@ func newClass(options model.ControllerMetrics, exists func(model.ObjectRef) bool
 	}
 	c.requests = describe("requests", "Requests that have ended.")
 	for n, h := range histograms {
-		if c.histograms[n] = describe(h.name, h.help); c.histograms[n] != nil {
+		c.histograms[n] = describe(h.name, h.help)
+		if c.histograms[n] != nil {
 			c.bounds[n] = h.bounds(&options)
 		}
 	}
@@ -193,7 +194,8 @@ func (c *ClassMetrics) setsOf(source model.ObjectRef) *labelSets {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if sets = c.ingresses[source.ObjectName]; sets == nil {
+	sets = c.ingresses[source.ObjectName]
+	if sets == nil {
 		sets = &labelSets{all: map[labelSet]*counts{}}
 		if source.Name == "" || c.exists(source) { // a request can outlive its source
 			c.ingresses[source.ObjectName] = sets
@@ -215,7 +217,8 @@ func (c *ClassMetrics) countsOf(sets *labelSets, key labelSet) *counts {
 		for n := range found.buckets {
 			found.buckets[n] = make([]uint64, len(c.bounds[n])+1)
 		}
-		key.method, key.host = strings.Clone(key.method), strings.Clone(key.host)
+		key.method = strings.Clone(key.method)
+		key.host = strings.Clone(key.host)
 		sets.all[key] = found
 	}
 	return found
@@ -271,7 +274,8 @@ func (c *ClassMetrics) collect(out chan<- prometheus.Metric, name model.IngressN
 		var total uint64
 		buckets := map[float64]uint64{}
 		for i, count := range counted.buckets[n] {
-			if total += count; i < len(c.bounds[n]) {
+			total += count
+			if i < len(c.bounds[n]) {
 				buckets[c.bounds[n][i]] = total
 			}
 		}

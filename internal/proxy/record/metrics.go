@@ -99,7 +99,8 @@ func (m *family[K]) of(key K, source *model.ObjectRef, exists func(model.ObjectR
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if f = m.all[key]; f == nil {
+	f = m.all[key]
+	if f == nil {
 		f = new(series)
 		if source.Name == "" || exists(*source) { // a request can outlive its source
 			m.all[key] = f
@@ -170,7 +171,8 @@ func (m *Metrics) EndRequest(r *Request) {
 func (f *series) add(r *Request) {
 	f.statuses[min(r.Status/100, len(f.statuses)-1)].Add(1)
 	f.codes.add(r.Status)
-	bucket, seconds := 0, r.Duration.Seconds()
+	bucket := 0
+	seconds := r.Duration.Seconds()
 	for bucket < len(durationBounds) && seconds > durationBounds[bucket] {
 		bucket++
 	}

@@ -52,7 +52,8 @@ func (s *Store) NewBody(client netip.Addr, memory int64) *Body {
 func (b *Body) Fill(r io.Reader) error {
 	for used := 0; ; {
 		n, err := r.Read(b.last[used:])
-		used, b.size = used+n, b.size+int64(n)
+		used = used + n
+		b.size = b.size + int64(n)
 		switch {
 		case err == io.EOF:
 			return nil
@@ -97,7 +98,8 @@ func (b *Body) reserve() bool {
 		return false
 	}
 	if b.file == nil && s.files.take(b.client, 1) {
-		if b.file = s.createFile(); b.file == nil {
+		b.file = s.createFile()
+		if b.file == nil {
 			s.files.give(b.client, 1)
 			b.noFile = true
 		}
@@ -161,7 +163,8 @@ func (r *reader) Read(p []byte) (n int, err error) {
 	default:
 		n = copy(p, b.last[inFile-b.filed:][:b.size-r.at])
 	}
-	if r.at += int64(n); r.at == b.size {
+	r.at += int64(n)
+	if r.at == b.size {
 		err = io.EOF
 	}
 	return n, err

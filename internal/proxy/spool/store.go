@@ -105,7 +105,8 @@ func (b *budget) give(client netip.Addr, n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.free += n
-	if b.held[client] -= n; b.held[client] == 0 {
+	b.held[client] -= n
+	if b.held[client] == 0 {
 		delete(b.held, client)
 	}
 }

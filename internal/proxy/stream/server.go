@@ -98,18 +98,21 @@ func (s *Server) Apply(plan *route.Plan) {
 	for _, stream := range streams {
 		key := portKey{stream.Class.Class, stream.Name(), s.cfg.TargetPort(stream)}
 		p := s.ports[key]
-		if delete(s.ports, key); p == nil {
+		delete(s.ports, key)
+		if p == nil {
 			p = &port{portKey: key}
 		}
 		p.stream.Store(stream)
 		next[key] = p
 	}
 	for _, gone := range s.ports {
-		if gone.close(); gone.problem != "" {
+		gone.close()
+		if gone.problem != "" {
 			s.cfg.OnChange()
 		}
 	}
-	s.streams, s.ports = streams, next
+	s.streams = streams
+	s.ports = next
 	s.openPorts()
 }
 
@@ -134,7 +137,8 @@ func (s *Server) openPorts() {
 		if problem == p.problem {
 			continue
 		}
-		if p.problem = problem; problem != "" {
+		p.problem = problem
+		if problem != "" {
 			s.cfg.Log.Warn("ingress: not listening", "problem", problem)
 		}
 		s.cfg.OnChange()
@@ -243,7 +247,8 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(s.life, s.cfg.ConnectTimeout)
 		to := model.BackendKey{Backend: all[(first+uint32(n))%uint32(len(all))], Protocol: stream.Protocol}
 		c, err = s.cfg.Dial(ctx, stream.Service, to)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return c, nil
 		}
 	}

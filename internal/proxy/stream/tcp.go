@@ -55,7 +55,8 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 		if err != nil {
 			return err
 		}
-		if client = rest; named.IsValid() && stream.TrustsProxyHeader(peer.Addr()) {
+		client = rest
+		if named.IsValid() && stream.TrustsProxyHeader(peer.Addr()) {
 			peer = unmapped(named)
 		}
 	}
@@ -84,9 +85,12 @@ func tcpAddr(a net.Addr) netip.AddrPort { return unmapped(a.(*net.TCPAddr).AddrP
 
 // proxyHeader returns a header of version 1, which has one IP family for both addresses.
 func proxyHeader(from, to netip.AddrPort) string {
-	family, local := "TCP6", netip.AddrFrom16(to.Addr().As16())
+	family := "TCP6"
+	local := netip.AddrFrom16(to.Addr().As16())
 	if from.Addr().Is4() {
-		if family, local = "TCP4", to.Addr(); !local.Is4() {
+		family = "TCP4"
+		local = to.Addr()
+		if !local.Is4() {
 			local = netip.IPv4Unspecified()
 		}
 	}

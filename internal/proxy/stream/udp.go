@@ -111,7 +111,8 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 		}
 		s = &session{client: client, backend: c.(*net.UDPConn), stream: stream, awaited: responses,
 			silence: stream.Class.StreamSettings.IdleTimeout}
-		if s.touch(); responses == 0 || !u.begin(s) {
+		s.touch()
+		if responses == 0 || !u.begin(s) {
 			defer c.Close()
 		}
 	}
@@ -196,7 +197,8 @@ func (u *udpSocket) answer(s *session) {
 		}
 		s.touch()
 		all.mu.Lock()
-		if s.awaited--; s.awaited <= 0 {
+		s.awaited--
+		if s.awaited <= 0 {
 			u.remove(s)
 		}
 		all.mu.Unlock()

@@ -40,7 +40,8 @@ func (f VerifyError) IsUnknownCA() bool {
 func VerifyClient(sent []*x509.Certificate, a *model.ClientAuth, now time.Time) VerifyError {
 	chains, failure := chainsOf(sent, a.CAs, a.VerifyDepth, x509.ExtKeyUsageClientAuth, now)
 	for _, chain := range chains {
-		if failure = checkRevocations(chain, a.CAs.Revocations, now); failure == "" || failure == revoked {
+		failure = checkRevocations(chain, a.CAs.Revocations, now)
+		if failure == "" || failure == revoked {
 			break
 		}
 	}
@@ -90,7 +91,8 @@ func chainsOf(sent []*x509.Certificate, cas *model.CABundle, depth int, purpose 
 		return nil, rejected
 	}
 	// Neither the certificate itself nor the root counts for the depth.
-	if chains = slices.DeleteFunc(chains, func(c []*x509.Certificate) bool { return len(c)-2 > depth }); len(chains) == 0 {
+	chains = slices.DeleteFunc(chains, func(c []*x509.Certificate) bool { return len(c)-2 > depth })
+	if len(chains) == 0 {
 		return nil, incomplete // OpenSSL stops looking for the root
 	}
 	return chains, ""
@@ -115,7 +117,8 @@ func checkRevocations(chain []*x509.Certificate, lists []*x509.RevocationList, n
 		return ""
 	}
 	for n, c := range chain[:max(1, len(chain)-1)] {
-		issuer, failure := chain[min(n+1, len(chain)-1)], noRevocations
+		issuer := chain[min(n+1, len(chain)-1)]
+		failure := noRevocations
 		names := func(e x509.RevocationListEntry) bool { return e.SerialNumber.Cmp(c.SerialNumber) == 0 }
 		for _, list := range lists {
 			switch {

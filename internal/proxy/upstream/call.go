@@ -108,7 +108,8 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		if last := p.last.Load(); e == nil && last != nil && (len(tried) == 0 || c.Retry != nil) {
 			// The rule was edited after the request had found it, so the request gets connections of its own.
 			own := newPool(p.dialer, p.Upstream)
-			own.server, own.service = p.server, p.service
+			own.server = p.server
+			own.service = p.service
 			own.update(last)
 			err = c.tryAfter(tried, own, attempt)
 			own.update(nil)
@@ -121,7 +122,8 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 			continue // the endpoints are others by now
 		}
 		c.End()
-		if c.Endpoint = e; len(tried) > 0 {
+		c.Endpoint = e
+		if len(tried) > 0 {
 			c.Retries++
 		}
 		var again bool
@@ -135,7 +137,8 @@ func (c *Call) tryAfter(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (aga
 		if !again || errors.Is(err, connlimit.ErrBudgetExhausted) {
 			break
 		}
-		if tried = append(tried, e); unreached(err) {
+		tried = append(tried, e)
+		if unreached(err) {
 			e.avoid.Store(time.Now().Add(avoidFor).UnixNano())
 		}
 	}

@@ -55,7 +55,8 @@ func hashed(all, tried []*Endpoint, text string) (best *Endpoint) {
 		sum ^= sum >> 32 // the last bytes hardly change the high bits
 		sum *= 0x9e3779b97f4a7c15
 		if (best == nil || sum > highest) && !slices.Contains(tried, e) {
-			best, highest = e, sum
+			best = e
+			highest = sum
 		}
 	}
 	return best

@@ -54,7 +54,8 @@ func (d *Dialer) transport(to destination, u model.Upstream) message.Transport {
 		return d.client(to, u, tlsConfig(u, "http/1.1"))
 	}
 	older := u
-	if older.Protocol = model.HTTP; u.Protocol.UsesTLS() {
+	older.Protocol = model.HTTP
+	if u.Protocol.UsesTLS() {
 		older.Protocol = model.HTTPS
 	}
 	return upgrading{d.client(to, u, tlsConfig(u, "h2")), d.transport(to, older)}

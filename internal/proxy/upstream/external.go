@@ -38,7 +38,8 @@ func (p *Pool) followName() error {
 		keys, err := names.resolve(p.dialer.BaseContext, target{last.ExternalAddr, p.server}, model.TCP)
 		next := &external{ExternalAddr: last.ExternalAddr}
 		if err == nil {
-			next.plan, next.until = weak.Make(plan), time.Now().Add(time.Second)
+			next.plan = weak.Make(plan)
+			next.until = time.Now().Add(time.Second)
 		}
 		switch {
 		case !p.setExternal(next, keys): // it has another name by now
@@ -99,7 +100,8 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		l.running = make(chan struct{})
 		go d.renew(strings.Clone(host), l)
 	}
-	if running := l.running; age >= usableFor || age >= freshFor && l.err != nil {
+	running := l.running
+	if age >= usableFor || age >= freshFor && l.err != nil {
 		c.mu.Unlock()
 		select {
 		case <-running:
@@ -148,7 +150,8 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 			}}
 			turn, cancel := context.WithTimeout(ctx, lookupTimeout/time.Duration(len(servers)))
 			addrs, err = resolver.LookupNetIP(turn, "ip", host)
-			if cancel(); answered(err) {
+			cancel()
+			if answered(err) {
 				break
 			}
 		}
@@ -170,16 +173,19 @@ func (d *Dialer) renew(host string, l *lookup) {
 	d.cache.mu.Lock()
 	defer d.cache.mu.Unlock()
 	if answered(err) || len(l.addrs) == 0 {
-		l.addrs, l.err = distinct(addrs), err
+		l.addrs = distinct(addrs)
+		l.err = err
 	}
 	close(l.running)
-	l.at, l.running = time.Now(), nil
+	l.at = time.Now()
+	l.running = nil
 }
 
 // distinct keeps the order of the resolver, which has the addresses first to which there is a route.
 func distinct(addrs []netip.Addr) (all []netip.Addr) {
 	for _, a := range addrs {
-		if a = a.Unmap(); !slices.Contains(all, a) {
+		a = a.Unmap()
+		if !slices.Contains(all, a) {
 			all = append(all, a)
 		}
 	}

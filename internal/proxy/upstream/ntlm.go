@@ -88,10 +88,12 @@ func (all *logins) begin(c Downstream, p *Pool, shared *Endpoint) *Endpoint {
 		once.retire()
 		return once
 	}
-	key, have := c.key(p), all.byConn[c.Request.Conn]
+	key := c.key(p)
+	have := all.byConn[c.Request.Conn]
 	at := slices.IndexFunc(have, func(l login) bool { return l.loginKey == key })
 	if at < 0 || have[at].shared != shared {
-		if old := max(at, 0); at >= 0 || len(have) == maxLogins {
+		old := max(at, 0)
+		if at >= 0 || len(have) == maxLogins {
 			go have[old].private.retire() // closing TLS may block
 			have = slices.Delete(have, old, old+1)
 		}

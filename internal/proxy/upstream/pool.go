@@ -138,7 +138,8 @@ func (p *Pool) setEndpoints(keys []backendKey) {
 	var next []*Endpoint
 	for _, key := range keys {
 		e := gone[key]
-		if delete(gone, key); e == nil {
+		delete(gone, key)
+		if e == nil {
 			e = p.newEndpoint(key)
 		}
 		next = append(next, e)

@@ -31,7 +31,8 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 	}
 	attempts := 0
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
-		if attempts++; attempts > 1 && c.Retry != nil {
+		attempts++
+		if attempts > 1 && c.Retry != nil {
 			c.backOff(ctx)
 		}
 		if c.overdue() {
@@ -57,7 +58,9 @@ func (c *Call) roundTripWithin(ctx context.Context, p *Pool, req *message.Reques
 // roundTripAsNginx is RoundTrip with the conditions of proxy-next-upstream. If the pool is smaller than the number of
 // attempts, a backend gets the request again.
 func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Request, res *message.Response) error {
-	r, began, attempts := c.Retry, time.Now(), 0
+	r := c.Retry
+	began := time.Now()
+	attempts := 0
 	repeatable := req.Body.IsBuffered() &&
 		(r.AnyMethod || req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK")
 	return c.try(p, func(e *Endpoint) (again bool, err error) {

@@ -66,7 +66,8 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 	if n := len(t.Attempts); n == 0 {
 		t.Attempts = t.first[:0]
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached { // an error page replaces its response
-		last.TotalDuration, last.Length = a.StartTime.Sub(last.StartTime), 0
+		last.TotalDuration = a.StartTime.Sub(last.StartTime)
+		last.Length = 0
 	}
 	again, err = attempt(e)
 	if at := t.connected.Swap(nil); at != nil {
@@ -74,10 +75,14 @@ func (t *Trace) run(e *Endpoint, attempt func(*Endpoint) (bool, error)) (again b
 	} else if unreached(err) {
 		a.ConnectDuration = NotReached
 	}
-	if t.Header = nil; err != nil {
-		a.Status, a.TotalDuration = t.statusOf(err), time.Since(a.StartTime)
+	t.Header = nil
+	if err != nil {
+		a.Status = t.statusOf(err)
+		a.TotalDuration = time.Since(a.StartTime)
 	} else {
-		a.Status, a.Length, a.HeaderDuration = t.Response.Status, t.Response.Body.Length, time.Since(a.StartTime)
+		a.Status = t.Response.Status
+		a.Length = t.Response.Body.Length
+		a.HeaderDuration = time.Since(a.StartTime)
 		if t.KeepHeader {
 			t.Header = t.Response.Header.Clone()
 		}

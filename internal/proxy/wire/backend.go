@@ -72,10 +72,14 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			}
 			return n, err
 		}
-		if now = time.Since(b.epoch); b.pauses.Load() > 0 {
+		now = time.Since(b.epoch)
+		if b.pauses.Load() > 0 {
 			end = now + b.ReadTimeout
-		} else if end = max(end, time.Duration(b.active.Load())+b.ReadTimeout); end <= now {
-			return 0, err
+		} else {
+			end = max(end, time.Duration(b.active.Load())+b.ReadTimeout)
+			if end <= now {
+				return 0, err
+			}
 		}
 		if peer.lost(b, now) {
 			return 0, b.failure("read", unix.ETIMEDOUT)
@@ -132,7 +136,8 @@ func (b *BackendConn) WatchContext(request context.Context) {
 }
 
 func (b *BackendConn) watch() {
-	b.unwatch, b.request = context.AfterFunc(b.request, func() { b.Close() }), nil
+	b.unwatch = context.AfterFunc(b.request, func() { b.Close() })
+	b.request = nil
 }
 
 // UnwatchContext undoes WatchContext, and reports whether the connection is still open.

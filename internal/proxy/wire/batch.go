@@ -70,7 +70,9 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 		b.pending = batches.Get().(*[]byte)
 	}
 	*b.pending = append(*b.pending, p...)
-	now, behind, err := len(*b.pending) > maxBatch || !b.held && !b.behind, b.behind, b.err
+	now := len(*b.pending) > maxBatch || !b.held && !b.behind
+	behind := b.behind
+	err := b.err
 	b.mu.Unlock()
 	switch {
 	case now || err != nil:
@@ -88,7 +90,8 @@ func (b *BatchConn) flush() error {
 	b.sending.Lock()
 	defer b.sending.Unlock()
 	b.mu.Lock()
-	pending, err := b.pending, b.err
+	pending := b.pending
+	err := b.err
 	b.pending = nil
 	b.mu.Unlock()
 	if pending == nil || err != nil {

@@ -75,7 +75,8 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		err = c.raw.Read(t.attempt)
 	}
 	if rest := c.ahead; len(rest) > 0 { // Write can wait for room, and names an error
-		if c.ahead = nil; err == nil || IsTimeout(err) {
+		c.ahead = nil
+		if err == nil || IsTimeout(err) {
 			_, err = c.Write(rest)
 		}
 		if err == nil {
@@ -118,7 +119,9 @@ func (c *Conn) Write(p []byte) (int, error) {
 	t := &c.out
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.rest, t.errno, t.waited = p, 0, false
+	t.rest = p
+	t.errno = 0
+	t.waited = false
 	err := c.raw.Write(t.attempt)
 	n := len(p) - len(t.rest)
 	t.rest = nil
@@ -143,7 +146,8 @@ func (c *Conn) send(fd uintptr) (done bool) {
 			}
 			return false
 		}
-		if t.errno = errno; errno != 0 {
+		t.errno = errno
+		if errno != 0 {
 			break
 		}
 		t.rest = t.rest[n:]

@@ -24,7 +24,8 @@ func (l *liveness) lost(b *BackendConn, now time.Duration) bool {
 	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
 	unanswered := tcp.Probes > 1 || tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv
 	before := l.suspect
-	l.suspect, l.due = left <= 0 && unanswered, now+max(left, b.AckTimeout/30)
+	l.suspect = left <= 0 && unanswered
+	l.due = now + max(left, b.AckTimeout/30)
 	return before && l.suspect
 }
 

@@ -34,7 +34,8 @@ func (c *prefixed) Read(p []byte) (int, error) {
 		return c.Conn.Read(p)
 	}
 	n := copy(p, c.prefix)
-	if c.prefix = c.prefix[n:]; len(c.prefix) == 0 {
+	c.prefix = c.prefix[n:]
+	if len(c.prefix) == 0 {
 		c.prefix = nil
 	}
 	return n, nil

@@ -52,13 +52,15 @@ type Changes struct{ Added, Removed []*table.Rule }
 
 // Next compiles the next state. It returns c itself if no Gateway and no route has changed.
 func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
-	n, edits := *c, edits{}
+	n := *c
+	edits := edits{}
 	n.of = *api
 	var gateways []model.ObjectName
 	routes := map[model.ObjectRef]struct{}{}
 	api.Routes.Diff(c.of.Routes, func(ref model.ObjectRef, _, _ *model.Route) { routes[ref] = struct{}{} })
 	api.Gateways.Diff(c.of.Gateways, func(name model.ObjectName, old, now *model.Gateway) {
-		if gateways = append(gateways, name); old != nil && now != nil && !sameForRules(old, now) {
+		gateways = append(gateways, name)
+		if old != nil && now != nil && !sameForRules(old, now) {
 			c.addRoutesOf(old, routes)
 		}
 	})

@@ -90,7 +90,8 @@ func (c *Compiled) editHost(key hostKey, e *hostEdit, changes *Changes) {
 	} else {
 		h := &table.Host{HostPattern: pattern(key.name), FallThrough: true}
 		if rules[0].Passthrough { // a listener takes either TLSRoutes or others
-			h.Passthrough, h.Streams = rules[0], rules
+			h.Passthrough = rules[0]
+			h.Streams = rules
 		} else {
 			h.Rules = table.NewRules(rules...)
 		}
@@ -109,7 +110,8 @@ func (c *Compiled) merge(ordered, added []*table.Rule) []*table.Rule {
 	all := make([]*table.Rule, 0, len(ordered)+len(added))
 	for _, r := range added {
 		at, _ := slices.BinarySearchFunc(ordered, r, c.compare)
-		all, ordered = append(append(all, ordered[:at]...), r), ordered[at:]
+		all = append(append(all, ordered[:at]...), r)
+		ordered = ordered[at:]
 	}
 	return append(all, ordered...)
 }

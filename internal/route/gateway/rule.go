@@ -17,7 +17,8 @@ func compile(r *model.Route, g *model.Gateway) (all []*table.Rule) {
 		rule := &r.Rules[i]
 		base := table.Rule{Source: r.Ref, Index: i, Policy: rule.Policy, CookiePath: "/"}
 		if rule.Problem != "" {
-			base.Policy, base.Backends = model.DefaultRoutePolicy, []table.Backend{{
+			base.Policy = model.DefaultRoutePolicy
+			base.Backends = []table.Backend{{
 				Weight:      1,
 				Source:      r.Ref,
 				ErrorStatus: invalid,
@@ -62,7 +63,8 @@ func onlyGRPC(r table.Rule) *table.Rule {
 func backends(source model.ObjectRef, given []model.RouteBackend, to model.Upstream) []table.Backend {
 	all := make([]table.Backend, len(given))
 	for i, b := range given {
-		if all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: invalid}); b.Problem == nil {
+		all[i] = (table.Backend{Weight: b.Weight, Source: source, ErrorStatus: invalid})
+		if b.Problem == nil {
 			all[i].Pool, all[i].Policy, all[i].ErrorStatus = pool(b, to), b.Policy, 0
 		}
 	}
@@ -85,7 +87,8 @@ func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
 	if g == nil {
 		return u
 	}
-	if u = g.Parameters.BackendTimeouts(); rule.Timeout+rule.AttemptTimeout > 0 {
+	u = g.Parameters.BackendTimeouts()
+	if rule.Timeout+rule.AttemptTimeout > 0 {
 		u.ReadTimeout, u.SendTimeout = 0, 0
 	}
 	u.ClientCertificate = g.ClientCertificate
@@ -93,7 +96,8 @@ func upstreamOf(g *model.Gateway, rule *model.RoutePolicy) (u model.Upstream) {
 }
 
 func pool(b model.RouteBackend, to model.Upstream) table.PoolName {
-	if b.Upstream = b.Upstream.WithDefaultTimeouts(to); b.Upstream.Protocol.UsesTLS() {
+	b.Upstream = b.Upstream.WithDefaultTimeouts(to)
+	if b.Upstream.Protocol.UsesTLS() {
 		b.Upstream.ClientCertificate = to.ClientCertificate
 	}
 	return table.PoolName{Service: b.Service, Port: b.Port, Upstream: b.Upstream}

@@ -60,8 +60,11 @@ func (h *host) addClassDefault(rules []claimedRule) {
 
 // notFoundRule ends with error 404, after the redirect to HTTPS, the limits and the access control of an Ingress.
 func notFoundRule(i *model.Ingress, host string) *rule {
-	r, p := newRule(i, model.IngressBackend{}, host), i.Policy()
-	r.Default, r.Backends, r.ErrorPool = true, []table.Backend{{Weight: 1}}, nil
+	r := newRule(i, model.IngressBackend{}, host)
+	p := i.Policy()
+	r.Default = true
+	r.Backends = []table.Backend{{Weight: 1}}
+	r.ErrorPool = nil
 	r.Policy = &model.RoutePolicy{
 		HTTPSRedirect:   p.HTTPSRedirect,
 		ProxyOptions:    p.ProxyOptions,

@@ -64,7 +64,8 @@ func (h *host) finish() *table.Host {
 	var ordered []*table.Rule
 	for _, r := range h.all() {
 		compiled := r.finish(h.name)
-		if h.addRule(compiled); r.Passthrough {
+		h.addRule(compiled)
+		if r.Passthrough {
 			out.Passthrough = compiled
 		} else {
 			ordered = append(ordered, compiled)
@@ -104,7 +105,8 @@ func (h *host) addRules(claims []*model.Ingress) {
 
 // arrange returns the rules of the host in their order, and whether their paths are regular expressions.
 func (h *host) arrange(claims []*model.Ingress) (rules []claimedRule, regex bool) {
-	if rules = h.claimedRules(claims); h.key == "" {
+	rules = h.claimedRules(claims)
+	if h.key == "" {
 		h.catchAll = catchAllOf(claims)
 	}
 	return rules, h.arrangeAsNginx(rules, h.classRegex || slices.ContainsFunc(rules, claimedRule.regex))

@@ -168,7 +168,8 @@ func (c *Compiled) count(i *model.Ingress, by int) {
 	if i == nil || !i.Served || i.Canary != nil {
 		return
 	}
-	if c.served += by; i.TakenOverConfig != nil {
+	c.served += by
+	if i.TakenOverConfig != nil {
 		c.adopted[i.TakenOverConfig.Class] += by
 	}
 }
@@ -202,7 +203,9 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 	plain := table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: classFallback(class),
 		HealthRule: healthRule(probed)}
 	secure := plain
-	secure.Number, secure.TLS, secure.HasPassthrough = HTTPSPort, true, c.passthroughs > 0
+	secure.Number = HTTPSPort
+	secure.TLS = true
+	secure.HasPassthrough = c.passthroughs > 0
 	secure.HTTP3 = class.HTTP3Enabled()
 	return t.With(&plain).With(&secure)
 }

@@ -22,7 +22,8 @@ var suspectPath = regexp.MustCompile(
 
 // reportPath compares one rule.
 func (h *host) reportPath(r *rule) {
-	exact, prefix := h.locations[location{r.OriginalPath, true}], h.locations[location{r.OriginalPath, false}]
+	exact := h.locations[location{r.OriginalPath, true}]
+	prefix := h.locations[location{r.OriginalPath, false}]
 	switch {
 	case !r.of.TakenOver:
 	case suspectPath.MatchString(r.OriginalPath):
@@ -43,7 +44,8 @@ func (h *host) reportAliases(rules []claimedRule) {
 			first = aliases
 		}
 		for _, key := range aliases {
-			if name := patternOf(key).Name; !slices.Contains(first, key) {
+			name := patternOf(key).Name
+			if !slices.Contains(first, key) {
 				h.unlike(r.ingress, "ignores the alias %s, because an older Ingress has aliases for %s", name, h.title())
 			} else if strings.HasPrefix(name, "*") {
 				h.unlike(r.ingress, "also takes names with more labels for the alias %s, before any wildcard host", name)

@@ -131,7 +131,8 @@ func (h *host) fitExpression(r *rule, p model.IngressPath) bool {
 // addOwnReading gives a host its second reading if that keeps any requests out, and reports the paths that then differ
 // from ingress-nginx.
 func (r *report) addOwnReading(h, own *table.Host) {
-	if a, b := own.ServerBlock, h.ServerBlock; a != nil && b != nil && a.Source != b.Source &&
+	a, b := own.ServerBlock, h.ServerBlock
+	if a != nil && b != nil && a.Source != b.Source &&
 		!reflect.DeepEqual(a.Policy.Snippet, b.Policy.Snippet) {
 		r.note(a.Source.ObjectName, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet keeps "+
 			"requests for %s out beside that of %s, which has the same age; merge the two", r.title(), b.Source))

@@ -46,7 +46,9 @@ func (s *ruleSet) add(r *rule) (have *rule) {
 		s.byMatch = map[matchKey]*rule{}
 	}
 	s.byMatch[keyOf(r.Match)] = r
-	s.paths, s.sorted, s.regex = append(s.paths, r), false, s.regex || r.Type == model.PathRegex
+	s.paths = append(s.paths, r)
+	s.sorted = false
+	s.regex = s.regex || r.Type == model.PathRegex
 	return nil
 }
 

@@ -15,7 +15,8 @@ func keepOwner(h *host, all []*model.Ingress) []*model.Ingress {
 	if owner == nil {
 		return all
 	}
-	if h.namespace = owner.Name.Namespace; h.key == "" {
+	h.namespace = owner.Name.Namespace
+	if h.key == "" {
 		return all
 	}
 	h.owner = owner.Name
@@ -52,7 +53,8 @@ func ownerOf(key string, all []*model.Ingress) *model.Ingress {
 // refuse tells both sides that an Ingress cannot use the host. The owner is told only of the first one, because anybody
 // can create many.
 func (r *report) refuse(other *model.Ingress) {
-	i, what := other.Name, "they have"
+	i := other.Name
+	what := "they have"
 	if other.RestrictsAccess() {
 		what = "they and their protection have"
 	}

@@ -49,7 +49,8 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 		if len(parts) > 0 {
 			h.handshake = cmp.Or(parts[0].security, new(model.HostTLS))
 		}
-		if h.compile(group, nil); h.ruled {
+		h.compile(group, nil)
+		if h.ruled {
 			parts = append(parts, h)
 		}
 	}
@@ -84,8 +85,10 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 			if r == part.byDefault {
 				place = cmp.Or(part.yielded, r)
 			}
-			if place.Rank = place.rank(ages[place.of]); part.classRegex && place.Type == model.PathRegex {
-				h.paths, h.regex = append(h.paths, place), true
+			place.Rank = place.rank(ages[place.of])
+			if part.classRegex && place.Type == model.PathRegex {
+				h.paths = append(h.paths, place)
+				h.regex = true
 			}
 			rules = append(rules, r)
 		}
@@ -93,7 +96,8 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 	byAge := func(a, b *rule) int { return cmp.Compare(ages[b.of], ages[a.of]) }
 	slices.SortStableFunc(h.paths, byAge)
 	for n, r := range h.sortedPaths() {
-		if r.Rank[0] = uint16(len(h.paths) - n); n > 0 && h.paths[n-1].Path == r.Path {
+		r.Rank[0] = uint16(len(h.paths) - n)
+		if n > 0 && h.paths[n-1].Path == r.Path {
 			r.Rank[0] = h.paths[n-1].Rank[0]
 		}
 	}
@@ -119,7 +123,8 @@ func (h *host) rankParts(parts []*host, all []*model.Ingress) {
 // A regular expression counts as its plain beginning, or "/(.*)" would take the paths of all.
 func (r *rule) rank(age uint16) table.Rank {
 	const classDefault, ownDefault, beginning, exact = 0, 1, 2, 3
-	kind, path := uint16(beginning), r.Path
+	kind := uint16(beginning)
+	path := r.Path
 	switch {
 	case r.Default && r.of.DefaultBackend == nil:
 		kind = classDefault

@@ -28,7 +28,9 @@ func (h *host) addPassthrough(claims []*model.Ingress) {
 // passthroughRule returns the rule that leads all TLS connections of a host to the backend of root.
 func passthroughRule(root *rule, all []*rule) *rule {
 	out := bareRule(root.of)
-	out.Passthrough, out.Backends, out.Policy = true, root.Backends, &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
+	out.Passthrough = true
+	out.Backends = root.Backends
+	out.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
 	var protection model.UnsupportedProtection
 	for _, r := range all {
 		if r.FirstPool().Service != root.FirstPool().Service {

@@ -12,7 +12,8 @@ import (
 
 // close refuses all requests of the rule if p asks for any protection.
 func (r *rule) close(p model.UnsupportedProtection) {
-	if r.protection = p; p.IsRequested() {
+	r.protection = p
+	if p.IsRequested() {
 		r.FailClosedReason = FailClosedFinding(p, r.Passthrough).String()
 	}
 }
@@ -23,7 +24,8 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 	if passthrough {
 		refused = "TLS connections are closed"
 	}
-	reasons, fix := slices.Clip(p.ConfigMapReasons), ""
+	reasons := slices.Clip(p.ConfigMapReasons)
+	fix := ""
 	if len(p.Annotations) > 0 {
 		whose := ""
 		if p.From != nil {

@@ -23,6 +23,7 @@ func (r *rule) redirectToPath(path string) {
 	to := model.Template{literal(table.Escape(path)), variable("is_args"), variable("args")}
 	r.redirect(301, append(model.Template{variable("http_host")}, to...)...)
 	if relative := r.of.Policy().ProxyOptions.RelativeRedirects; relative || r.of.TakenOverConfig != nil {
-		r.Policy.StaticResponse.Location, r.Policy.ProxyOptions.RelativeRedirects = to, relative
+		r.Policy.StaticResponse.Location = to
+		r.Policy.ProxyOptions.RelativeRedirects = relative
 	}
 }

@@ -68,10 +68,13 @@ func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
 		if i.Served && i.Canary == nil || !slices.ContainsFunc(i.Rules, named) {
 			continue
 		}
-		code, why := model.ClassUnserved, fmt.Sprintf("minato does not serve its class %q", i.Class)
+		code := model.ClassUnserved
+		why := fmt.Sprintf("minato does not serve its class %q", i.Class)
 		cure := "set spec.ingressClassName to a class of minato, which `kubectl get ingressclasses` lists"
 		if i.Served {
-			code, why, cure = model.CanaryUnused, "it is a canary", "create a main Ingress, without annotation canary"
+			code = model.CanaryUnused
+			why = "it is a canary"
+			cure = "create a main Ingress, without annotation canary"
 		} else if i.Class == "" {
 			why = "it has no class, and no IngressClass of minato is the default"
 		}

@@ -60,17 +60,20 @@ func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.
 func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
-	r.OriginalPath, r.Type = p.Path, p.Type
+	r.OriginalPath = p.Path
+	r.Type = p.Type
 	if regex {
 		r.setExpression(r.OriginalPath)
 		return ""
 	}
 	path, err := table.NormalizeRulePath(r.OriginalPath, r.Type != model.PathPrefix)
-	if r.Path = path; err != nil {
+	r.Path = path
+	if err != nil {
 		return "write it as /NAME/NAME"
 	}
 	if r.Type == model.PathStringPrefix && path == "/" {
-		r.Type, r.Path = model.PathPrefix, ""
+		r.Type = model.PathPrefix
+		r.Path = ""
 	}
 	return ""
 }
@@ -78,7 +81,8 @@ func (r *rule) setPath(p model.IngressPath, regex bool) (problem string) {
 // setExpression reads the path as ingress-nginx does where regular expressions are used: without regard to case, and
 // matching the beginning of a request's path. Regexp is nil if RE2 lacks the expression.
 func (r *rule) setExpression(path string) {
-	r.Type, r.Path = model.PathRegex, path
+	r.Type = model.PathRegex
+	r.Path = path
 	r.Regexp, _ = regexp.Compile("(?i)^" + path)
 }
 
@@ -109,7 +113,9 @@ func (r *rule) redirect(status int, address ...model.TemplatePart) {
 		HTTPSRedirect:  model.RedirectNever,
 		StaticResponse: &model.StaticResponse{Status: status, Location: location},
 	}
-	r.ResponseBlocksAccess, r.Backends, r.ErrorPool = false, nil, nil
+	r.ResponseBlocksAccess = false
+	r.Backends = nil
+	r.ErrorPool = nil
 }
 
 func literal(s string) model.TemplatePart     { return model.TemplatePart{Literal: s} }
@@ -140,7 +146,8 @@ func (r *rule) finish(host string) *table.Rule {
 		out.CookiePath = r.OriginalPath
 	}
 	if c := r.of.ProxyConfig(); c != nil {
-		out.HeaderBlocks, out.Controller = c.BlockedHeaders, c
+		out.HeaderBlocks = c.BlockedHeaders
+		out.Controller = c
 	}
 	return &out
 }

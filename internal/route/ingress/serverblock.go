@@ -55,7 +55,8 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		}
 		for _, p := range claimed.Paths {
 			if h.keeps(claimed.ingress, locationOf(p)) && nginxOrder(p.Path, longest) < 0 {
-				by, longest = claimed.ingress, p.Path
+				by = claimed.ingress
+				longest = p.Path
 			}
 		}
 	}
@@ -72,7 +73,9 @@ func (h *host) addAppRoot(rules []claimedRule) {
 		root.changePolicy(func(p *model.RoutePolicy) { p.AppRoot = by.Policy().AppRoot })
 	case h.name != "":
 		r := newRule(by, model.IngressBackend{}, h.name)
-		r.Path, r.OriginalPath, r.Type = "/", "/", model.PathExact
+		r.Path = "/"
+		r.OriginalPath = "/"
+		r.Type = model.PathExact
 		r.redirect(302, variable("http_host"), literal(by.Policy().AppRoot))
 		h.add(r)
 	}
@@ -81,7 +84,8 @@ func (h *host) addAppRoot(rules []claimedRule) {
 // exempt lets a certificate authority reach the rules for its challenges: over plain HTTP, and without authentication.
 // As in ingress-nginx, the path of the rule decides and not that of a request, and lists of addresses still count.
 func (r *rule) exempt() {
-	noAuth, noRedirect := []string{model.ACMEChallengePath}, []string{model.ACMEChallengePath}
+	noAuth := []string{model.ACMEChallengePath}
+	noRedirect := []string{model.ACMEChallengePath}
 	if c := r.of.TakenOverConfig; c != nil {
 		noAuth, noRedirect = c.NoAuthPrefixes, c.NoRedirectPrefixes
 	}
@@ -93,7 +97,8 @@ func (r *rule) exempt() {
 	}
 	if a := r.Policy.Access; a != nil && (a.Basic != nil || a.External != nil) && slices.ContainsFunc(noAuth, begins) {
 		r.changePolicy(func(p *model.RoutePolicy) {
-			if p.Access = nil; len(a.Allow)+len(a.Deny) > 0 {
+			p.Access = nil
+			if len(a.Allow)+len(a.Deny) > 0 {
 				p.Access = &model.AccessControl{Allow: a.Allow, Deny: a.Deny}
 			}
 		})

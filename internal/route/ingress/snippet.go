@@ -155,7 +155,9 @@ func (r *rule) inheritLike(other *rule) {
 	r.ServerBlock = other.ServerBlock
 	r.changePolicy(func(p *model.RoutePolicy) {
 		o := other.Policy
-		p.Snippet, p.ResponseHeaders, p.Access = o.Snippet, o.ResponseHeaders, o.Access
+		p.Snippet = o.Snippet
+		p.ResponseHeaders = o.ResponseHeaders
+		p.Access = o.Access
 		p.SkipAccessLog = p.SkipAccessLog || o.Snippet.SkipAccessLog
 	})
 }

@@ -52,14 +52,19 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 		case h.handshake != nil && !h.handshake.ClientAuth.RequestsCertificate():
 			h.closeAll(i, "other namespaces have rules without a host too")
 		case chosen == nil:
-			chosen, by = a, i
+			chosen = a
+			by = i
 		case a.Equal(*chosen):
 		case i.TakenOver && by.TakenOver && (byNginxAge(i, by) < 0 || !h.hasPaths(by)) && h.hasPaths(i):
 			// ingress-nginx chooses i, so the stricter of the two counts.
 			if a.IsAsStrictAs(*chosen) {
-				chosen, by = a, i
-			} else if h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name); !chosen.IsAsStrictAs(*a) {
-				h.closeAll(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
+				chosen = a
+				by = i
+			} else {
+				h.unlike(by, "takes the annotations auth-tls-* of Ingress %s", i.Name)
+				if !chosen.IsAsStrictAs(*a) {
+					h.closeAll(i, fmt.Sprintf("Ingress %s has other annotations auth-tls-* for this host", by.Name))
+				}
 			}
 		case i.TakenOver:
 			h.note(i.Name, model.SettingIgnored.Sharedf("the annotations auth-tls-* have no effect for %s, because those of "+
@@ -153,17 +158,20 @@ func (h *host) backendTLS(r *rule, all []*model.Ingress) (b model.BackendTLS, ok
 		return i.Policy().TLS.BackendTLS != nil && i.Policy().TLS.BackendTLS.CAs != nil &&
 			(i.TakenOverConfig == nil || !i.TakenOverConfig.TLS.BackendTLSPerIngress)
 	})
-	if ok = shared >= 0; ok {
+	ok = shared >= 0
+	if ok {
 		b = *all[shared].Policy().TLS.BackendTLS
 		b.SendSNI = b.SendSNI && b.ServerName != ""
 	}
 	if p := r.of.Policy().TLS; p != nil && p.BackendTLS != nil {
-		own, inherited := *p.BackendTLS, b
+		own := *p.BackendTLS
+		inherited := b
 		if own.CAs != nil || !ok {
 			b = own
 		}
-		b.ServerName, b.SendSNI, b.ClientCertificate = cmp.Or(own.ServerName, inherited.ServerName),
-			own.SendSNI, cmp.Or(own.ClientCertificate, inherited.ClientCertificate)
+		b.ServerName = cmp.Or(own.ServerName, inherited.ServerName)
+		b.SendSNI = own.SendSNI
+		b.ClientCertificate = cmp.Or(own.ClientCertificate, inherited.ClientCertificate)
 		ok = true
 	}
 	b.ServerName = cmp.Or(b.ServerName, unnamedBackend)

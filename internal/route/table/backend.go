@@ -61,7 +61,8 @@ func (r *Rule) ChooseBackend(random int) *Backend {
 	}
 	random %= total
 	for i := 1; i < len(r.Backends); i++ {
-		if random -= r.Backends[i].Weight; random < 0 {
+		random -= r.Backends[i].Weight
+		if random < 0 {
 			return &r.Backends[i]
 		}
 	}

@@ -70,7 +70,8 @@ func (r Rules) FirstMatch(path string, value Variables) *Rule {
 		}
 		try(r.index.byPath[path[:n]])
 	}
-	if try(r.index.regex); best == len(r.all) {
+	try(r.index.regex)
+	if best == len(r.all) {
 		return nil
 	}
 	return r.all[best]

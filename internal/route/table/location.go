@@ -39,7 +39,8 @@ func findPlace(all []model.SnippetLocation, rule *Rule, path string) (place, err
 		return place{location: withSlash}, nil
 	}
 	if longest != nil && beats(longest, rule) {
-		if best = (place{location: longest}); longest.NoRegex {
+		best = (place{location: longest})
+		if longest.NoRegex {
 			return best, nil
 		}
 	}

@@ -79,7 +79,8 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 		return found
 	}
 	if found.Rule == nil {
-		if found.Rule = p.Fallback; p.Fallback.runs() && found.SnippetRule == nil {
+		found.Rule = p.Fallback
+		if p.Fallback.runs() && found.SnippetRule == nil {
 			alone := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, &Host{Rules: NewRules(p.Fallback)})}
 			ran := alone.match(&q, q.Path.Normalized, ruleSet{}, value)
 			alone.tryOtherReadings(&ran, &q, ruleSet{}, value)
@@ -167,7 +168,8 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 		if h.TLS != nil {
 			secured = append(secured, h.TLS)
 		}
-		if found.hasOwnReading = h.NativeVariant != nil; found.hasOwnReading && in.ownReading {
+		found.hasOwnReading = h.NativeVariant != nil
+		if found.hasOwnReading && in.ownReading {
 			h = h.NativeVariant
 		}
 		if h.Partitions != nil {
@@ -183,7 +185,8 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 		}
 		found.Rule = h.Rules.FirstMatch(path, value)
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
-		found.Security, found.Unmatched = h.Security, h.Unmatched
+		found.Security = h.Security
+		found.Unmatched = h.Unmatched
 		if found.Rule.runs() || found.Rule == nil && h.ServerBlock != nil {
 			found.SnippetRule = cmp.Or(found.Rule, h.ServerBlock)
 			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
@@ -224,7 +227,8 @@ func (p *Port) ServesHost(name string) bool {
 // HostTLS returns the TLS of the most specific host for a server name; nil if there is none. Only the namespace that
 // gets the requests for the name has a say. But any rule without a host can stand in for a missing default certificate.
 func (p *Port) HostTLS(sni string) (found *TLS) {
-	ruling, noDefault := p.Host(sni), p.DefaultCertificate(sni) == nil
+	ruling := p.Host(sni)
+	noDefault := p.DefaultCertificate(sni) == nil
 	var standIn *TLS
 	p.host(sni, func(h *Host) bool {
 		switch {

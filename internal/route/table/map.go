@@ -41,7 +41,8 @@ func (m Map[K, V]) Get(k K) (v V, ok bool) {
 	}
 	n, hash := m.root, maphash.Comparable(m.seed, k)
 	for rest := hash; n.children != nil; rest >>= trieBits {
-		if n = n.children[rest%trieWidth]; n == nil {
+		n = n.children[rest%trieWidth]
+		if n == nil {
 			return v, false
 		}
 	}
@@ -84,7 +85,8 @@ func (n *trieNode[K, V]) replace(hash uint64, shift int, k K, with ...trieEntry[
 		others := slices.DeleteFunc(slices.Clone(n.entries), func(e trieEntry[K, V]) bool { return e.key == k })
 		return newTrie(slices.Concat(others, with), shift)
 	}
-	children, at := *n.children, (hash>>shift)%trieWidth
+	children := *n.children
+	at := (hash >> shift) % trieWidth
 	children[at] = children[at].replace(hash, shift+trieBits, k, with...)
 	if children == [trieWidth]*trieNode[K, V]{} {
 		return nil

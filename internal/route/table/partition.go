@@ -5,12 +5,14 @@ import "slices"
 // partFor returns the part whose rule for a path has the highest rank. Without any rule, it is the first part that may
 // answer by a snippet.
 func (h *Host) partFor(path string, value Variables) *Host {
-	chosen, best := h.Partitions[0], (*Rule)(nil)
+	chosen := h.Partitions[0]
+	best := (*Rule)(nil)
 	for _, part := range h.Partitions {
 		r := part.Rules.FirstMatch(path, value)
 		if r != nil && (best == nil || r.Rank.ComparePartitions(best.Rank) > 0) ||
 			best == nil && chosen.ServerBlock == nil && part.ServerBlock != nil {
-			chosen, best = part, r
+			chosen = part
+			best = r
 		}
 	}
 	return chosen

@@ -58,7 +58,8 @@ func ParsePath(escaped string) (Path, error) {
 		case hasSteps(d):
 			return Path{}, ErrAmbiguousPath
 		case d != "." && (d != "" || len(matched) > 0):
-			matched, kept = append(matched, keepEscaped(d, "%/")), append(kept, e)
+			matched = append(matched, keepEscaped(d, "%/"))
+			kept = append(kept, e)
 			continue
 		}
 		if last { // "/a/", "/a/." and "/a/b/.." are the folder a
@@ -74,7 +75,8 @@ func ParsePath(escaped string) (Path, error) {
 		others[i] = keepEscaped(others[i], "")
 	}
 	others = append(others, whole, mergeSlashes(once))
-	if p.HasUnsafeEscapes = strings.ContainsFunc(once, isOdd); p.HasUnsafeEscapes {
+	p.HasUnsafeEscapes = strings.ContainsFunc(once, isOdd)
+	if p.HasUnsafeEscapes {
 		for _, unescaped := range slices.Compact([]string{once, fully}) {
 			more, err := oddReadings(unescaped)
 			if err != nil {

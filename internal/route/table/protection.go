@@ -56,7 +56,8 @@ func (r *Rule) SameLocation(o *Rule) bool {
 	if r == nil || o == nil {
 		return r == o
 	}
-	a, b := cmp.Or(r.SnippetResult, &noRun), cmp.Or(o.SnippetResult, &noRun)
+	a := cmp.Or(r.SnippetResult, &noRun)
+	b := cmp.Or(o.SnippetResult, &noRun)
 	return r.Source == o.Source && r.Index == o.Index && r.OriginalPath == o.OriginalPath &&
 		r.BlocksAll() == o.BlocksAll() &&
 		a.AnsweredBy == b.AnsweredBy && a.ProxyPass == b.ProxyPass
@@ -80,7 +81,8 @@ func (r *Result) tighten(other Result) bool {
 // and returns false.
 func (r *Result) confirm(other Result) bool {
 	same := r.Rule.SameLocation(other.Rule) && (other.Rule == nil || r.Rule.AtLeastAsStrict(other.Rule))
-	if r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule); !same {
+	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
+	if !same {
 		r.refuse(other)
 	}
 	return same
@@ -95,7 +97,8 @@ func (r *Result) refuse(other Result) {
 // stricterOf chooses between the results for two readings of a path. A rule that keeps requests out also gets those
 // that only some backends would read as its path. ok is false if neither protection includes the other.
 func stricterOf(first, other Result) (stricter Result, ok bool) {
-	switch a, b := first.Rule, other.Rule; {
+	a, b := first.Rule, other.Rule
+	switch {
 	case b == nil || !b.RestrictsAccess() || a != nil && a.AtLeastAsStrict(b):
 		return first, true
 	// its path is made of the other reading

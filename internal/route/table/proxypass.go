@@ -36,7 +36,9 @@ func (r *runner) passOf(block *model.Snippet) *model.ProxyPass {
 func (r *runner) divert(out *Rule, to *model.ProxyPass) {
 	p := out.Policy
 	r.ProxyPass, out.Backends = to, []Backend{{Pool: passPool(to), Weight: 1, Source: out.Source}}
-	p.Upstream, p.Affinity, p.HashBy = to.Upstream, nil, nil
+	p.Upstream = to.Upstream
+	p.Affinity = nil
+	p.HashBy = nil
 	p.MaxBody = *cmp.Or(to.MaxBody, &p.MaxBody)
 }
 
@@ -57,7 +59,10 @@ func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings mo
 	out := r.ownAnswer(of, settings)
 	r.divert(out, to)
 	p := out.Policy
-	p.StaticResponse, p.RewriteQuery, out.Rewrite, out.ResponseBlocksAccess = nil, nil, nil, false
+	p.StaticResponse = nil
+	p.RewriteQuery = nil
+	out.Rewrite = nil
+	out.ResponseBlocksAccess = false
 	if of == r.server {
 		p.ProxyOptions.BufferRequest = true
 		if len(to.BlockedCIDRs) > 0 {
@@ -71,7 +76,8 @@ func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings mo
 				To: model.Template{{Literal: start}}}
 		}
 	}
-	if r.OmitProxyHeaders = of == r.server || len(settings.ProxyPassHeaders) > 0; r.OmitProxyHeaders {
+	r.OmitProxyHeaders = of == r.server || len(settings.ProxyPassHeaders) > 0
+	if r.OmitProxyHeaders {
 		setPassHeaders(p, to, settings.ProxyPassHeaders)
 	}
 	return out, nil

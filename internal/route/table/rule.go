@@ -159,7 +159,8 @@ func groupOf(groups []string, number string) string {
 
 // RedirectURL returns the address, without a query, to which a redirect of the rule sends a request.
 func (r *Rule) RedirectURL(to *model.Redirect, scheme, host, port string, path Path) string {
-	scheme, host = cmp.Or(to.Scheme, scheme), cmp.Or(to.Host, host)
+	scheme = cmp.Or(to.Scheme, scheme)
+	host = cmp.Or(to.Host, host)
 	if to.Port != 0 {
 		port = strconv.Itoa(int(to.Port))
 	} else if to.Scheme != "" {

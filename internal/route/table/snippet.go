@@ -68,19 +68,23 @@ func (r *runner) serve(value Variables) (*Rule, error) {
 		return r.rule, nil // its redirect comes before all locations
 	}
 	for range maxSearches + 1 {
-		r.moved, r.branch, r.AnsweredBy = false, nil, ""
+		r.moved = false
+		r.branch = nil
+		r.AnsweredBy = ""
 		to, err := r.search(value, locations)
 		if err != nil {
 			return nil, err
 		}
 		var out *Rule
-		switch r.rule = to.rule; {
+		r.rule = to.rule
+		switch {
 		case to.rule != nil:
 			out, err = r.enterRule(value)
 		case to.location != nil:
 			out, err = r.enterLocation(value, to.location, r.server, r.server.Policy.Snippet.SnippetSettings)
 		case r.server != nil && r.denied(value, r.server.Policy.Snippet.AddressRules):
-			r.AnsweredBy, r.answer = "server-snippet", forbidden
+			r.AnsweredBy = "server-snippet"
+			r.answer = forbidden
 			return r.ownAnswer(r.server, r.server.Policy.Snippet.SnippetSettings), nil
 		}
 		if err != nil || out != nil || !r.moved {
@@ -120,7 +124,8 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	}
 	s := cmp.Or(rule.Policy.Snippet, noSnippet)
 	settings := s.SnippetSettings
-	settings.Headers, settings.ProxyPassHeaders = rule.Policy.ResponseHeaders, nil
+	settings.Headers = rule.Policy.ResponseHeaders
+	settings.ProxyPassHeaders = nil
 	nested, err := findPlace(s.Locations, nil, r.Path.Normalized)
 	if err != nil {
 		return nil, err
@@ -138,7 +143,8 @@ func (r *runner) enterRule(value Variables) (*Rule, error) {
 	}
 	// rewrite-target and the redirects of annotations are the last steps of a location.
 	if !stopped && (len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil) && rule.MatchesPath(r.Path.Normalized) {
-		if r.moved, err = false, r.matchRule(); err != nil {
+		r.moved, err = false, r.matchRule()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -178,10 +184,12 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	if r.answer != nil || out.Policy.Access == nil || out.Policy.Access.External == nil {
 		return nil
 	}
-	groups, ofPath := r.groups, r.groupsOfPath
+	groups := r.groups
+	ofPath := r.groupsOfPath
 	input := out.Policy.Snippet.InputHeaders
 	_, err := r.steps(func(name string) string { return r.afterInput(input, value, name) }, steps)
-	r.groups, r.groupsOfPath = groups, ofPath
+	r.groups = groups
+	r.groupsOfPath = ofPath
 	if err != nil || r.answer == nil {
 		return err
 	}
@@ -195,7 +203,9 @@ func (r *runner) askAuthSteps(value Variables, out *Rule, steps []model.SnippetS
 	for _, name := range access.External.ResponseHeaders {
 		headers = append(headers, model.Header{Name: name})
 	}
-	access.External, out.Policy.Access, out.Policy.RequestHeaders = nil, nil, headers
+	access.External = nil
+	out.Policy.Access = nil
+	out.Policy.RequestHeaders = headers
 	if !access.SatisfyAny && (len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil) {
 		out.Policy.Access = &access
 	}
@@ -221,7 +231,8 @@ func (r *runner) afterInput(changes []model.Header, value Variables, name string
 func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Rule,
 	outer model.SnippetSettings) (*Rule, error) {
 	r.AnsweredBy = l.Raw
-	settings, rewrites := l.Inherit(outer), r.rewrites
+	settings := l.Inherit(outer)
+	rewrites := r.rewrites
 	if l.Pattern != nil {
 		if _, err := r.match(l.Pattern, r.Path.Normalized, true); err != nil {
 			return nil, err
@@ -233,7 +244,8 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 	case l.Internal && !r.Rewritten:
 		r.answer = notFound
 	case l.FailClosedReason != "":
-		r.closed, r.answer = l.FailClosedReason, unavailable
+		r.closed = l.FailClosedReason
+		r.answer = unavailable
 	case lacksSlash(l, r.Path.Normalized):
 		to := model.Template{{Literal: Escape(l.Path)}, {Variable: "is_args"}, {Variable: "args"}}
 		r.give(value, 301, to, nil)
@@ -284,10 +296,15 @@ func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 	if r.branch != nil {
 		settings = r.branch.Inherit(settings)
 	}
-	out, policy := *from, *from.Policy
-	out.Policy, out.SnippetResult, r.BaseRule = &policy, r.SnippetResult, from
-	policy.Snippet, policy.ResponseHeaders = &model.Snippet{SnippetSettings: settings}, settings.Headers
-	policy.AppRoot, policy.SkipAccessLog = "", policy.SkipAccessLog || settings.SkipAccessLog
+	out := *from
+	policy := *from.Policy
+	out.Policy = &policy
+	out.SnippetResult = r.SnippetResult
+	r.BaseRule = from
+	policy.Snippet = &model.Snippet{SnippetSettings: settings}
+	policy.ResponseHeaders = settings.Headers
+	policy.AppRoot = ""
+	policy.SkipAccessLog = policy.SkipAccessLog || settings.SkipAccessLog
 	if r.answer != nil {
 		r.stop(&out)
 	}
@@ -295,6 +312,8 @@ func (r *runner) derive(from *Rule, settings model.SnippetSettings) *Rule {
 }
 
 func (r *runner) stop(out *Rule) {
-	out.Policy.StaticResponse, out.ResponseBlocksAccess, out.FailClosedReason = r.answer, true, r.closed
+	out.Policy.StaticResponse = r.answer
+	out.ResponseBlocksAccess = true
+	out.FailClosedReason = r.closed
 	out.Backends, out.Rewrite = nil, nil
 }

@@ -156,7 +156,8 @@ func (r *runner) assign(name, value string) {
 }
 
 func (r *runner) setQuery(query string) {
-	if r.QueryRewritten, r.Query = true, EscapeArgument(query, "#"); query == "?" {
+	r.QueryRewritten, r.Query = true, EscapeArgument(query, "#")
+	if query == "?" {
 		r.Query = ""
 	}
 }
@@ -173,7 +174,8 @@ func (r *runner) choose(value Variables, c *model.SnippetIf) (stopped bool, err 
 		return false, err
 	}
 	if c.Then.FailClosedReason != "" {
-		r.closed, r.answer = c.Then.FailClosedReason, unavailable
+		r.closed = c.Then.FailClosedReason
+		r.answer = unavailable
 		return true, nil
 	}
 	r.branch = c.Then
@@ -187,7 +189,8 @@ func (r *runner) match(e model.Regexp, text string, ofPath bool) (bool, error) {
 }
 
 func (r *runner) keepGroups(groups, names []string, ofPath bool) {
-	r.groups, r.groupsOfPath = groups, ofPath
+	r.groups = groups
+	r.groupsOfPath = ofPath
 	for i, name := range names[:min(len(names), len(groups))] {
 		if name != "" {
 			r.assign(model.SetVariablePrefix+strings.ToLower(name), groups[i])
@@ -211,7 +214,9 @@ func (r *runner) rewrite(value Variables, w *model.SnippetRewrite) (stopped bool
 	}
 	r.setQuery(query)
 	r.Path, err = parseMade(to)
-	r.Rewritten, r.moved, r.rewrites = true, !w.Break, r.rewrites+1
+	r.Rewritten = true
+	r.moved = !w.Break
+	r.rewrites = r.rewrites + 1
 	return w.Last || w.Break, err
 }
 

@@ -123,7 +123,8 @@ func (a *agent) start() (err error) {
 	if a.ControllerDir != "" && (a.Components.DNS || a.Components.Ingress) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
-	a.servers.Log, a.servers.ExtraServers = a.Log, agentsecret.Dir(a.ControllerDir).ReadAPIServers
+	a.servers.Log = a.Log
+	a.servers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
 	a.servers.OnConnect = func(at netip.AddrPort) {
 		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(at) })
 		a.connecting(at.Addr().Unmap())
@@ -174,7 +175,8 @@ func (a *agent) start() (err error) {
 		kinds := components.kinds()
 		kinds.Gateways = components.Ingress && a.EnableGatewayAPI
 		if a.ownNode.suffices(ctx, a.ranges.flagged) {
-			kinds.LocalNode, kinds.AllNodesNeeded = a.NodeName, a.ownNode.outgrown
+			kinds.LocalNode = a.NodeName
+			kinds.AllNodesNeeded = a.ownNode.outgrown
 		}
 		api := kube.APIAddrResolver{Client: client, Builder: a.builder, ExtraHosts: a.APIServers, Log: a.Log, FirstLookupTimeout: nodeTime / 2}
 		return api.Run(ctx, kinds)
@@ -244,7 +246,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		c.LoadBalancer = &node.LoadBalancerConfig{WarnOffSubnet: true, ForwardsAfterExit: true, OnSessionChange: a.warnings.RecordBGPSession,
 			AwaitTurn: a.awaitTurn}
 		if a.heartbeat != nil {
-			c.LoadBalancer.SetSupportsDSR, c.LoadBalancer.MayHaveFailedOver = a.heartbeat.SetSupportsDSR, a.heartbeat.MayHaveFailedOver
+			c.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
+			c.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
 	}
 	if a.Components.Ingress {

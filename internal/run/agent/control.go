@@ -22,8 +22,12 @@ func (a *agent) reportWaiting() { a.control.SetProcess(a.process()) }
 
 // reportServing lets the control socket read the node, until the agent ends or hands the node over.
 func (a *agent) reportServing() {
-	p, jobs := a.process(), a.Components.names()
-	p.Node, p.Board, p.IsLeader, p.UsesController = a.services, a.board, &a.leading, a.ControllerDir != ""
+	p := a.process()
+	jobs := a.Components.names()
+	p.Node = a.services
+	p.Board = a.board
+	p.IsLeader = &a.leading
+	p.UsesController = a.ControllerDir != ""
 	if a.Components.Proxy {
 		p.Proxy = a.Proxy.Settings
 	}

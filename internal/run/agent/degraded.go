@@ -34,7 +34,8 @@ func (a *agent) self() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
 	if !a.builder.Current().Complete && len(a.memory.Addrs) > 0 &&
 		slices.Equal(usable(a.memory.Addrs), a.memory.Addrs) { // the machine may have got others while no agent ran
-		self.Addrs, self.PodCIDRs = a.memory.Addrs, a.memory.PodCIDRs
+		self.Addrs = a.memory.Addrs
+		self.PodCIDRs = a.memory.PodCIDRs
 		return self, nil
 	}
 	ctx, cancel := context.WithTimeout(a.Context(), nodeTime)
@@ -48,7 +49,8 @@ func (a *agent) self() (model.Node, error) {
 		n = kube.GetNode(ctx, a.api.Client, a.NodeName)
 	}
 	if n != nil {
-		self.Addrs, self.PodCIDRs = usable(n.Addrs), n.PodCIDRs
+		self.Addrs = usable(n.Addrs)
+		self.PodCIDRs = n.PodCIDRs
 	}
 	return self, context.Cause(a.Context())
 }
@@ -77,8 +79,10 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 	changed, cancel := a.builder.Subscribe()
 	defer cancel()
 	for warned := ""; ; {
-		s, problem := a.builder.Current(), "the cluster has no Node of this name with an address; check --node-name"
-		next, links := changed, (<-chan time.Time)(nil)
+		s := a.builder.Current()
+		problem := "the cluster has no Node of this name with an address; check --node-name"
+		next := changed
+		links := (<-chan time.Time)(nil)
 		if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 			now := usable(n.Addrs)
 			if needed && len(now) > len(has) {
@@ -89,7 +93,8 @@ func (a *agent) awaitNode(ctx context.Context, needed bool, has []netip.Addr) er
 				return nil
 			}
 			problem = fmt.Sprintf("the links of this machine do not have all addresses of its Node, %v", n.Addrs)
-			next, links = nil, time.After(time.Second)
+			next = nil
+			links = time.After(time.Second)
 		}
 		if s.Complete && problem != warned {
 			a.Log.Warn(problem, "node", a.NodeName)

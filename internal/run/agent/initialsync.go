@@ -43,7 +43,9 @@ func (s *state) err() error {
 }
 
 func (s *state) missing() string {
-	switch now, c := s.builder.Current(), s.components; {
+	now := s.builder.Current()
+	c := s.components
+	switch {
 	case !now.Complete:
 		return "the cluster's Services, EndpointSlices and Nodes have not all been read"
 	case c.DNS && !now.DNSSynced:
@@ -77,8 +79,12 @@ func (s *state) await(ctx context.Context) {
 // reached and no agent waits to be replaced, the log of the client is enough.
 func (a *agent) followState() {
 	s := &a.state
-	s.builder, s.refusals, s.components, s.node = a.builder, &a.servers.Errors, a.Components, a.NodeName
-	s.since, s.recalled = time.Now(), len(a.memory.Addrs) > 0
+	s.builder = a.builder
+	s.refusals = &a.servers.Errors
+	s.components = a.Components
+	s.node = a.NodeName
+	s.since = time.Now()
+	s.recalled = len(a.memory.Addrs) > 0
 	a.Run("state", func(ctx context.Context) error {
 		for wait := nodeTime; ; wait = min(2*wait, time.Minute) {
 			brief, cancel := context.WithTimeout(ctx, wait)

@@ -140,18 +140,21 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 			return nil
 		case <-time.After(wait):
 		}
-		if wait = soon; kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
+		wait = soon
+		if kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
 			suspected, warned = false, false
 			continue
 		}
 		places, err := kubeproxy.FindLeftovers(netns.NS{})
-		switch wait = rarely; {
+		wait = rarely
+		switch {
 		case err != nil:
 			a.Log.Debug("cannot look for rules of kube-proxy", "error", err)
 		case len(places) == 0:
 			suspected, warned = false, false
 		case !suspected:
-			suspected, wait = true, soon
+			suspected = true
+			wait = soon
 		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // it may run without its ports
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+

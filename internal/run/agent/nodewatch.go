@@ -44,7 +44,8 @@ func (o *ownNode) suffices(ctx context.Context, ranges []netip.Prefix) bool {
 	ctx, cancel := context.WithTimeout(ctx, listLimit)
 	defer cancel()
 	all, held, err := kube.CountNodes(ctx, o.api.Client, func(n *model.Node) bool { return holds(ranges, n) })
-	if o.enough = err == nil && all > fewNodes && held == 0; !o.enough { // the watch reports an error itself
+	o.enough = err == nil && all > fewNodes && held == 0
+	if !o.enough { // the watch reports an error itself
 		close(o.outgrown)
 	}
 	o.checked = append(o.checked, ranges...)

@@ -39,7 +39,8 @@ func (r *serviceRanges) edit(change func() bool) {
 	if !change() && r.written || r.snapshot == nil {
 		return
 	}
-	own, refused := networkAddrs(), map[netip.Prefix]bool{}
+	own := networkAddrs()
+	refused := map[netip.Prefix]bool{}
 	var accepted []netip.Prefix
 	consider := func(origin string, ranges []netip.Prefix) {
 		for _, p := range ranges {
@@ -59,7 +60,8 @@ func (r *serviceRanges) edit(change func() bool) {
 	for _, name := range slices.Sorted(maps.Keys(r.objects)) {
 		consider("ServiceCIDR "+name, r.objects[name])
 	}
-	if r.refused = refused; !r.written || !slices.Equal(accepted, r.inForce) {
+	r.refused = refused
+	if !r.written || !slices.Equal(accepted, r.inForce) {
 		r.inForce, r.written = accepted, r.write(accepted) == nil // after an error, the next snapshot tries again
 	}
 }

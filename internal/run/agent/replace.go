@@ -45,9 +45,11 @@ func (c Config) runInTurn(ctx context.Context) error {
 		replaced, err := run(ctx, c)
 		c.inherited = inheritance{}
 		if again := (restart{}); errors.As(err, &again) && ctx.Err() == nil {
-			c.restarted, c.inherited = true, again.inherited
+			c.restarted = true
+			c.inherited = again.inherited
 			if again.allowed != nil {
-				c.Components, c.ComponentsExplicit = *again.allowed, true
+				c.Components = *again.allowed
+				c.ComponentsExplicit = true
 			}
 			continue
 		}

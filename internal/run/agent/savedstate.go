@@ -100,7 +100,8 @@ func (a *agent) remember(ctx context.Context, self model.Node) error {
 func (a *agent) know(s *model.Snapshot) memory {
 	now := a.memory
 	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
-		now.Addrs, now.PodCIDRs = n.Addrs, n.PodCIDRs
+		now.Addrs = n.Addrs
+		now.PodCIDRs = n.PodCIDRs
 	}
 	if servers := agentsecret.APIServers(s); len(servers) > 0 {
 		now.Servers = servers

@@ -58,7 +58,8 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return 0, fmt.Errorf("adopt orphans: %w", err)
 	}
-	stops, ends := make(chan os.Signal, 2), make(chan os.Signal, 1)
+	stops := make(chan os.Signal, 2)
+	ends := make(chan os.Signal, 1)
 	signal.Notify(stops, syscall.SIGTERM, os.Interrupt)
 	signal.Notify(ends, syscall.SIGCHLD)
 	if ctx.Err() != nil {
@@ -129,10 +130,12 @@ func (f *follower) update() bool {
 	if holder, err := f.inst.LockHolder(); err == nil && holder != f.pid && alive(holder) {
 		// Only a child tells its exit code. Another `up` that nobody has stopped counts as failed, but `down` does not.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
-		if f.code = 0; bytes.Contains(args, []byte("\x00up\x00")) {
+		f.code = 0
+		if bytes.Contains(args, []byte("\x00up\x00")) {
 			f.code = 1
 		}
-		if f.pid = holder; len(f.stopped) > 0 {
+		f.pid = holder
+		if len(f.stopped) > 0 {
 			f.stop()
 		}
 	}

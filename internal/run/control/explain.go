@@ -92,9 +92,11 @@ func (c control) world(ctx context.Context, pods *podlookup.Lookup) explain.Worl
 			sessions[i].State = explain.SessionUnknown
 		}
 	}
-	w.Nodes, w.Workloads = nodeState{c, sessions, c.sockets(ctx)}, pods
+	w.Nodes = nodeState{c, sessions, c.sockets(ctx)}
+	w.Workloads = pods
 	if !settings.HostIsNode {
-		w.LANAddrs, w.LANClient = settings.HostAddrs(), thisMachine{c: c}
+		w.LANAddrs = settings.HostAddrs()
+		w.LANClient = thisMachine{c: c}
 	}
 	return w
 }

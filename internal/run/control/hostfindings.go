@@ -18,7 +18,8 @@ func (c control) applyFindings(r *explain.Result) {
 		if f.Broken && f.BlockedPaths&way != 0 {
 			r.Drop(model.HostBlocks, "%s", f.Text)
 			r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
-			r.Doubt, r.Unknown = "", model.Finding{}
+			r.Doubt = ""
+			r.Unknown = model.Finding{}
 			r.Finalize()
 			for i := range r.Backends {
 				r.Backends[i].Verdict, r.Backends[i].OnwardPath = explain.Dropped, "the way through this machine is broken"
@@ -30,9 +31,12 @@ func (c control) applyFindings(r *explain.Result) {
 
 // wayOf returns the way through the host that a connection takes, or 0 if it stays among the nodes.
 func (c control) wayOf(r *explain.Result) nodes.TrafficPath {
-	s, to, port := c.Settings, r.Addr.Addr(), r.Addr.Port()
+	s := c.Settings
+	to := r.Addr.Addr()
+	port := r.Addr.Port()
 	if len(r.Backends) > 0 {
-		to, port = r.Backends[0].Addr.Addr(), r.Backends[0].Addr.Port()
+		to = r.Backends[0].Addr.Addr()
+		port = r.Backends[0].Addr.Port()
 	}
 	switch {
 	case r.From.Kind == "lan" && s.HostIsNode:

@@ -158,7 +158,8 @@ func (v lanView) choose(svc *model.Service, p model.Port, node string) (none net
 
 // allocated reports whether a frontend has an address that minato gives to this Service, on the nodes' network.
 func (v lanView) allocated(svc *model.Service, f model.Frontend) bool {
-	l, addr := v.snapshot.LoadBalancing, f.Addr.Addr()
+	l := v.snapshot.LoadBalancing
+	addr := f.Addr.Addr()
 	pool := l.PoolByAddr(addr)
 	return f.Kind == model.LoadBalancer && !f.SharedWithHost && pool != nil &&
 		pool.RefusalReason(svc) == "" && l.Serves(svc) &&
@@ -173,7 +174,8 @@ func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes [
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
 	}
 	for _, n := range v.nodes {
-		api, known := v.snapshot.NodeByName(n.name), n.knows.Service(svc.Name)
+		api := v.snapshot.NodeByName(n.name)
+		known := n.knows.Service(svc.Name)
 		if only != "" && only != n.name || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, holds) {
 			continue
 		}

@@ -32,7 +32,8 @@ func (c control) sockets(ctx context.Context) func(*model.Pod) ([]model.Socket, 
 		ctx, cancel := context.WithTimeout(ctx, runtimeTime)
 		defer cancel()
 		network, err := c.networkOf(ctx, p)
-		if hangs = ctx.Err(); err != nil {
+		hangs = ctx.Err()
+		if err != nil {
 			return nil, err
 		}
 		for _, protocol := range []model.Protocol{model.TCP, model.UDP} {

@@ -35,7 +35,8 @@ func (c control) probe(ctx context.Context, to string, q controlsocket.Query, sa
 		}
 	}
 	prober, err := c.prober(ctx, r.From)
-	if prober.Notify = say; err != nil {
+	prober.Notify = say
+	if err != nil {
 		err = liveprobe.RecordFailure(&r, err)
 	} else {
 		err = liveprobe.Probe(ctx, &r, prober, func(to string) (explain.Result, error) {
@@ -56,7 +57,8 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 		if p.Phase != "Running" || p.HostNetwork || !p.Addr.IsValid() || c.Fleet.IsFrozen(p.Node) {
 			continue
 		}
-		rank, full := 0, p.Namespace+"/"+p.Name
+		rank := 0
+		full := p.Namespace + "/" + p.Name
 		if strings.HasPrefix(p.DNSPolicy, "ClusterFirst") {
 			rank += 2
 		}
@@ -64,7 +66,8 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 			rank++
 		}
 		if rank > best {
-			best, name = rank, full
+			best = rank
+			name = full
 		}
 	}
 	return name

@@ -64,7 +64,8 @@ func (c control) state(now time.Time) state {
 		}
 	}
 	problems, warnings := report.Findings(c.Board, snapshot)
-	s.Problems, s.Warnings = append(s.Problems, problems...), warnings
+	s.Problems = append(s.Problems, problems...)
+	s.Warnings = warnings
 	if n := c.Policies.Count(); n > 0 {
 		s.Policies = &policyState{n, c.Settings.NetworkPolicy}
 	}
@@ -105,7 +106,8 @@ func (s state) writeText(w io.Writer, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, "NODE\tCOMPONENT\tAPPLIED\tLAG\tSINCE\tSTATE")
 	for _, c := range s.Components {
-		lag, state := "0", cmp.Or(c.Fault(now), "ok")
+		lag := "0"
+		state := cmp.Or(c.Fault(now), "ok")
 		if c.RevisionsBehind > 0 {
 			lag = fmt.Sprintf("%d (%s)", c.RevisionsBehind, c.Lag(now).Round(time.Second))
 		}

@@ -180,7 +180,8 @@ func (n *Node) condition() condition {
 func (n *Node) setCondition(c condition) (before condition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	before, n.is = n.is, c
+	before = n.is
+	n.is = c
 	n.waking = before == paused && n.Heartbeat != nil // until it knows which node announces which address by now
 	n.Services.SetMuted(c == paused)
 	if n.Heartbeat != nil {

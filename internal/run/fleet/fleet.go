@@ -134,7 +134,8 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetPeers(m.Peers)
-	n.lost, n.waking = !m.WitnessReachable, false
+	n.lost = !m.WitnessReachable
+	n.waking = false
 	n.connect()
 }
 

@@ -27,7 +27,8 @@ func newUplink(connect func(context.Context) (net.Conn, error)) *uplink {
 func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	for {
 		u.mu.Lock()
-		up, back := u.up, u.back
+		up := u.up
+		back := u.back
 		u.mu.Unlock()
 		if back == nil {
 			c, err := u.connectWhile(ctx, up)

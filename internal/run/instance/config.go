@@ -114,7 +114,8 @@ func (c Config) checkRanges() error {
 }
 
 func (c Config) checkNodes() error {
-	names, addrs := map[string]bool{}, map[netip.Addr]string{}
+	names := map[string]bool{}
+	addrs := map[netip.Addr]string{}
 	for _, a := range c.HostAddrs() {
 		addrs[a] = "the host"
 	}

@@ -37,7 +37,8 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 	for i := range nodes {
 		nodes[i].PodRangeIndex = c.podRange(i)
 	}
-	c.Nodes, c.NodesChanged = edit(nodes), true
+	c.Nodes = edit(nodes)
+	c.NodesChanged = true
 	for i := range c.Nodes {
 		if c.Nodes[i].PodRangeIndex == i+1 {
 			c.Nodes[i].PodRangeIndex = 0

@@ -19,7 +19,8 @@ func ParseZone(text string) (string, error) {
 		return "", nil
 	}
 	zone, port, hasPort := strings.Cut(text, ":")
-	if zone = strings.ToLower(strings.Trim(zone, ".")); !validZone.MatchString(zone) || len(zone) > 253 {
+	zone = strings.ToLower(strings.Trim(zone, "."))
+	if !validZone.MatchString(zone) || len(zone) > 253 {
 		return "", errors.New("must be a DNS name such as home.arpa, or with a port home.arpa:5300")
 	}
 	if !hasPort {

@@ -70,7 +70,8 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		routers = append(routers, found.Routers...)
 	}
 	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxFormer)]
-	cfg.Nodes, cfg.Families = []instance.Node{next}, families
+	cfg.Nodes = []instance.Node{next}
+	cfg.Families = families
 	return cfg, routers, nil
 }
 
@@ -104,7 +105,8 @@ const moveTimeout = 10 * time.Second
 // WatchAddresses watches the machine's addresses until ctx ends, and tells the board while the node has none. If the
 // node has to take another address, for example from DHCP, it returns ErrAddressChanged.
 func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Board, log *slog.Logger) error {
-	changed, failed := wake.New(), make(chan error, 1)
+	changed := wake.New()
+	failed := make(chan error, 1)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)

@@ -66,7 +66,8 @@ func parameters(v url.Values) (f explain.Frontend, client netip.Addr, err error)
 	if f.Addr, err = netip.ParseAddrPort(v.Get("address")); err != nil {
 		return f, client, err
 	}
-	if err = client.UnmarshalText([]byte(v.Get("client"))); client.IsValid() && client.Is6() != f.Addr.Addr().Is6() {
+	err = client.UnmarshalText([]byte(v.Get("client")))
+	if client.IsValid() && client.Is6() != f.Addr.Addr().Is6() {
 		err = errors.New("the client and the address have different IP families")
 	}
 	return f, client, err

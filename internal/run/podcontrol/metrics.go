@@ -29,7 +29,9 @@ func (m metrics) Collect(out chan<- prometheus.Metric) {
 	if p.Node == nil {
 		return
 	}
-	r, s, g := p.report(), p.Node.Snapshot(), gauges(out)
+	r := p.report()
+	s := p.Node.Snapshot()
+	g := gauges(out)
 	g.health(r, p.IngressClass)
 	g.dns(s)
 	if p.ProxyService != (model.ServiceName{}) && s.Complete {

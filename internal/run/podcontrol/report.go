@@ -40,7 +40,9 @@ func (p *Process) report() report.Pod {
 	add(notReady, unready)
 	if p.APIDenials != nil {
 		add("no connection to the API", p.APIDenials.UnreachableErr())
-		switch rejected, refusal := p.APIDenials.RejectedErr(), p.APIDenials.Err(); {
+		rejected := p.APIDenials.RejectedErr()
+		refusal := p.APIDenials.Err()
+		switch {
 		case unready != nil: // a fault already
 		case rejected != nil:
 			add("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", rejected))

@@ -48,7 +48,9 @@ func newMembers(nodes []kernel.Node) *members {
 
 // follow sets the trackers. The first changes of new ones have all objects.
 func (m *members) follow(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
-	m.pods, m.namespaces, m.proxy = pods, namespaces, nil
+	m.pods = pods
+	m.namespaces = namespaces
+	m.proxy = nil
 }
 
 func (m *members) attach(s model.Sandbox) {
@@ -124,7 +126,8 @@ func (m *members) member(s *sandbox) *policy.Member {
 		return nil
 	}
 	if now := m.pods.Get(s.Pod); now != nil && (s.UID == "" || s.UID == now.UID) {
-		s.pod, s.UID = now, now.UID
+		s.pod = now
+		s.UID = now.UID
 	}
 	if s.pod == nil {
 		return nil

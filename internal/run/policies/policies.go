@@ -144,7 +144,8 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		return e.Update(policy.Changes{})
 	}
 	for name, p := range changed {
-		if e.pending[name] = nil; p == nil {
+		e.pending[name] = nil
+		if p == nil {
 			delete(e.known, name)
 		} else {
 			e.known[name], e.pending[name] = &p.NetworkPolicy, &p.NetworkPolicy
@@ -188,7 +189,8 @@ func (e *Enforcer) expand() {
 // awaitMembers watches pods and namespaces, and waits until they and the snapshot are up to date.
 func (e *Enforcer) awaitMembers(ctx context.Context) error {
 	if e.unwatch == nil {
-		pods, namespaces := kube.TrackPods(e.changed.Notify), kube.TrackNamespaces(e.changed.Notify)
+		pods := kube.TrackPods(e.changed.Notify)
+		namespaces := kube.TrackNamespaces(e.changed.Notify)
 		watching, stop := context.WithCancel(e.life)
 		e.watches.Go(func() { pods.Run(watching, e.cfg.Client) })
 		e.watches.Go(func() { namespaces.Run(watching, e.cfg.Client) })
@@ -237,11 +239,13 @@ func (e *Enforcer) tend(ctx context.Context) {
 			return
 		case <-e.applied:
 		case <-due:
-			due, err = nil, e.Reconcile()
+			due = nil
+			err = e.Reconcile()
 			e.changed.Notify() // to try again, and to see new classes of Ingresses
 		}
 		began := time.Now()
-		if failure := e.ResetDeniedConnections(); err == nil {
+		failure := e.ResetDeniedConnections()
+		if err == nil {
 			err = failure
 		}
 		if quiet := r.report(ctx, err); !quiet && due == nil {

@@ -119,7 +119,8 @@ func (e *Enforcer) announce(ctx context.Context) {
 			continue
 		}
 		if now != nil && e.cfg.PublishPolicyEngine(ctx, engine) == nil {
-			announced, at = engine, now
+			announced = engine
+			at = now
 		} else {
 			again = time.After(5 * time.Second)
 		}

@@ -134,8 +134,11 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 				if errors.Is(err, tunnel.ErrNoService) {
 					failed(l.Addr(), errors.New("the cluster has no Ingress; create one"))
 					report(nil)
-				} else if report(err); err != nil {
-					failed(l.Addr(), err)
+				} else {
+					report(err)
+					if err != nil {
+						failed(l.Addr(), err)
+					}
 				}
 				return c, err
 			})

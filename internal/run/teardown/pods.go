@@ -78,7 +78,8 @@ const (
 
 func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progress.Reporter) {
 	slices.SortFunc(pods, func(a, b kubelet.RunningPod) int { return strings.Compare(a.Name, b.Name) })
-	start, stopped := time.Now(), make(chan kubelet.RunningPod)
+	start := time.Now()
+	stopped := make(chan kubelet.RunningPod)
 	for _, pod := range pods {
 		go func() { // the loop below waits for it
 			if err := pod.Stop(ctx); err != nil && ctx.Err() == nil {

@@ -26,7 +26,8 @@ type ControllerConfig struct {
 
 // addController returns the jobs of the controller, and the kinds that it reads.
 func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
-	pools, jobs := w.Controller.Pools, []string{report.ComponentController}
+	pools := w.Controller.Pools
+	jobs := []string{report.ComponentController}
 	w.builder.Update(func(b *source.Batch) {
 		b.Restrictions.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
 		if pools != nil {

@@ -40,7 +40,8 @@ func (w *workload) drain() {
 	d := drainer{began: began, ready: began, busy: began, least: w.pod.Lameduck()}
 	for !d.update(time.Now(), e, w.arrivals()) {
 		if s := w.builder.Current(); s != of {
-			of, e = s, findEndpoints(s, w.PodAddrs)
+			of = s
+			e = findEndpoints(s, w.PodAddrs)
 		}
 		w.pod.SetUnready(e.turnUnready())
 		if wake.Sleep(w.Context(), 100*time.Millisecond) != nil {
@@ -82,7 +83,8 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 			anywhere, onNode := false, false
 			for other := range svc.Backends(b.PortName, b.Protocol) {
 				if other.Ready && !slices.Contains(pod, other.Addr.Addr()) {
-					anywhere, onNode = true, onNode || other.NodeName == b.NodeName
+					anywhere = true
+					onNode = onNode || other.NodeName == b.NodeName
 				}
 			}
 			e.ready = e.ready || b.Ready && !svc.PublishNotReady
@@ -116,7 +118,8 @@ func (d *drainer) update(now time.Time, e endpoints, arrivals uint64) (drained b
 		d.ready = now
 	}
 	if arrivals != d.arrivals {
-		d.arrivals, d.busy = arrivals, now
+		d.arrivals = arrivals
+		d.busy = now
 	}
 	least := d.least
 	if e.local {

@@ -121,7 +121,8 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		return err
 	}
 	servers := &kube.APIServers{Log: w.Log}
-	if servers.SetKnown(w.APIServers); w.Controller != nil {
+	servers.SetKnown(w.APIServers)
+	if w.Controller != nil {
 		servers.ExtraServers = w.Controller.Dir.ReadAPIServers
 	}
 	client, err := servers.NewClient(w.Kubeconfig)
@@ -144,10 +145,13 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	case w.Controller != nil:
 		process.Components, kinds = w.addController(&c)
 	case w.DNS != nil:
-		process.Components, kinds = []string{report.ComponentDNS}, kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
+		process.Components = []string{report.ComponentDNS}
+		kinds = kube.WatchOptions{DNS: true, SkipNodes: len(w.DNS.AllowedClients) == 0}
 		err = w.addDNS(&c)
 	default:
-		process.Components, process.IngressClass, process.ProxyService = []string{report.ComponentIngress}, w.Ingress.Class, w.Ingress.Service
+		process.Components = []string{report.ComponentIngress}
+		process.IngressClass = w.Ingress.Class
+		process.ProxyService = w.Ingress.Service
 		kinds = kube.WatchOptions{Ingresses: true, Gateways: w.Ingress.EnableGatewayAPI, SkipNodes: !w.Ingress.UseHostPorts}
 		w.addIngress(&c, limits)
 		w.Run("free memory", heap.ReleaseWhenIdle) // reading thousands of routes leaves as much garbage as they need
@@ -168,7 +172,8 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	})
 	w.pod.Start(w.Run, w.Serve)
 	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
-	process.Node, process.CheckReady = w.pod.Node(), w.pod.Ready
+	process.Node = w.pod.Node()
+	process.CheckReady = w.pod.Ready
 	control.SetProcess(process)
 	w.startLeader(ctx)
 	w.Log.Info("minato-agent runs", "pod", w.PodName, "addresses", addrs, "lease", w.lease())
@@ -230,14 +235,17 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 		Zone: dns.Zone{Domain: w.ClusterDomain, Service: model.DNSService}, AllowedClients: w.DNS.AllowedClients, StateFile: w.DNS.NamesFile}
 	if w.DNS.WatchPods {
 		pods := new(kube.PodIPWatcher)
-		cfg.PodExists, cfg.PodsSynced = pods.Has, pods.Synced
+		cfg.PodExists = pods.Has
+		cfg.PodsSynced = pods.Synced
 		w.Run("pod addresses", func(ctx context.Context) error {
 			pods.Run(ctx, w.api.Client)
 			return nil
 		})
 	}
 	w.dns, err = node.NewDNS(cfg)
-	if c.DNS, w.arrivals = w.dns, w.dns.RequestCount; w.DNS.ClaimQueries {
+	c.DNS = w.dns
+	w.arrivals = w.dns.RequestCount
+	if w.DNS.ClaimQueries {
 		c.CheckReady = w.claimQueries()
 	}
 	return err
@@ -250,7 +258,8 @@ func (w *workload) claimQueries() (ready func() error) {
 	w.Run("label", func(ctx context.Context) error {
 		for ctx.Err() == nil {
 			err := w.api.EnsureDNSPodLabel(ctx, w.PodName)
-			if last.Store(&err); err == nil {
+			last.Store(&err)
+			if err == nil {
 				<-ctx.Done()
 			}
 			_ = wake.Sleep(ctx, 2*time.Second) // the loop sees whether ctx has ended
@@ -264,7 +273,8 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	i := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
 		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = i.IngressPolicy, i.Class, i.TrustsProxies()
-		b.Restrictions.GatewayClass, b.Restrictions.ProxyProtocol = i.Class, len(i.ProxyProtocol) > 0
+		b.Restrictions.GatewayClass = i.Class
+		b.Restrictions.ProxyProtocol = len(i.ProxyProtocol) > 0
 	})
 	c.Ingress = &node.IngressConfig{Settings: i.Settings, ClusterDomain: w.ClusterDomain, ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
 		GracePeriod: lastRequests, Pod: &proxy.PodConfig{ProxyService: i.Service}, OnListenChange: w.targets.Notify, Budget: limits.Budget,

@@ -88,7 +88,8 @@ func (z *Server) follow(ctx context.Context, zone *lanzone.Zone, known func()) e
 	for {
 		if s := z.Source.Current(); s.Complete && s.IngressesSynced && s.GatewayAPI.Synced {
 			before := zone
-			if zone = zone.Next(s); zone.ContestedOwnersChanged(before) {
+			zone = zone.Next(s)
+			if zone.ContestedOwnersChanged(before) {
 				z.recordContested(zone.ContestedOwners())
 			}
 			z.zone.Store(zone)

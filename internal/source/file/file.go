@@ -189,7 +189,8 @@ func (o *Objects) add(doc []byte, in source.Input) error {
 	if in.IsNamespaced() && object.GetNamespace() == "" {
 		object.SetNamespace(metav1.NamespaceDefault)
 	}
-	if err = source.CheckSize(object); in.IsCustomResource() {
+	err = source.CheckSize(object)
+	if in.IsCustomResource() {
 		err = in.Convert(object).Err()
 	}
 	if err != nil {

@@ -44,7 +44,8 @@ func (j *join) count(listeners []model.ListenerRef, step int) {
 func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	r := &model.Route{ObjectMeta: j.spec.ObjectMeta, Hostnames: j.route.hostnames, Rules: j.route.rules,
 		Parents: make([]model.RouteParent, len(j.route.parents))}
-	refusals, b := make([]*problem, len(r.Parents)), backends{join: j}
+	refusals := make([]*problem, len(r.Parents))
+	b := backends{join: j}
 	for i, ref := range j.route.parents {
 		p, of := &r.Parents[i], j.parentOf(ref)
 		*p = model.RouteParent{Ref: ref, Gateway: of.gateway, Served: of.unserved == "", UnservedReason: of.unserved}
@@ -70,7 +71,8 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	j.foreign = j.TakeOverAll &&
 		!slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool { return ours(j.out.Gateway(p.Gateway)) })
 	r.Rules = b.resolve(r.Rules)
-	if j.closeRules(r.Rules, &found); reflect.DeepEqual(r.Rules, j.route.rules) {
+	j.closeRules(r.Rules, &found)
+	if reflect.DeepEqual(r.Rules, j.route.rules) {
 		r.Rules = j.route.rules // so that only one copy stays in memory
 	}
 	for i := range r.Parents {
@@ -116,7 +118,8 @@ func (j *join) parentOf(ref model.ParentRef) *parent {
 
 // attach returns the listeners of a parent that take the route, or the reason why none does.
 func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, refusal *problem) {
-	ref, excluded := p.Ref, false
+	ref := p.Ref
+	excluded := false
 	var selected, allowing []admission
 	var reasons []string
 	suits := func(l admission) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
@@ -124,7 +127,8 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 		if ref.Section != "" && ref.Section != l.ref.Name || ref.Port != 0 && ref.Port != l.port {
 			continue
 		}
-		switch selected = append(selected, l); {
+		selected = append(selected, l)
+		switch {
 		case !suits(l):
 			reasons = append(reasons, fmt.Sprintf("listener %s has the protocol %s, which takes %s", l.ref.Name, l.protocol,
 				plurals(l.protocol.RouteKinds())))

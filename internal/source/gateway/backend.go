@@ -34,7 +34,8 @@ func (b *backends) resolve(rules []model.RouteRule) []model.RouteRule {
 		}
 		if r.Auth != nil {
 			r.Auth = new(*r.Auth)
-			if b.resolveOne(r.Auth, model.Upstream{}); r.Auth.Problem != nil {
+			b.resolveOne(r.Auth, model.Upstream{})
+			if r.Auth.Problem != nil {
 				r.Problem = cmp.Or(r.Problem, "the server of ExternalAuth cannot be asked: "+r.Auth.Problem.Text)
 			}
 		}
@@ -57,7 +58,8 @@ func (b *backends) resolveOne(backend *model.RouteBackend, timeouts model.Upstre
 		case v1.RouteReasonRefNotPermitted:
 			code = model.BackendNotPermitted
 		case v1.RouteReasonBackendNotFound:
-			if code = model.BackendMissing; b.Service(backend.Service) != nil {
+			code = model.BackendMissing
+			if b.Service(backend.Service) != nil {
 				code = model.BackendPortMissing
 			}
 		}
@@ -75,7 +77,8 @@ func (b *backends) port(backend *model.RouteBackend) (model.Port, *problem) {
 	if p := b.permits(b.Ref, to); p != nil {
 		return model.Port{}, p
 	}
-	svc, protocol := b.service(backend.Service), model.TCP
+	svc := b.service(backend.Service)
+	protocol := model.TCP
 	if b.Ref.Kind == model.KindUDPRoute {
 		protocol = model.UDP
 	}
@@ -100,7 +103,8 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	if !b.terminated {
 		return nil
 	}
-	u, application := &backend.Upstream, strings.ToLower(port.AppProtocol)
+	u := &backend.Upstream
+	application := strings.ToLower(port.AppProtocol)
 	http := b.Ref.Kind != model.KindTLSRoute
 	http2 := b.Ref.Kind == model.KindGRPCRoute ||
 		http && slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, application)
@@ -111,7 +115,9 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	case policy != nil && policy.problem != "":
 		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem)) // the policy's status reports it
 	case policy != nil:
-		u.Protocol, u.ServerName, u.Trust = model.HTTPS, policy.serverName, policy.trust
+		u.Protocol = model.HTTPS
+		u.ServerName = policy.serverName
+		u.Trust = policy.trust
 		if http2 {
 			u.Protocol = model.GRPCS
 		}

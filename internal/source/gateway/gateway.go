@@ -49,7 +49,8 @@ func (j *join) setParent(v *vertex, p *parent) {
 
 func (s *spec) parentGateway() model.ObjectName {
 	api := s.set.ParentRef
-	group, kind := text(api.Group, model.GatewayGroup), text(api.Kind, model.KindGateway)
+	group := text(api.Group, model.GatewayGroup)
+	kind := text(api.Kind, model.KindGateway)
 	if group != model.GatewayGroup || kind != model.KindGateway {
 		return model.ObjectName{}
 	}
@@ -102,9 +103,11 @@ func (j *join) joinGateway() *model.Gateway {
 	j.read(named(model.KindGatewayClass, "", g.Class))
 	class, _ := j.out.Classes.Get(g.Class)
 	if class != nil {
-		g.Controller, g.Served = class.Controller, class.Served
+		g.Controller = class.Controller
+		g.Served = class.Served
 	}
-	if g.Served = g.Served || j.TakeOverAll; !g.Served {
+	g.Served = g.Served || j.TakeOverAll
+	if !g.Served {
 		for _, v := range append(sets, j.vertex) {
 			j.setParent(v, &parent{gateway: j.Ref.ObjectName, unserved: unserved(g)})
 		}
@@ -205,7 +208,8 @@ func stringMap[K, V ~string](api map[K]V) map[string]string {
 func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
 	allowed := namespaces{from: v1.NamespacesFromNone, own: j.Ref.Namespace}
 	if api := j.gateway.AllowedListeners; api != nil && api.Namespaces != nil {
-		allowed.from, allowed.selector = ptr.Deref(api.Namespaces.From, allowed.from), api.Namespaces.Selector
+		allowed.from = ptr.Deref(api.Namespaces.From, allowed.from)
+		allowed.selector = api.Namespaces.Selector
 	}
 	for _, set := range sets {
 		if !j.admits(allowed, set.Ref.Namespace) {

@@ -128,7 +128,8 @@ func (g *Graph) Set(ref model.ObjectRef, o *Object) {
 	}
 	if v.set != nil || v.grant != nil || v.vendor != nil { // they have no join of their own
 		v.parent = nil // a ListenerSet may name another Gateway now
-		if g.Invalidate(ref); v.deleted {
+		g.Invalidate(ref)
+		if v.deleted {
 			delete(g.objects, ref)
 		}
 		return
@@ -168,7 +169,8 @@ func (g *Graph) Invalidate(ref model.ObjectRef) {
 	}
 	// Few objects have protectors, so the thousands of others do not record that they have looked for some.
 	if kind, ok := strings.CutPrefix(ref.Kind, protectorsOf); ok {
-		if ref.Kind = kind; kind == KindService {
+		ref.Kind = kind
+		if kind == KindService {
 			g.Invalidate(ref)
 		} else if v := g.objects[ref]; v != nil && (v.route != nil || v.gateway != nil) {
 			g.markStale(v)
@@ -219,7 +221,8 @@ func (g *Graph) assign(v *vertex, groups ...model.ObjectRef) {
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	for phase := 0; phase < phases; phase++ {
 		stale := g.stale[phase]
-		if g.stale[phase] = nil; len(stale) == 0 {
+		g.stale[phase] = nil
+		if len(stale) == 0 {
 			continue
 		}
 		for v := range stale {
@@ -238,7 +241,8 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		}
 	}
 	if len(g.statuses)+len(g.configMaps) > 0 { // new maps, because Go maps never shrink
-		g.statuses, g.configMaps = map[model.ObjectRef]*model.ReportedStatus{}, map[model.ObjectName]struct{}{}
+		g.statuses = map[model.ObjectRef]*model.ReportedStatus{}
+		g.configMaps = map[model.ObjectName]struct{}{}
 	}
 }
 
@@ -296,7 +300,8 @@ func (s sets[K, V]) add(key K, v V) bool {
 }
 
 func (s sets[K, V]) remove(key K, v V) {
-	if delete(s[key], v); len(s[key]) == 0 {
+	delete(s[key], v)
+	if len(s[key]) == 0 {
 		delete(s, key)
 	}
 }

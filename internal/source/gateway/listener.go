@@ -68,7 +68,9 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 		l.RouteKinds = possible
 	}
 	for _, k := range api.Kinds {
-		switch group, kind := text(k.Group, model.GatewayGroup), string(k.Kind); {
+		group := text(k.Group, model.GatewayGroup)
+		kind := string(k.Kind)
+		switch {
 		case group != model.GatewayGroup || !slices.Contains(possible, kind):
 			l.unresolved.add(problemf(v1.ListenerReasonInvalidRouteKinds, "protocol %s cannot take routes of the kind %s",
 				l.Protocol, qualified(group, kind)))
@@ -100,7 +102,8 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 	for _, ref := range api.CertificateRefs {
 		c, p := j.certificate(l.Ref.Owner, ref, invalid)
 		l.unresolved.add(p)
-		if usable = usable || p == nil; c != nil {
+		usable = usable || p == nil
+		if c != nil {
 			l.Certificates = append(l.Certificates, c)
 		}
 	}
@@ -156,7 +159,8 @@ func (ls *listeners) finish(refusal *problem) {
 			"no other listener has its port and hostname")
 		reason := string(v1.ListenerReasonInvalid)
 		if p := l.conflict; p != nil {
-			conflicted, reason = s.condition(conflicted.Type, true, p.reason, p.message), p.reason
+			conflicted = s.condition(conflicted.Type, true, p.reason, p.message)
+			reason = p.reason
 		}
 		l.Conditions = model.Conditions{accepted, s.resolved(l.unresolved), conflicted}
 		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && cmp.Or(refusal, l.conflict, l.refusal) == nil
@@ -164,7 +168,8 @@ func (ls *listeners) finish(refusal *problem) {
 		if why == "" && refusal != nil {
 			why = "its Gateway is not accepted"
 		}
-		if l.Valid = why == ""; !l.Valid {
+		l.Valid = why == ""
+		if !l.Valid {
 			l.Conditions = append(l.Conditions, s.condition(model.Programmed, false, reason, why))
 		}
 		if l.overlaps != "" {

@@ -32,7 +32,8 @@ func (r *ruleReader) httpMatch(api v1.HTTPRouteMatch) (m model.RouteMatch, ok bo
 		if kind == matchExact {
 			m.Type = model.PathExact
 		}
-		if ok = r.validPath(m.Path); !ok {
+		ok = r.validPath(m.Path)
+		if !ok {
 			return m, false
 		}
 	case matchRegex:
@@ -81,7 +82,8 @@ var ambiguousPath = regexp.MustCompile(
 
 func (r *ruleReader) grpcMatch(api v1.GRPCRouteMatch) (m model.RouteMatch, ok bool) {
 	given := ptr.Deref(api.Method, v1.GRPCMethodMatch{})
-	service, method := text(given.Service, ""), text(given.Method, "")
+	service := text(given.Service, "")
+	method := text(given.Method, "")
 	m = model.RouteMatch{Path: "/" + service, ServiceLength: len(service), MethodLength: len(method)}
 	switch kind := text(given.Type, matchExact); {
 	case kind == matchRegex:
@@ -92,7 +94,8 @@ func (r *ruleReader) grpcMatch(api v1.GRPCRouteMatch) (m model.RouteMatch, ok bo
 	case method != "" && service == "":
 		m.Type, m.Path = model.PathRegex, "/[^/]+/"+regexp.QuoteMeta(method)
 	case method != "":
-		m.Type, m.Path = model.PathExact, m.Path+"/"+method
+		m.Type = model.PathExact
+		m.Path = m.Path + "/" + method
 	}
 	if m.Type == model.PathRegex {
 		m.Regexp = r.compile("", m.Path)
@@ -124,7 +127,8 @@ func (r *ruleReader) addValue(to *[]model.ValueMatch, name, value, kind string) 
 	switch kind {
 	case matchExact:
 	case matchRegex:
-		if v.Regexp = r.compile(name, value); v.Regexp == nil {
+		v.Regexp = r.compile(name, value)
+		if v.Regexp == nil {
 			return false
 		}
 	default:

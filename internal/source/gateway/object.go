@@ -26,7 +26,8 @@ type Kind struct {
 
 // Kinds lists those of the Gateway API.
 func Kinds() []Kind {
-	stable, young := []string{"v1", "v1beta1"}, []string{"v1", "v1alpha2"}
+	stable := []string{"v1", "v1beta1"}
+	young := []string{"v1", "v1alpha2"}
 	return []Kind{
 		{model.GatewayGroup, model.KindGatewayClass, "gatewayclasses", stable},
 		{model.GatewayGroup, model.KindGateway, "gateways", stable},
@@ -90,7 +91,8 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 	}
 	s := &spec{ObjectMeta: model.ObjectMeta{Ref: ref, UID: string(u.GetUID()), Created: u.GetCreationTimestamp().UTC(),
 		Generation: u.GetGeneration()}}
-	if s.vendor = readVendorPolicy(u, ref); s.vendor != nil {
+	s.vendor = readVendorPolicy(u, ref)
+	if s.vendor != nil {
 		return &Object{spec: s}, nil
 	}
 	s.labels, s.annotated = shared(labels.Set(u.GetLabels()).String()), readAnnotations(u, protects)
@@ -128,7 +130,8 @@ func decode[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 	only := map[string]any{"spec": u.Object["spec"]}
 	err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(only, &whole, true)
 	if runtime.IsStrictDecodingError(err) {
-		s.Unknown, err = strings.TrimPrefix(err.Error(), "strict decoding error: "), nil
+		s.Unknown = strings.TrimPrefix(err.Error(), "strict decoding error: ")
+		err = nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the spec: %w", err)

@@ -34,7 +34,8 @@ func (p *parameters) add(j *join, to model.ObjectRef) *nginx.ParameterMap {
 	}
 	j.read(to)
 	m, read := j.Parameters(to.ObjectName)
-	p.maps, p.unread = append(p.maps, m), p.unread || !read
+	p.maps = append(p.maps, m)
+	p.unread = p.unread || !read
 	return &p.maps[len(p.maps)-1]
 }
 
@@ -52,7 +53,8 @@ func (p *parameters) read() (*model.ProxyConfig, problems) {
 	if len(p.maps) == 0 {
 		return nil, p.invalid
 	}
-	c, all := nginx.ParseParameters(p.maps...), p.invalid
+	c := nginx.ParseParameters(p.maps...)
+	all := p.invalid
 	if len(c.FailClosedSettings) > 0 {
 		all.add(problemf(v1.GatewayReasonInvalidParameters, "its parameters cannot be used: %s",
 			strings.Join(c.FailClosedSettings, ", ")))
@@ -91,7 +93,8 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 	if api != nil {
 		to := named(qualified(string(api.Group), string(api.Kind)), j.Ref.Namespace, api.Name)
 		if m := p.add(j, to); m != nil && tenant {
-			if m.TenantOwned = true; j.takesOthers() {
+			m.TenantOwned = true
+			if j.takesOthers() {
 				m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
 					Keys: nginx.TrustedProxyKeys,
 					Reason: "the Gateway is open to other " +
@@ -108,7 +111,8 @@ func (j *join) readParameters(g *model.Gateway, api *v1.LocalParametersReference
 		return refused
 	}
 	ofClass := g.Parameters.TrustedProxies
-	if g.Parameters = old.Parameters; g.Parameters != nil && tenant && j.takesOthers() {
+	g.Parameters = old.Parameters
+	if g.Parameters != nil && tenant && j.takesOthers() {
 		g.Parameters = new(*old.Parameters)
 		g.Parameters.TrustedProxies = ofClass
 	}

@@ -51,7 +51,8 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	j.foreign = j.TakeOverAll && !slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
 		return ours(j.out.Gateway(n))
 	})
-	api, trust := j.policy.Validation, &model.BackendTrust{Policy: j.Ref.ObjectName}
+	api := j.policy.Validation
+	trust := &model.BackendTrust{Policy: j.Ref.ObjectName}
 	var refs []v1.ObjectReference
 	for _, ref := range api.CACertificateRefs {
 		refs = append(refs, v1.ObjectReference{Group: ref.Group, Kind: ref.Kind, Name: ref.Name})

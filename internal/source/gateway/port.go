@@ -37,7 +37,8 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 			continue
 		}
 		claim := named(claimsOf, "", strconv.Itoa(int(p.TargetPort)))
-		if claimed = append(claimed, claim); uses[p.TargetPort] > 1 || !j.wins(claim, p.TargetPort) {
+		claimed = append(claimed, claim)
+		if uses[p.TargetPort] > 1 || !j.wins(claim, p.TargetPort) {
 			g.Ports[i].TargetPort = 0
 		}
 	}
@@ -110,7 +111,8 @@ func (j *join) shares(l model.ListenerRef) (route model.ObjectRef, all []model.S
 		for _, rule := range r.Rules {
 			for _, b := range rule.Backends {
 				if b.Problem != nil || rule.Problem != "" {
-					b.Service, b.Port = model.ServiceName{}, 0
+					b.Service = model.ServiceName{}
+					b.Port = 0
 				}
 				all = append(all, model.Share{Service: b.Service, Port: b.Port, Weight: b.Weight})
 			}

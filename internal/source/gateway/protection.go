@@ -157,7 +157,8 @@ func (j *join) closeRules(rules []model.RouteRule, found *findings) {
 			continue
 		}
 		// The requests of a match that cannot be read must not go to another rule.
-		if r.Matches = slices.Concat(r.Matches, found.widened[i]); j.route.rules[i].Problem == "" {
+		r.Matches = slices.Concat(r.Matches, found.widened[i])
+		if j.route.rules[i].Problem == "" {
 			r.Problem, found.dropped = why.message, append(slices.Clip(found.dropped), *ruleProblem(i, r, why))
 		}
 	}
@@ -173,7 +174,8 @@ func (g *Graph) SetUnreadableKinds(kinds []string) {
 
 // unreadPolicies says which policies could protect a Gateway or its routes without closing them.
 func (j *join) unreadPolicies() []string {
-	if j.read(model.ObjectRef{Kind: unreadKinds}); len(j.graph.unread) == 0 {
+	j.read(model.ObjectRef{Kind: unreadKinds})
+	if len(j.graph.unread) == 0 {
 		return nil
 	}
 	return []string{"every " + strings.Join(j.graph.unread, " and ") + ", which minato may not read, so whatever they " +

@@ -68,7 +68,8 @@ func (j *join) authorities(refs []v1.ObjectReference, wrongKind string) (der [][
 	for _, api := range refs {
 		to := named(qualified(string(api.Group), string(api.Kind)), text(api.Namespace, j.Ref.Namespace), string(api.Name))
 		found, p := j.authority(to, wrongKind)
-		der, usable = append(der, found...), usable || p == nil
+		der = append(der, found...)
+		usable = usable || p == nil
 		all.add(p)
 	}
 	return der, usable, all

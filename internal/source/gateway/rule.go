@@ -48,7 +48,8 @@ func (r *ruleReader) unsupported(format string, v ...any) {
 }
 
 func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
-	r, out := &ruleReader{route: s.Ref}, new(routeSpec)
+	r := &ruleReader{route: s.Ref}
+	out := new(routeSpec)
 	r.annotations(u.GetAnnotations())
 	var common v1.CommonRouteSpec
 	var hostnames []v1.Hostname
@@ -74,7 +75,8 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 			return nil, err
 		}
 		if s.Ref.Kind != model.KindTLSRoute && len(api.Hostnames) > 0 {
-			s.Unknown, api.Hostnames = `unknown field "spec.hostnames"`, nil
+			s.Unknown = `unknown field "spec.hostnames"`
+			api.Hostnames = nil
 		}
 		common, hostnames, out.rules = api.CommonRouteSpec, api.Hostnames, readRules(r, api.Rules, r.streamRule)
 	}
@@ -97,8 +99,11 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []model.RouteRule {
 	rules := make([]model.RouteRule, len(api))
 	for i := range api {
-		r.index, r.failure, r.auth = i, nil, nil
-		if rules[i] = read(api[i]); r.failure == nil {
+		r.index = i
+		r.failure = nil
+		r.auth = nil
+		rules[i] = read(api[i])
+		if r.failure == nil {
 			continue
 		}
 		rules[i].Problem = r.failure.message
@@ -225,7 +230,8 @@ func (r *ruleReader) timeouts(api *v1.HTTPRouteTimeouts, p *model.RoutePolicy) {
 	}
 	p.Timeout, p.AttemptTimeout = r.duration(api.Request), r.duration(api.BackendRequest)
 	if silence := cmp.Or(p.AttemptTimeout, p.Timeout, noLimit); silence > usualSilence {
-		p.Upstream.ReadTimeout, p.Upstream.SendTimeout = silence, silence
+		p.Upstream.ReadTimeout = silence
+		p.Upstream.SendTimeout = silence
 	}
 }
 

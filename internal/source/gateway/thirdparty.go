@@ -64,10 +64,12 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	}
 	api, err := decode[vendorSpec](u, new(spec))
 	if err != nil {
-		p.title, p.targets = p.title+", whose targets cannot be read", make([]vendorTarget, 1)
+		p.title = p.title + ", whose targets cannot be read"
+		p.targets = make([]vendorTarget, 1)
 		return p
 	}
-	if p.targets = append(api.TargetRefs, api.TargetSelectors...); api.TargetRef != nil {
+	p.targets = append(api.TargetRefs, api.TargetSelectors...)
+	if api.TargetRef != nil {
 		p.targets = append(p.targets, *api.TargetRef)
 	}
 	istio := k.Group == model.IstioGroup

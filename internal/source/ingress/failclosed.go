@@ -60,9 +60,12 @@ func FailClosedHosts(i *model.Ingress) *model.Ingress {
 	out := FailClosedPaths(i)
 	out.SetPolicy(model.RoutePolicy{})
 	out.EditProtection().CoversHosts = true
-	out.UseRegex, out.Passthrough, out.Rules = false, false, nil
+	out.UseRegex = false
+	out.Passthrough = false
+	out.Rules = nil
 	for _, r := range i.Rules {
-		if r.Paths = nil; !r.Alias {
+		r.Paths = nil
+		if !r.Alias {
 			r.Paths = []model.IngressPath{{Path: "/"}}
 		}
 		out.Rules = append(out.Rules, r)

@@ -138,7 +138,9 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 	n := nginx.ParseAnnotations(class, out.Name.Namespace, all)
 	out.Rules, out.TLS = slices.Clip(out.Raw.Rules), slices.Clone(out.Raw.TLS)
 	out.SetPolicy(n.Policy)
-	out.UseRegex, out.Canary, out.Passthrough = n.Regex, n.Canary, n.Passthrough
+	out.UseRegex = n.Regex
+	out.Canary = n.Canary
+	out.Passthrough = n.Passthrough
 	out.SetProtection(model.UnsupportedProtection{Annotations: n.FailClosed, CoversHosts: n.FailClosedHosts})
 	addAliases(out, n.Aliases, n.WWWRedirect)
 	w.Add(n.Findings...)
@@ -163,7 +165,8 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 		w.Add(model.SettingIgnored.Findingf("annotations without effect, because minato does not support them: %s",
 			SummarizeNames(unsupported)))
 	}
-	if slices.Sort(useless); len(useless) > 0 {
+	slices.Sort(useless)
+	if len(useless) > 0 {
 		w.Add(model.SettingIgnored.Sharedf("annotations without effect, as in ingress-nginx: %s", SummarizeNames(useless)))
 	}
 	if out.Protection().IsRequested() {

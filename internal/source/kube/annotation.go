@@ -11,7 +11,9 @@ import (
 // NewAnnotationLookup returns a function that looks up one annotation of objects, since snapshots have none. It lists
 // each kind once, in the namespace scope, or for "" in all namespaces. An object that cannot be read has no annotation.
 func NewAnnotationLookup(ctx context.Context, client API, scope, key string) func(model.ObjectRef) string {
-	inputs, values, listed := source.DefaultInputs(), map[model.ObjectRef]string{}, map[[2]string]error{}
+	inputs := source.DefaultInputs()
+	values := map[model.ObjectRef]string{}
+	listed := map[[2]string]error{}
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.PodKind, source.ConfigMapKind, source.DeploymentKind,
 		source.DaemonSetKind, source.StatefulSetKind, source.JobKind, source.CronJobKind} {
 		inputs = append(inputs, source.Input{Kind: k})

@@ -107,7 +107,8 @@ func (a *APIAddrResolver) Run(ctx context.Context, kinds WatchOptions) error {
 func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration) error {
 	names, err := APIServerHosts(MarkOptional(ctx), a.Client)
 	known := map[string][]netip.Addr{}
-	if a.failed = err != nil; a.failed {
+	a.failed = err != nil
+	if a.failed {
 		maps.Copy(known, a.known)
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -115,7 +116,8 @@ func (a *APIAddrResolver) read(ctx context.Context, lookupTimeout time.Duration)
 	for _, name := range slices.Concat(names, a.ExtraHosts) {
 		host, _, _ := net.SplitHostPort(name)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-		if known[host] = addrs; err != nil {
+		known[host] = addrs
+		if err != nil {
 			known[host], a.failed = a.known[host], true
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)
 		}

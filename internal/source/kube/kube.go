@@ -98,7 +98,8 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
 		Gateways: k.Gateways}
 	var inputs []source.Input
 	b.Update(func(b *source.Batch) {
-		if inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing); k.Gateways {
+		inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing)
+		if k.Gateways {
 			b.GatewayAPI.RequireInitialList()
 		}
 	})

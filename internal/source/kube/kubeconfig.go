@@ -53,7 +53,9 @@ func UserNamespace(kubeconfig, context string) string {
 // empty if none is set.
 func ContextNamespace(kubeconfig, context string) string {
 	file, _ := userContext(kubeconfig, "").RawConfig() // a file that cannot be read sets none
-	switch named, current := file.Contexts[context], file.Contexts[file.CurrentContext]; {
+	named := file.Contexts[context]
+	current := file.Contexts[file.CurrentContext]
+	switch {
 	case named == nil:
 		return ""
 	case current != nil && current.Cluster == named.Cluster:

@@ -125,7 +125,8 @@ func (p *permitted) setReported(refused bool) {
 	if refused == p.reported {
 		return
 	}
-	if p.reported = refused; refused {
+	p.reported = refused
+	if refused {
 		klog.InfoS("the account may not read a kind that Gateways or BGP need; install the manifests of this release",
 			"resource", p.resource)
 	}

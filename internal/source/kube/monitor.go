@@ -134,7 +134,8 @@ func (r *recent) add(message string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.since) >= remindTime {
-		r.since, r.messages = time.Now(), map[string]bool{}
+		r.since = time.Now()
+		r.messages = map[string]bool{}
 	}
 	known := r.messages[message]
 	r.messages[message] = true

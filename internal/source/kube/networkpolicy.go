@@ -107,7 +107,8 @@ func (r *policyReader) port(o networkingv1.NetworkPolicyPort) model.PolicyPort {
 	first, last := int32(1), int32(math.MaxUint16)
 	switch {
 	case o.Port != nil && o.Port.Type == intstr.Int:
-		first, last = o.Port.IntVal, *cmp.Or(o.EndPort, &o.Port.IntVal)
+		first = o.Port.IntVal
+		last = *cmp.Or(o.EndPort, &o.Port.IntVal)
 	case o.EndPort != nil:
 		r.fail(errors.New("endPort needs a port that is a number"))
 	case o.Port != nil:

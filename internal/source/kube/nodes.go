@@ -45,11 +45,13 @@ func CountNodes(ctx context.Context, client kubernetes.Interface, match func(*mo
 			return 0, 0, err
 		}
 		for i := range page.Items {
-			if all++; match(source.ConvertNode(&page.Items[i])) {
+			all++
+			if match(source.ConvertNode(&page.Items[i])) {
 				matching++
 			}
 		}
-		if options.Continue = page.Continue; page.Continue == "" {
+		options.Continue = page.Continue
+		if page.Continue == "" {
 			return all, matching, nil
 		}
 	}

@@ -46,7 +46,8 @@ func (l *optional) List(ctx context.Context, o metav1.ListOptions) (runtime.Obje
 	all, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
 		return r.List(ctx, narrowed(o, l.query))
 	})
-	if l.found = !apierrors.IsNotFound(err); !l.found {
+	l.found = !apierrors.IsNotFound(err)
+	if !l.found {
 		return &unstructured.UnstructuredList{}, nil
 	}
 	return all, err
@@ -158,7 +159,8 @@ func runOptional(ctx context.Context, r *cache.Reflector, long time.Duration, un
 		}
 		pause := backoff.Step()
 		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-			if pause = long; !said {
+			pause = long
+			if !said {
 				unavailable(err)
 			}
 			said = true

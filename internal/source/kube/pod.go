@@ -70,7 +70,8 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 		case "https_proxy":
 			p.HTTPSProxy = e.Value
 		case "no_proxy":
-			if p.NoProxy = e.Value; e.ValueFrom != nil || strings.Contains(e.Value, "$") {
+			p.NoProxy = e.Value
+			if e.ValueFrom != nil || strings.Contains(e.Value, "$") {
 				p.NoProxy = "*"
 			}
 		}
@@ -112,10 +113,12 @@ func probed(c *corev1.Container, probe *corev1.Probe) (port uint16, text string)
 	case probe == nil:
 		return 0, ""
 	case probe.HTTPGet != nil:
-		at, host = probe.HTTPGet.Port, probe.HTTPGet.Host
+		at = probe.HTTPGet.Port
+		host = probe.HTTPGet.Host
 		text = fmt.Sprintf("GET %s at port %s", cmp.Or(probe.HTTPGet.Path, "/"), &at)
 	case probe.TCPSocket != nil:
-		at, host = probe.TCPSocket.Port, probe.TCPSocket.Host
+		at = probe.TCPSocket.Port
+		host = probe.TCPSocket.Host
 		text = "a connection to port " + at.String()
 	case probe.GRPC != nil:
 		at = intstr.FromInt32(probe.GRPC.Port)

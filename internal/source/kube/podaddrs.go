@@ -103,7 +103,9 @@ func slim(o runtime.Object) *slimPod {
 type podPages struct{ ResourceClient }
 
 func (p podPages) List(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-	o.ResourceVersion, o.Limit = "", cmp.Or(o.Limit, pageSize) // with the version 0, the API ignores the limit
+	// with the version 0, the API ignores the limit
+	o.ResourceVersion = ""
+	o.Limit = cmp.Or(o.Limit, pageSize)
 	page, err := p.ResourceClient.List(ctx, o)
 	if err != nil {
 		return nil, err

@@ -66,7 +66,10 @@ func detail(message string) string {
 }
 
 func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
-	switch w, ended, last := s.State.Waiting, s.State.Terminated, s.LastTerminationState.Terminated; {
+	w := s.State.Waiting
+	ended := s.State.Terminated
+	last := s.LastTerminationState.Terminated
+	switch {
 	case w != nil && last != nil:
 		return NotReadyCause{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
 			detail(last.Message)), w.Reason, true, last.ExitCode}

@@ -19,7 +19,8 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 	defer cancel()
 	var running sync.WaitGroup
 	defer running.Wait()
-	all, last := map[model.ObjectName]*watched{}, model.EmptySnapshot()
+	all := map[model.ObjectName]*watched{}
+	last := model.EmptySnapshot()
 	use := func(name model.ObjectName) {
 		if all[name] == nil {
 			life, stop := context.WithCancel(ctx)
@@ -43,7 +44,8 @@ func (w *watcher) followNames(ctx context.Context, b *source.Builder, in source.
 			use(name)
 		}
 		for _, name := range removed {
-			if all[name].users--; all[name].users == 0 {
+			all[name].users--
+			if all[name].users == 0 {
 				all[name].stop()
 				delete(all, name)
 				w.queue.push(false, func(b *source.Batch) { in.Delete(b, name) })

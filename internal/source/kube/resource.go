@@ -103,7 +103,8 @@ func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Quer
 
 // narrowed returns options with the selectors of a query.
 func narrowed(o metav1.ListOptions, q source.Query) metav1.ListOptions {
-	if o.LabelSelector, o.FieldSelector = q.Labels, q.Fields; q.Name != "" {
+	o.LabelSelector, o.FieldSelector = q.Labels, q.Fields
+	if q.Name != "" {
 		o.FieldSelector = strings.TrimPrefix(q.Fields+","+metav1.ObjectNameField+"="+fields.EscapeValue(q.Name), ",")
 	}
 	return o
@@ -139,7 +140,8 @@ func (r ResourceClient) Each(ctx context.Context, yield func(source.Object)) (ve
 		}
 		// Each object is copied, so that one which is kept does not keep its whole page in memory.
 		err = meta.EachListItemWithAlloc(page, func(o runtime.Object) error { yield(o.(source.Object)); return nil })
-		if o.Continue = m.GetContinue(); err != nil || o.Continue == "" {
+		o.Continue = m.GetContinue()
+		if err != nil || o.Continue == "" {
 			return m.GetResourceVersion(), err
 		}
 	}

@@ -46,7 +46,9 @@ func (r *restorable) Watch(ctx context.Context, o metav1.ListOptions) (w watch.I
 
 // startOver returns the options for a list. After a restore, it is a consistent read.
 func (r *restorable) startOver(ctx context.Context, o metav1.ListOptions) metav1.ListOptions {
-	if r.due, r.outage = (time.Time{}), false; isVersion(o.ResourceVersion) {
+	r.due = (time.Time{})
+	r.outage = false
+	if isVersion(o.ResourceVersion) {
 		if lost, _ := r.lost(ctx, o.ResourceVersion); lost { // the list itself reports errors
 			o.ResourceVersion = ""
 		}

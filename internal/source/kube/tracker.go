@@ -98,7 +98,8 @@ func (t *Tracker[V]) Run(ctx context.Context, client API) {
 func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, resource string) uint64) error {
 	for wanted := max(lastWrite(t.kind.Group, t.kind.Resource), 1); ; {
 		t.mu.Lock()
-		version, advanced := t.version, t.advanced
+		version := t.version
+		advanced := t.advanced
 		t.mu.Unlock()
 		if version >= wanted {
 			return nil
@@ -130,7 +131,8 @@ func (t *Tracker[V]) TakeChanges() (changed map[model.ObjectName]*V) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.changed) > 0 {
-		changed, t.changed = t.changed, map[model.ObjectName]*V{}
+		changed = t.changed
+		t.changed = map[model.ObjectName]*V{}
 	}
 	return changed
 }
@@ -140,7 +142,8 @@ func (t *Tracker[V]) set(name model.ObjectName, v *V) {
 	if reflect.DeepEqual(t.all[name], v) {
 		return
 	}
-	if t.all[name], t.changed[name] = v, v; v == nil {
+	t.all[name], t.changed[name] = v, v
+	if v == nil {
 		delete(t.all, name)
 	}
 	t.notify()

@@ -65,7 +65,8 @@ func (a accepted[T]) follow(c *Configuration, all map[model.ObjectName]T) (valid
 func (c *Configuration) notef(o model.ConfigObject, reason, format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if o.Kind == "ConfigMap" {
-		if c.configNotes++; c.configNotes > model.MaxWarnings {
+		c.configNotes++
+		if c.configNotes > model.MaxWarnings {
 			return
 		}
 		text = configKeys.Replace(text)
@@ -75,10 +76,15 @@ func (c *Configuration) notef(o model.ConfigObject, reason, format string, v ...
 
 // join makes the pools and the peers of the present objects. config is the ConfigMap in force.
 func (c *Configuration) join(b *Objects, config *PoolConfig) {
-	c.objects, c.joined, c.notes, c.ignored, c.configNotes = nil, nil, nil, nil, 0
+	c.objects = nil
+	c.joined = nil
+	c.notes = nil
+	c.ignored = nil
+	c.configNotes = 0
 	c.namespace = b.Namespace
 	pools := c.pools.follow(c, b.AddressPools)
-	c.poolsHere, c.poolsElsewhere = len(c.objects) > 0, len(c.ignored) > 0
+	c.poolsHere = len(c.objects) > 0
+	c.poolsElsewhere = len(c.ignored) > 0
 	advertisements := c.advertisements.follow(c, b.L2Advertisements)
 	c.problem = problemIn(c.notes)
 	// Of two pools with the same address, the older one keeps it.

@@ -95,7 +95,8 @@ const communityForms = "a community, such as 64512:100 or large:64512:1:2"
 
 func parseCommunity(text string) (c community, ok bool) {
 	count, bits := 2, 16
-	if text, c.large = strings.CutPrefix(text, "large:"); c.large {
+	text, c.large = strings.CutPrefix(text, "large:")
+	if c.large {
 		count, bits = 3, 32
 	}
 	parts := strings.SplitN(text, ":", count)

@@ -85,10 +85,12 @@ type advertisementEntry struct {
 
 // readBGP leaves out each entry that has an error.
 func (p *poolParser) readBGP() {
-	aliases, c := p.aliases(), p.config
+	aliases := p.aliases()
+	c := p.config
 	c.profiles = entries(p, p.bgp.profiles, "bfd-profiles", func(o *BGPObject, e *profileEntry) error {
 		err := o.setProfile(&e.Spec)
-		if o.profile.Name = e.Name; e.Name == "" {
+		o.profile.Name = e.Name
+		if e.Name == "" {
 			err = errors.New("a BFD profile has no name")
 		}
 		return cmp.Or(e.Other.check(), err)
@@ -127,8 +129,10 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 	if err = cmp.Or(err, o.setPeer(&spec)); err != nil {
 		return err
 	}
-	if o.peer.Name = o.peer.Session.Remote(); e.Profile != "" {
-		if o.peer.BFD = profiles[e.Profile]; o.peer.BFD == nil {
+	o.peer.Name = o.peer.Session.Remote()
+	if e.Profile != "" {
+		o.peer.BFD = profiles[e.Profile]
+		if o.peer.BFD == nil {
 			return fmt.Errorf("bfd-profile: there is no valid profile %.60q", e.Profile)
 		}
 	}
@@ -140,7 +144,8 @@ func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 	set := func(o *BGPObject, e *advertisementEntry) error {
 		o.err = cmp.Or(e.Other.check(), o.setAdvertisement(&advertisementSpec{Pools: []string{pool.Name},
 			Length4: e.Length4, Length6: e.Length6, LocalPref: e.LocalPref, Communities: e.Communities}))
-		if *o = *o.withCommunities(aliases); o.err == nil {
+		*o = *o.withCommunities(aliases)
+		if o.err == nil {
 			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGP)+1)
 			pool.BGP = append(pool.BGP, o.advertisement.BGPAdvertisement)
 			p.config.routes = append(p.config.routes, o)
@@ -156,11 +161,13 @@ func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 }
 
 func (p *poolParser) aliases() map[string]community {
-	aliases, n := map[string]community{}, p.bgp.communities
+	aliases := map[string]community{}
+	n := p.bgp.communities
 	if isEmpty(n) {
 		return aliases
 	}
-	if n = resolved(n); n.Kind != yaml.MappingNode {
+	n = resolved(n)
+	if n.Kind != yaml.MappingNode {
 		p.fault(at(n, "bgp-communities must be a mapping of names to communities"))
 		return aliases
 	}
@@ -186,7 +193,8 @@ func entries[E any](p *poolParser, list *yaml.Node, key string, set func(*BGPObj
 	}
 	err := each(list, key, func(n *yaml.Node) error {
 		size := countNodes(n, maxBGPEntry)
-		if p.size += max(size, minBGPEntry); size > maxBGPEntry || p.size > maxBGPConfig {
+		p.size += max(size, minBGPEntry)
+		if size > maxBGPEntry || p.size > maxBGPConfig {
 			return at(n, "%s are too large, so they are read only up to here", key)
 		}
 		var entry E

@@ -49,7 +49,8 @@ func (c *Configuration) joinBGP(b *Objects, config *PoolConfig) {
 	if c.noteRefused(b) { // with a part of the configuration, a session could withdraw routes
 		peers = nil
 	}
-	if c.bgp.fromConfigMap = len(peers) == 0; c.bgp.fromConfigMap {
+	c.bgp.fromConfigMap = len(peers) == 0
+	if c.bgp.fromConfigMap {
 		peers = config.peers
 	} else if len(config.peers) > 0 {
 		c.notef(config.object(), model.NotServed, "BGPPeers have taken the place of the peers in this ConfigMap")
@@ -72,8 +73,11 @@ func (c *Configuration) joinBGP(b *Objects, config *PoolConfig) {
 // joinPeers adds what the peers name. Those of the ConfigMap get a suffix if their name is taken.
 func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 	before := c.bgp.whole
-	c.bgp.joined, c.bgp.names, c.bgp.whole = nil, map[string]bool{}, map[string]model.BGPPeer{}
-	named, suffixes := make([]*BGPObject, len(all)), map[string]int{}
+	c.bgp.joined = nil
+	c.bgp.names = map[string]bool{}
+	c.bgp.whole = map[string]model.BGPPeer{}
+	named := make([]*BGPObject, len(all))
+	suffixes := map[string]int{}
 	for i, o := range all {
 		named[i] = new(*o)
 		for c.bgp.names[named[i].peer.Name] {
@@ -96,7 +100,8 @@ func (c *Configuration) joinPeers(b *Objects, all []*BGPObject) {
 			o.peer.BGPPeer = last
 		}
 		c.noteNoNode(o, b)
-		if c.bgp.whole[o.peer.Name] = o.peer.BGPPeer; c.leaveOutDuplicates(o, b.Nodes) {
+		c.bgp.whole[o.peer.Name] = o.peer.BGPPeer
+		if c.leaveOutDuplicates(o, b.Nodes) {
 			c.bgp.joined = append(c.bgp.joined, o.peer.BGPPeer)
 		}
 	}
@@ -179,7 +184,8 @@ func (c *Configuration) addProfile(p *peerConfig) string {
 // leaveOutDuplicates takes those nodes from a peer that have the same connection because of an older one, since a
 // router closes one of two such connections. It returns false if the peer is of no use then.
 func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
-	p, same := &o.peer, []string(nil)
+	p := &o.peer
+	same := []string(nil)
 	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, p.Nodes) })
 	for i := range c.bgp.joined {
 		older := &c.bgp.joined[i]
@@ -188,7 +194,8 @@ func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectN
 			len(p.Nodes)+len(older.Nodes) > 0 && !selectsAny(older.Nodes, own()) {
 			continue
 		}
-		if p.Nodes = subtract(p.Nodes, older.Nodes); p.Nodes == nil {
+		p.Nodes = subtract(p.Nodes, older.Nodes)
+		if p.Nodes == nil {
 			c.unserved(o, "this peer is not used, because the older peer %q is the same router", older.Name)
 			return false
 		}

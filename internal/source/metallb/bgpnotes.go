@@ -28,7 +28,8 @@ func (c *Configuration) notePeersOf(o *BGPObject) {
 	for i := range c.bgp.joined {
 		p := &c.bgp.joined[i]
 		if a.AppliesToPeer(p.Name) {
-			internal, external = internal || p.Session.IsIBGP(), external || !p.Session.IsIBGP()
+			internal = internal || p.Session.IsIBGP()
+			external = external || !p.Session.IsIBGP()
 		}
 	}
 	exists := func(name string) bool { return c.bgp.names[name] }
@@ -92,7 +93,8 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 			if conflict == "" {
 				conflict = c.conflict(&a.BGPAdvertisement, p, nodes)
 			}
-			p.BGP, used = append(p.BGP, a.BGPAdvertisement), true
+			p.BGP = append(p.BGP, a.BGPAdvertisement)
+			used = true
 		}
 		if !used && len(a.pools) > 0 {
 			c.unserved(o, "this advertisement has no effect, because there is no valid IPAddressPool %s", fewNames(a.pools))
@@ -113,9 +115,11 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 // tooWide describes the first range of a pool beyond which an aggregate would reach; see model.Pool.Prefix.
 func tooWide(a *model.BGPAdvertisement, p *model.Pool) string {
 	for _, r := range p.Ranges {
-		field, length := "spec.aggregationLength", a.Length4
+		field := "spec.aggregationLength"
+		length := a.Length4
 		if r.First.Is6() {
-			field, length = "spec.aggregationLengthV6", a.Length6
+			field = "spec.aggregationLengthV6"
+			length = a.Length6
 		}
 		if length < r.First.BitLen() && (model.RangeFromPrefix(netip.PrefixFrom(r.First, length)).First != r.First ||
 			model.RangeFromPrefix(netip.PrefixFrom(r.Last, length)).Last != r.Last) {
@@ -139,9 +143,11 @@ func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 			continue
 		}
 		for _, peer := range c.bgp.joined {
-			field, differs := "spec.asPathPrepend", a.Prepend != b.Prepend
+			field := "spec.asPathPrepend"
+			differs := a.Prepend != b.Prepend
 			if peer.Session.IsIBGP() {
-				field, differs = "spec.localPref", a.LocalPref != b.LocalPref
+				field = "spec.localPref"
+				differs = a.LocalPref != b.LocalPref
 			}
 			if differs && a.AppliesToPeer(peer.Name) && b.AppliesToPeer(peer.Name) {
 				return fmt.Sprintf("%s differs from that of the advertisement %q for the same routes of pool %q to peer "+
@@ -173,7 +179,8 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 	}
 	const family = "the %[1]s addresses of pool %[2]q are not advertised by BGP, because none of its peers has an %[1]s " +
 		"address or dualStackAddressFamily"
-	switch ipv4, ipv6 := reaches(false), reaches(true); {
+	ipv4, ipv6 := reaches(false), reaches(true)
+	switch {
 	case !ipv4 && !ipv6:
 		c.notef(p.Object, reason, "pool %q is not advertised by BGP, because its advertisements have no usable peer; "+
 			"create or correct one", p.Name)

@@ -72,7 +72,9 @@ func readSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) er
 		Spec S `json:"spec"`
 	}
 	unknown, err := decodeCustom(map[string]any{"spec": u.Object["spec"]}, &typed)
-	if o.DecodeErr, o.err = errors.Join(append(unknown, err)...), err; err != nil {
+	o.DecodeErr = errors.Join(append(unknown, err)...)
+	o.err = err
+	if err != nil {
 		return
 	}
 	for _, e := range unknown[:min(len(unknown), model.MaxWarnings)] {

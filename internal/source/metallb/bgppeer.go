@@ -70,7 +70,8 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 
 func (o *BGPObject) setASNs(spec *peerSpec) error {
 	s := &o.peer.Session
-	s.LocalASN, s.PeerASN = cmp.Or(spec.LocalASN, spec.MyASN), spec.PeerASN
+	s.LocalASN = cmp.Or(spec.LocalASN, spec.MyASN)
+	s.PeerASN = spec.PeerASN
 	switch {
 	case spec.MyASN == 0:
 		return errors.New("spec.myASN is missing")
@@ -155,7 +156,8 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 		o.notef("the hold time is shortened to 65535s, which is the longest that BGP allows")
 	}
 	s := &o.peer.Session
-	s.Hold, s.ConnectRetry = min(whole, maxBGPTimer), connect
+	s.Hold = min(whole, maxBGPTimer)
+	s.ConnectRetry = connect
 	if keepalive <= 0 {
 		keepalive = s.Hold / 3
 	}

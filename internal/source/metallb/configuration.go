@@ -43,7 +43,8 @@ func NewConfiguration() *Configuration {
 
 // Update follows a change of the objects. Of an invalid one, the last valid version stays in force.
 func (c *Configuration) Update(o *Objects) {
-	if c.newest = o.ConfigMap; c.newest.replaces(c.valid) {
+	c.newest = o.ConfigMap
+	if c.newest.replaces(c.valid) {
 		c.valid = c.newest
 	}
 	c.join(o, cmp.Or(c.valid, &PoolConfig{}))
@@ -64,7 +65,10 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 		l.Objects, l.Notes = append(l.Objects, c.objects...), append(l.Notes, c.notes...)
 	} else {
 		l.Origin = "the IPAddressPools in namespace " + namespace
-		l.Pools, l.Objects, l.Notes, l.Problem = c.joined, c.objects, c.notes, c.problem
+		l.Pools = c.joined
+		l.Objects = c.objects
+		l.Notes = c.notes
+		l.Problem = c.problem
 		if config != nil {
 			l.Pools = append(slices.Clip(l.Pools), c.valid.replaced()...)
 			l.Objects = append(slices.Clip(l.Objects), config.object())
@@ -92,7 +96,8 @@ func configure(l *model.LoadBalancing, namespace string, defaults []model.Pool, 
 	origin := "ConfigMap " + namespace + "/" + PoolConfigName
 	switch {
 	case newest == nil && len(defaults) > 0:
-		l.Pools, l.Origin = defaults, "the default, because there is neither an IPAddressPool nor "+origin
+		l.Pools = defaults
+		l.Origin = "the default, because there is neither an IPAddressPool nor " + origin
 		return
 	case newest == nil:
 		l.Origin = "nothing, because there is neither an IPAddressPool nor " + origin

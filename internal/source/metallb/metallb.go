@@ -105,7 +105,8 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		errs[2] = fmt.Errorf("spec.addresses has more than %d ranges; join some of them", maxPoolRanges)
 	}
 	if a := spec.ServiceAllocation; a != nil {
-		out.selective, out.priority = true, a.Priority
+		out.selective = true
+		out.priority = a.Priority
 		out.namespaces, errs[0] = selectors("spec.serviceAllocation.namespaceSelectors", a.NamespaceSelectors)
 		out.pool.Services, errs[1] = selectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
 		if len(a.Namespaces)+len(a.NamespaceSelectors) > 0 {

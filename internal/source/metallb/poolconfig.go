@@ -148,7 +148,8 @@ func (p *poolParser) pool(n *yaml.Node) error {
 			return at(advertisements, "pool %q is a layer2 pool and cannot have bgp-advertisements", pool.Name)
 		}
 	case "bgp":
-		pool.Advertised, p.bgp.advertisements[pool.Name] = true, advertisements
+		pool.Advertised = true
+		p.bgp.advertisements[pool.Name] = advertisements
 	default:
 		return at(n, "pool %q has an unknown protocol %q; the protocols are layer2 and bgp", pool.Name, protocol)
 	}
@@ -170,7 +171,8 @@ func (p *poolParser) addRange(pool *model.Pool, n *yaml.Node) error {
 	if err != nil {
 		return at(n, "pool %q: %w", pool.Name, err)
 	}
-	if p.ranges++; p.ranges > maxPoolRanges {
+	p.ranges++
+	if p.ranges > maxPoolRanges {
 		return at(n, "there are more than %d ranges; join some of them", maxPoolRanges)
 	}
 	for i := range len(p.config.Pools) + 1 {

@@ -51,7 +51,8 @@ func keep(to **yaml.Node) field { return func(n *yaml.Node) error { *to = n; ret
 
 // fields reads a mapping: each key must be known and may be there once.
 func fields(n *yaml.Node, what string, known map[string]field) error {
-	if n = resolved(n); n.Kind != yaml.MappingNode {
+	n = resolved(n)
+	if n.Kind != yaml.MappingNode {
 		return at(n, "%s must be a mapping with the keys %s", what, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
 	}
 	seen := map[string]bool{}
@@ -75,7 +76,8 @@ func fields(n *yaml.Node, what string, known map[string]field) error {
 
 // each reads a list. One without content is empty.
 func each(n *yaml.Node, what string, item field) error {
-	if n = resolved(n); n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
+	n = resolved(n)
+	if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
 		return nil
 	}
 	if n.Kind != yaml.SequenceNode {

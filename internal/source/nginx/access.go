@@ -98,7 +98,8 @@ func (r *reader) access() {
 }
 
 func (r *reader) basic() *model.BasicAuth {
-	kind, secret := r.text("auth-type"), strings.TrimPrefix(r.text("auth-secret"), r.namespace+"/")
+	kind := r.text("auth-type")
+	secret := strings.TrimPrefix(r.text("auth-secret"), r.namespace+"/")
 	b := &model.BasicAuth{Realm: strings.Map(printable, r.text("auth-realm")), Secret: secret}
 	secretType := r.text("auth-secret-type")
 	if r.written("auth-type") == "" && secret == "" {

@@ -32,7 +32,9 @@ var (
 // readAccessLog reads the keys for the access log.
 func (g *GlobalConfig) readAccessLog(keys *reader) {
 	log := &model.AccessLog{LogUnknownHosts: keys.flag("enable-access-log-for-default-backend")}
-	switch none, json := keys.flag("log-format-escape-none"), keys.flag("log-format-escape-json"); {
+	none := keys.flag("log-format-escape-none")
+	json := keys.flag("log-format-escape-json")
+	switch {
 	case none:
 		log.Escape = model.EscapeNone
 	case json:
@@ -48,7 +50,9 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 	for _, b := range skipped.BlockedHeaders {
 		log.SkipURLs = append(log.SkipURLs, b.Pattern)
 	}
-	if all, http := keys.flag("disable-access-log"), keys.flag("disable-http-access-log"); !all && !http {
+	all := keys.flag("disable-access-log")
+	http := keys.flag("disable-http-access-log")
+	if !all && !http {
 		g.AccessLog = log
 	}
 	const onlyStdout = "minato writes the access log to its standard output; collect it there"

@@ -39,7 +39,8 @@ func (r *reader) external() *model.ExternalAuth {
 		r.close("auth-url", "it is not an address that begins with http:// or https://")
 		return e
 	}
-	e.HTTPS, e.Host = m[1] == "https", m[2]
+	e.HTTPS = m[1] == "https"
+	e.Host = m[2]
 	switch {
 	case e.Host == "$host", e.Host == "$http_host", e.Host == "$best_http_host":
 		e.Host = ""
@@ -69,7 +70,8 @@ func (r *reader) external() *model.ExternalAuth {
 
 // signIn returns the address at which clients sign in. If its query does not say where they return to, that is added.
 func (r *reader) signIn() model.Template {
-	parameter, to := cmp.Or(r.text("auth-signin-redirect-param"), "rd"), r.variables("auth-signin")
+	parameter := cmp.Or(r.text("auth-signin-redirect-param"), "rd")
+	to := r.variables("auth-signin")
 	_, query, has := strings.Cut(r.text("auth-signin"), "?")
 	if len(to) == 0 || strings.Contains("&"+query, "&"+parameter+"=") {
 		return to

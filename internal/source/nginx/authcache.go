@@ -22,7 +22,8 @@ func (r *reader) authCache() *model.AuthCache {
 		} else if !ok {
 			r.problem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
 		}
-		if c.TTLs = append(c.TTLs, times...); !ok {
+		c.TTLs = append(c.TTLs, times...)
+		if !ok {
 			return nil
 		}
 	}

@@ -72,7 +72,8 @@ func (r *reader) compile(name string, at place) compiled {
 	}
 	c := compiler{r: r, name: name}
 	c.Snippet = c.block(all, at)
-	c.Raw, c.ProxyPasses = text, c.passes
+	c.Raw = text
+	c.ProxyPasses = c.passes
 	if c.steps > maxSteps {
 		return compiled{Snippet: &model.Snippet{FailClosedReason: fmt.Sprintf("it has more than %d directives", maxSteps)}}
 	}
@@ -153,7 +154,8 @@ func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) 
 	case setsAuthVariable(d) && (at == inRule || at == inAuth), at == inRule && passesCookie(d):
 		return nil
 	case d.Name == "upstream" && at == inHTTP:
-		c.upstreams, err = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " "))), errUnknown
+		c.upstreams = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " ")))
+		err = errUnknown
 	case d.HasBlock:
 		err = errUnknown
 	case at != inHTTP && slices.Contains([]string{"set", "rewrite", "return", "break"}, d.Name):
@@ -175,7 +177,8 @@ func (c *compiler) directive(s *model.Snippet, d nginxconf.Directive, at place) 
 
 // expression compiles a regular expression, within the limits for one snippet.
 func (c *compiler) expression(written string, anyCase bool) (*pcre.Regexp, error) {
-	if c.regexSize += regexsize.Estimate(written); c.regexSize > regexsize.Max/5 {
+	c.regexSize += regexsize.Estimate(written)
+	if c.regexSize > regexsize.Max/5 {
 		return nil, errors.New("its regular expressions are too large")
 	}
 	if anyCase {
@@ -183,7 +186,8 @@ func (c *compiler) expression(written string, anyCase bool) (*pcre.Regexp, error
 	}
 	e, err := pcre.Compile(written)
 	if err == nil && e.Backtracks() {
-		if c.backtracking++; c.backtracking > pcre.MaxBacktracking {
+		c.backtracking++
+		if c.backtracking > pcre.MaxBacktracking {
 			return nil, errors.New("too many regular expressions need backtracking")
 		}
 	}
@@ -213,7 +217,8 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 		if err != nil {
 			return err
 		}
-		l.Type, l.Pattern = model.PathRegex, pattern
+		l.Type = model.PathRegex
+		l.Pattern = pattern
 	}
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
 	l.Internal, l.Snippet = len(body) < len(d.Block), c.inner(body, inLocation, l.Raw)
@@ -222,14 +227,17 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 }
 
 func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) error {
-	words, last := slices.Clone(d.Args), len(d.Args)-1
+	words := slices.Clone(d.Args)
+	last := len(d.Args) - 1
 	if last < 0 || !strings.HasPrefix(words[0], "(") || !strings.HasSuffix(words[last], ")") {
 		return errors.New("its condition needs parentheses")
 	}
-	if words[last] = strings.TrimSuffix(words[last], ")"); words[last] == "" {
+	words[last] = strings.TrimSuffix(words[last], ")")
+	if words[last] == "" {
 		words = words[:last]
 	}
-	if words[0] = words[0][1:]; words[0] == "" {
+	words[0] = words[0][1:]
+	if words[0] == "" {
 		words = words[1:]
 	}
 	if len(words) != 1 && len(words) != 3 || variableName(words[0]) == "" {

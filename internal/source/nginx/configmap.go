@@ -164,7 +164,8 @@ func (g *GlobalConfig) namedMap(by string, name model.ObjectName) (data map[stri
 	if name == (model.ObjectName{}) {
 		return nil, false
 	}
-	if g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, name); g.named == nil {
+	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, name)
+	if g.named == nil {
 		return nil, false
 	}
 	data, problem, refused := g.named(name)
@@ -199,7 +200,8 @@ func locations(list string) []string { return divide(list, func(c rune) bool { r
 // divide returns the trimmed parts between commas, except the empty ones.
 func divide(list string, trim func(rune) bool) (all []string) {
 	for part := range strings.SplitSeq(list, ",") {
-		if part = strings.TrimFunc(part, trim); part != "" {
+		part = strings.TrimFunc(part, trim)
+		if part != "" {
 			all = append(all, part)
 		}
 	}

@@ -18,7 +18,8 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 		to   *time.Duration
 	}{{"keep-alive", &c.Idle}, {"client-header-timeout", &c.Header}, {"client-body-timeout", &c.Body}} {
 		seconds := keys.number(k.name, math.MaxInt32, -1)
-		if *k.to = time.Duration(max(seconds, 0)) * time.Second; seconds == 0 {
+		*k.to = time.Duration(max(seconds, 0)) * time.Second
+		if seconds == 0 {
 			keys.problem(k.name, "minato needs at least one second, and uses its default")
 		}
 	}
@@ -27,7 +28,8 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 	const timeout = "proxy-protocol-header-timeout"
 	if text := keys.written(timeout); text != "" {
 		limit, err := time.ParseDuration(text)
-		if c.ProxyHeader = max(limit, 0); err != nil {
+		c.ProxyHeader = max(limit, 0)
+		if err != nil {
 			keys.hint(timeout, `write a time such as "5s"`)
 		}
 	}

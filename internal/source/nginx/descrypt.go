@@ -36,7 +36,8 @@ func desCrypt(password, salt string) string {
 	block := permute(left<<32|right, 64, desFinal[:])
 	out := []byte(salt)
 	for range 11 {
-		out, block = append(out, cryptDigits[block>>58]), block<<6
+		out = append(out, cryptDigits[block>>58])
+		block = block << 6
 	}
 	return string(out)
 }

@@ -75,7 +75,8 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 		return errUnknown
 	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
 		headers, err := c.headers(d)
-		if s.Headers = append(s.Headers, headers...); err != nil { // a header of a response keeps nobody out
+		s.Headers = append(s.Headers, headers...)
+		if err != nil { // a header of a response keeps nobody out
 			c.lacking = append(c.lacking, name+" ("+err.Error()+")")
 		}
 	case name == "more_set_input_headers", name == "more_clear_input_headers":
@@ -102,7 +103,8 @@ func (c *compiler) setting(s *model.Snippet, d nginxconf.Directive, at place) (e
 			if err != nil || len(ranges) > 1 {
 				return errArguments
 			}
-			rule.Range, c.listsAddresses = ranges[0], true
+			rule.Range = ranges[0]
+			c.listsAddresses = true
 		}
 		s.AddressRules = append(s.AddressRules, rule)
 	case at == inRule && name == "error_page":
@@ -125,9 +127,11 @@ func (c *compiler) errorRedirect(words []string) error {
 	if err != nil {
 		return err
 	}
-	to, statuses := &model.StaticResponse{Status: http.StatusFound, Location: location}, words[:last]
+	to := &model.StaticResponse{Status: http.StatusFound, Location: location}
+	statuses := words[:last]
 	if code, has := strings.CutPrefix(words[last-1], "="); has {
-		if statuses = words[:last-1]; listed("301 303 307 308", code) {
+		statuses = words[:last-1]
+		if listed("301 303 307 308", code) {
 			to.Status, _ = strconv.Atoi(code)
 		}
 	}
@@ -162,7 +166,8 @@ func (c *compiler) pathSetting(name, value string) (err error) {
 	case "proxy_request_buffering":
 		c.buffering = value
 	case "satisfy":
-		if c.satisfy = value; value != "any" && value != "all" || c.r.configMap != "" {
+		c.satisfy = value
+		if value != "any" && value != "all" || c.r.configMap != "" {
 			return errUnknown
 		}
 		if value == "any" {
@@ -199,7 +204,8 @@ func (c *compiler) backendHeader(s *model.Snippet, d nginxconf.Directive, at pla
 	if err != nil {
 		return err
 	}
-	if h := (model.Header{Name: name, Value: value}); d.Name == "grpc_set_header" {
+	h := (model.Header{Name: name, Value: value})
+	if d.Name == "grpc_set_header" {
 		c.grpcHeaders = append(c.grpcHeaders, h)
 	} else {
 		c.proxyHeaders = append(c.proxyHeaders, h)
@@ -209,7 +215,8 @@ func (c *compiler) backendHeader(s *model.Snippet, d nginxconf.Directive, at pla
 
 // headers reads add_header, and the directives of the module headers-more.
 func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error) {
-	input, clears := strings.Contains(d.Name, "_input_"), strings.Contains(d.Name, "_clear_")
+	input := strings.Contains(d.Name, "_input_")
+	clears := strings.Contains(d.Name, "_clear_")
 	add := func(h model.Header, value string) {
 		var failure error
 		h.Name = http.CanonicalHeaderKey(h.Name)
@@ -268,7 +275,8 @@ func headerOptions(words []string) (lines []string, only *model.ResponseMatch, e
 		default:
 			return nil, nil, errArguments
 		}
-		only, words = &m, words[1:]
+		only = &m
+		words = words[1:]
 	}
 	if len(lines) == 0 {
 		return nil, nil, errArguments
@@ -312,11 +320,13 @@ func parseTimeSpan(text string) (sum time.Duration, clamped, ok bool) {
 		}
 		n, _ := strconv.ParseInt(m[1], 10, 64) // it has ten digits at most
 		if unit := timeUnits[m[2]]; time.Duration(n) > (longestTime-sum)/unit {
-			sum, clamped = longestTime, true
+			sum = longestTime
+			clamped = true
 		} else {
 			sum += time.Duration(n) * unit
 		}
-		text, ok = text[len(m[0]):], true
+		text = text[len(m[0]):]
+		ok = true
 	}
 	return sum, clamped, ok
 }

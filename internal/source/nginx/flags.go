@@ -88,7 +88,8 @@ func ParseFlags(args []string) (all Flags) {
 
 // readFlags reads the flags of ingress-nginx. One that limits which Ingresses are served is never ignored.
 func (g *GlobalConfig) readFlags(args []string) {
-	f, m := &g.Flags, &g.Flags.Metrics
+	f := &g.Flags
+	m := &g.Flags.Metrics
 	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
 		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
 		"udp-services-configmap": &f.UDPServices, "publish-service": &f.PublishService}
@@ -101,7 +102,8 @@ func (g *GlobalConfig) readFlags(args []string) {
 		"size-buckets": &m.SizeBuckets}
 	for _, flag := range ParseFlags(args) {
 		var err error
-		switch name, value := flag.Name, flag.Value; {
+		name, value := flag.Name, flag.Value
+		switch {
 		case objects[name] != nil:
 			*objects[name], err = model.ParseObjectName(value)
 		case booleans[name] != nil:

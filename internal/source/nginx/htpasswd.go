@@ -40,11 +40,13 @@ func ParseHtpasswd(file string) (users Users, unusable []InvalidLine) {
 		case strings.HasPrefix(line, "\ufeff"):
 			why = "it begins with a byte order mark"
 		case !ok || user == "":
-			user, why = "", "it does not begin with a user name and a colon"
+			user = ""
+			why = "it does not begin with a user name and a colon"
 		case known:
 			why = "only the first line of a user counts"
 		default:
-			if users[user] = readHash(hash); users[user] == nil {
+			users[user] = readHash(hash)
+			if users[user] == nil {
 				why = "it has no hash as `htpasswd` writes them, or a space beside it"
 			}
 		}

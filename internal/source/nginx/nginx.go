@@ -271,7 +271,8 @@ func parseSize(text string) (size int64, ok bool) {
 	if s == "" {
 		return 0, true
 	}
-	digits, shift := strings.TrimRight(s, "bkmg"), 0
+	digits := strings.TrimRight(s, "bkmg")
+	shift := 0
 	switch s[len(digits):] {
 	case "", "b":
 	case "k":

@@ -65,7 +65,8 @@ func ParseParameters(all ...ParameterMap) *model.ProxyConfig {
 	for _, m := range all {
 		g.addParameters(m)
 	}
-	keys, p := g.readParameters("the parameters"), new(model.Parameters)
+	keys := g.readParameters("the parameters")
+	p := new(model.Parameters)
 	p.BackendTimeouts, p.HTTP3 = p.BackendTimeouts.WithDefaultTimeouts(keys.Policy.Upstream), keys.flag("use-http3")
 	p.Internal = keys.flag(model.InternalParameter)
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
@@ -158,7 +159,8 @@ func (g *GlobalConfig) addParameters(m ParameterMap) {
 		func(value string) bool { return len(value) > longestParameter }) {
 		m.Data, m.Problem = nil, fmt.Sprintf("it may have %d keys, and %d KB for each", mostParameters, longestParameter>>10)
 	}
-	if g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, m.Name); m.Problem != "" {
+	g.ReferencedConfigMaps = append(g.ReferencedConfigMaps, m.Name)
+	if m.Problem != "" {
 		g.FailClosed.All = append(g.FailClosed.All, fmt.Sprintf("ConfigMap %s (%s)", m.Name, m.Problem))
 	}
 	written := m.Data
@@ -193,7 +195,8 @@ func normalKey(key string) string { return strings.ReplaceAll(strings.ToLower(ke
 
 // meantKey returns the one of some keys for which a key stands, perhaps with a typing error; empty if there is none.
 func meantKey(keys, key string) string {
-	if key = normalKey(key); listed(keys, key) {
+	key = normalKey(key)
+	if listed(keys, key) {
 		return key
 	}
 	for known := range strings.FieldsSeq(keys) {

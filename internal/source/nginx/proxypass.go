@@ -39,9 +39,11 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 		return nil, err
 	}
 	var own compiler
-	name, sendName := strings.Trim(p.Host, "."), false
+	name := strings.Trim(p.Host, ".")
+	sendName := false
 	rest := slices.DeleteFunc(slices.Concat(all[:n], all[n+1:]), func(d nginxconf.Directive) bool {
-		switch value := strings.Join(d.Args, " "); d.Name {
+		value := strings.Join(d.Args, " ")
+		switch d.Name {
 		case "proxy_connect_timeout", "proxy_read_timeout", "proxy_send_timeout", "client_max_body_size":
 			return own.pathSetting(d.Name, value) == nil
 		case "proxy_ssl_server_name":
@@ -63,8 +65,11 @@ func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) (
 		outer = c.r.Policy.Upstream
 	}
 	u := &p.Upstream
-	u.ConnectTimeout, u.ReadTimeout = cmp.Or(own.connect, outer.ConnectTimeout), cmp.Or(own.read, outer.ReadTimeout)
-	u.SendTimeout, p.MaxBody, p.BlockedCIDRs = cmp.Or(own.send, outer.SendTimeout), own.maxBody, c.r.class.BlockedCIDRs
+	u.ConnectTimeout = cmp.Or(own.connect, outer.ConnectTimeout)
+	u.ReadTimeout = cmp.Or(own.read, outer.ReadTimeout)
+	u.SendTimeout = cmp.Or(own.send, outer.SendTimeout)
+	p.MaxBody = own.maxBody
+	p.BlockedCIDRs = c.r.class.BlockedCIDRs
 	if sendName && u.Protocol.UsesTLS() {
 		u.ServerName = name
 	}
@@ -80,7 +85,8 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 	p := &model.ProxyPass{Host: strings.ToLower(strings.Trim(m[2], "[]")), Port: 80, Authority: m[2], Path: m[4],
 		Raw: fmt.Sprintf("proxy_pass %.200s", m[0])}
 	if m[1] != "" {
-		p.Port, p.Upstream.Protocol = 443, model.HTTPS
+		p.Port = 443
+		p.Upstream.Protocol = model.HTTPS
 	}
 	if m[3] != "" {
 		port, err := strconv.ParseUint(m[3], 10, 16)
@@ -88,7 +94,8 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 			return nil, errArguments
 		}
 		if uint16(port) != p.Port {
-			p.Port, p.Authority = uint16(port), m[2]+":"+m[3]
+			p.Port = uint16(port)
+			p.Authority = m[2] + ":" + m[3]
 		}
 	}
 	if name := serviceHost.FindStringSubmatch(p.Host); name != nil {

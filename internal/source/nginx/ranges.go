@@ -40,7 +40,8 @@ func ParseRanges(list string) (all []netip.Prefix, err error) {
 		return nil, errors.New("it has no address")
 	}
 	for part := range strings.SplitSeq(list, ",") {
-		if part = strings.TrimSpace(part); part == "" {
+		part = strings.TrimSpace(part)
+		if part == "" {
 			return nil, errors.New("it has a comma too many")
 		}
 		// Package net reads them, because it turns "::ffff:10.0.0.0/104" into the range of IPv4 that ingress-nginx uses.

@@ -18,14 +18,17 @@ var (
 // replacements reads how the redirects and the cookies of backends are changed.
 func (r *reader) replacements() {
 	p := &r.Policy.ProxyOptions
-	switch from, to := r.validated("proxy-redirect-from"), r.validated("proxy-redirect-to"); {
+	from := r.validated("proxy-redirect-from")
+	to := r.validated("proxy-redirect-to")
+	switch {
 	case from == "" || from == "off":
 	case from == "default" || to == "" || to == "off": // the address that ingress-nginx gives all backends
 		scheme := "http"
 		if r.Policy.Upstream.Protocol.UsesTLS() {
 			scheme = "https"
 		}
-		if p.Location = r.replacement("proxy-redirect-from", scheme+"://upstream_balancer/ /"); from != "default" {
+		p.Location = r.replacement("proxy-redirect-from", scheme+"://upstream_balancer/ /")
+		if from != "default" {
 			r.hint("proxy-redirect-from", "it has no effect without proxy-redirect-to")
 		}
 	default:
@@ -77,7 +80,8 @@ func (r *reader) parseReplacement(text string, domain bool) (out *model.Replacem
 		out.Pattern, err = regexp.Compile(expression)
 	} else {
 		if domain {
-			from, to = strings.TrimPrefix(from, "."), strings.TrimPrefix(to, ".")
+			from = strings.TrimPrefix(from, ".")
+			to = strings.TrimPrefix(to, ".")
 		}
 		out.From, err = r.parse(from)
 	}
@@ -92,7 +96,8 @@ func (r *reader) redirectForms() {
 	p := &r.Policy.ProxyOptions
 	p.PortInRedirects = r.flag("use-port-in-redirects")
 	p.TrimSlash = !r.flag("preserve-trailing-slash") && r.class != nil
-	if p.RelativeRedirects = r.flag("relative-redirects"); r.class != nil && !p.RelativeRedirects {
+	p.RelativeRedirects = r.flag("relative-redirects")
+	if r.class != nil && !p.RelativeRedirects {
 		p.RelativeRedirects, _ = strconv.ParseBool(r.class.inherited["relative-redirects"]) // no Ingress can undo it
 	}
 }

@@ -90,7 +90,8 @@ func (r *reader) redirects() {
 		http.StatusTemporaryRedirect)
 	r.WWWRedirect = r.flag("from-to-www-redirect")
 	for _, name := range r.list("server-alias") {
-		if name = strings.ToLower(name); hostName.MatchString(name) {
+		name = strings.ToLower(name)
+		if hostName.MatchString(name) {
 			r.Aliases = append(r.Aliases, name)
 		} else {
 			r.problem("server-alias", "%s is not a host name; regular expressions are not supported here",
@@ -146,7 +147,8 @@ func (r *reader) backends() {
 		r.Policy.MaxAttempts = maxTries
 	}
 	r.nextUpstream()
-	if r.Policy.HashBy = r.hashBy(); r.flag("upstream-hash-by-subset") {
+	r.Policy.HashBy = r.hashBy()
+	if r.flag("upstream-hash-by-subset") {
 		r.problem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
 	r.satisfied("upstream-hash-by-subset-size")
@@ -199,7 +201,8 @@ func (r *reader) headers() {
 	if m := r.text("custom-headers"); m != "" {
 		namespace, name, ok := strings.Cut(m, "/")
 		if !ok {
-			namespace, name = r.namespace, m
+			namespace = r.namespace
+			name = m
 		}
 		if strings.Contains(name, "/") {
 			r.problem("custom-headers", "write the namespace and the name of a ConfigMap, as in default/headers")
@@ -219,7 +222,8 @@ func ParseResponseHeader(name, value string) (h model.Header, ok bool) {
 
 // mirror reads where copies of requests are sent. A path without variables gets the query of the request, as in nginx.
 func (r *reader) mirror() {
-	host, withoutBody := r.text("mirror-host"), r.option("mirror-request-body", "on", "off") == "off"
+	host := r.text("mirror-host")
+	withoutBody := r.option("mirror-request-body", "on", "off") == "off"
 	target := r.text("mirror-target")
 	if target == "" {
 		return
@@ -269,9 +273,11 @@ func (r *reader) errors() {
 	case service != "" && !serviceName.MatchString(service):
 		r.problem("default-backend", "write the name of a Service")
 	case service != "":
-		r.Policy.DefaultBackend.Service, r.Policy.CustomErrors = service, statuses
+		r.Policy.DefaultBackend.Service = service
+		r.Policy.CustomErrors = statuses
 	case r.class != nil:
-		if r.Policy.CustomErrors = statuses; len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
+		r.Policy.CustomErrors = statuses
+		if len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
 			r.hint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
 				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
 		}

@@ -106,9 +106,12 @@ func (r *reader) snippets() {
 	r.addAddresses(s.AddressRules, own.satisfy)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, s.Headers...)
 	if len(s.Steps) > 0 && s.Steps[0].Return != nil && len(s.Locations) == 0 {
-		r.Policy.StaticResponse, s.Steps, s.ProxyPasses = s.Steps[0].Return, nil, nil
+		r.Policy.StaticResponse = s.Steps[0].Return
+		s.Steps = nil
+		s.ProxyPasses = nil
 	}
-	s.Headers, s.FailClosedReason = nil, ""
+	s.Headers = nil
+	s.FailClosedReason = ""
 	if s.String() != "" || s.DefaultType != "" || s.SkipAccessLog {
 		r.Policy.Snippet = &s
 	}
@@ -121,9 +124,10 @@ func (r *reader) applyToPaths(c compiled) {
 	if p.Upstream.Protocol.UsesHTTP2() {
 		r.setRequestHeaders(c.grpcHeaders)
 	}
-	p.Upstream.ConnectTimeout, p.Upstream.ReadTimeout = cmp.Or(c.connect, p.Upstream.ConnectTimeout),
-		cmp.Or(c.read, p.Upstream.ReadTimeout)
-	p.Upstream.SendTimeout, p.SkipAccessLog = cmp.Or(c.send, p.Upstream.SendTimeout), p.SkipAccessLog ||
+	p.Upstream.ConnectTimeout = cmp.Or(c.connect, p.Upstream.ConnectTimeout)
+	p.Upstream.ReadTimeout = cmp.Or(c.read, p.Upstream.ReadTimeout)
+	p.Upstream.SendTimeout = cmp.Or(c.send, p.Upstream.SendTimeout)
+	p.SkipAccessLog = p.SkipAccessLog ||
 		c.Snippet != nil && c.SkipAccessLog
 	if len(c.errorRedirects) > 0 {
 		all := maps.Clone(c.errorRedirects)

@@ -74,7 +74,8 @@ func (c *compiler) rewrite(words []string) (*model.SnippetRewrite, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, target := &model.SnippetRewrite{Pattern: pattern}, words[1]
+	out := &model.SnippetRewrite{Pattern: pattern}
+	target := words[1]
 	if absolute.MatchString(target) {
 		out.Status = http.StatusFound
 	}
@@ -164,7 +165,8 @@ func (c *compiler) mapEntry(m *model.VariableMap, entry nginxconf.Directive, geo
 	if len(entry.Args) != 1 || entry.HasBlock || key == "include" {
 		return errArguments
 	}
-	result, err := model.Template{{Literal: oneLine(entry.Args[0])}}, error(nil)
+	result := model.Template{{Literal: oneLine(entry.Args[0])}}
+	err := error(nil)
 	if !geo {
 		if result, err = c.r.parse(result[0].Literal); err != nil {
 			return err

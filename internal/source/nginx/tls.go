@@ -133,7 +133,8 @@ func (r *reader) backendTLS() *model.BackendTLS {
 	if b.Versions, ok = r.versions("proxy-ssl-protocols"); !ok {
 		r.hint("proxy-ssl-protocols", "write TLSv1.2, TLSv1.3, or both with a space between them")
 	}
-	switch b.Secret, ok = r.secretName("proxy-ssl-secret"); {
+	b.Secret, ok = r.secretName("proxy-ssl-secret")
+	switch {
 	case ok:
 		return b
 	case b.Verify || r.class != nil:

@@ -101,7 +101,8 @@ func (r *reader) suites(name string, usable model.CipherSuites) model.CipherSuit
 			unknown = append(unknown, word)
 		}
 	}
-	if allowed &^= banned; len(words) > 0 {
+	allowed &^= banned
+	if len(words) > 0 {
 		r.reportMissing(name, unknown, allowed != 0)
 	}
 	return allowed

@@ -22,7 +22,8 @@ func (g *GlobalConfig) readEdge(keys *reader) {
 		}
 		return on
 	}
-	realIP, forwarded := forwarding("enable-real-ip"), forwarding("use-forwarded-headers")
+	realIP := forwarding("enable-real-ip")
+	forwarded := forwarding("use-forwarded-headers")
 	proxyProtocol := forwarding("use-proxy-protocol")
 	g.TrustedProxies = model.TrustedProxies{
 		Ranges:              []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
@@ -86,7 +87,8 @@ func (g *GlobalConfig) readHeaders(keys *reader) {
 	}
 	h.Hidden, h.Allowed = elements(keys.text("hide-headers")), elements(keys.text("global-allowed-response-headers"))
 	// Without server-tokens, ingress-nginx removes the header that allow-backend-server-header has let through.
-	allowed, tokens := keys.flag("allow-backend-server-header"), keys.flag("server-tokens")
+	allowed := keys.flag("allow-backend-server-header")
+	tokens := keys.flag("server-tokens")
 	h.HideServer = !allowed || !tokens
 	h.Response, _ = g.headerMap(keys, "add-headers")
 	var refused bool

@@ -74,18 +74,21 @@ func (c Config) warnOfRights(verbs string, err error) {
 func (r *record) set(lease *coordinationv1.Lease) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	since, seen := map[string]time.Time{}, time.Now()
+	since := map[string]time.Time{}
+	seen := time.Now()
 	if lease != nil {
 		if at := lease.Spec.RenewTime; r.since == nil && at != nil && time.Since(at.Time) > abandoned {
 			seen = seen.Add(-lifetime)
 		}
 		for _, node := range strings.Fields(strings.ReplaceAll(lease.Annotations[Annotation], ",", " ")) {
-			if since[node] = r.since[node]; since[node].IsZero() {
+			since[node] = r.since[node]
+			if since[node].IsZero() {
 				since[node] = seen
 			}
 		}
 	}
-	r.lease, r.since = lease, since
+	r.lease = lease
+	r.since = since
 	r.changed.Notify()
 }
 
@@ -127,7 +130,8 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 		var nodes []string
 		for _, node := range slices.Sorted(maps.Keys(since)) {
 			if now.Sub(since[node]) < lifetime {
-				peers, nodes = append(peers, model.Peer{NodeName: node, State: model.PeerDead}), append(nodes, node)
+				peers = append(peers, model.Peer{NodeName: node, State: model.PeerDead})
+				nodes = append(nodes, node)
 			}
 		}
 		if !slices.Equal(peers, last) {

@@ -67,7 +67,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	var retry time.Duration
 	var last attempt
 	for waited, warned := false, false; ; {
-		m, now := p.heard.Load(), time.Now()
+		m := p.heard.Load()
+		now := time.Now()
 		if len(m.Peers) > 1 {
 			watch()
 		}
@@ -76,9 +77,12 @@ func (p *Publisher) Run(ctx context.Context) error {
 		changed, again := p.record.changed, reaches(since, now, objection, lifetime)
 		switch {
 		case since == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(since))):
-			waited, retry = false, 0
+			waited = false
+			retry = 0
 		case !waited:
-			waited, changed, again = true, nil, time.After(p.turn(m))
+			waited = true
+			changed = nil
+			again = time.After(p.turn(m))
 		case lease == last.read && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
 			again = time.After(last.repeatAt.Sub(now))
 		default:
@@ -88,7 +92,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 				warned = true
 			}
 			retry = min(max(2*retry, retryMin), retryMax) // also after a success, in case the watch is behind
-			last, again = attempt{lease, wanted, time.Now().Add(retry)}, time.After(retry)
+			last = attempt{lease, wanted, time.Now().Add(retry)}
+			again = time.After(retry)
 		}
 		select {
 		case <-ctx.Done():

@@ -123,7 +123,8 @@ func (r *Recorder) Forget(about model.ConfigObject) {
 func (r *Recorder) SetPaused(paused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.pausedAt = (time.Time{}); paused {
+	r.pausedAt = (time.Time{})
+	if paused {
 		r.pausedAt = time.Now()
 	}
 	r.queued.Notify()
@@ -137,7 +138,8 @@ func (r *Recorder) set(observer string, about model.ConfigObject, settle time.Du
 	if r.seen[observer] == nil {
 		r.seen[observer] = map[model.ConfigObject][]*entry{}
 	}
-	old, seen := map[Warning]*entry{}, map[Warning]bool{}
+	old := map[Warning]*entry{}
+	seen := map[Warning]bool{}
 	for _, e := range r.seen[observer][about] {
 		old[e.Warning] = e
 	}
@@ -169,7 +171,8 @@ func (r *Recorder) next() (e *entry, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].due.After(r.pausedAt)) {
-		if wait = time.Until(r.queue[0].due); wait > 0 {
+		wait = time.Until(r.queue[0].due)
+		if wait > 0 {
 			return nil, wait
 		}
 		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:] // the array would keep it

@@ -72,7 +72,8 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
 		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
 	})
-	if r.addresses = model.Strings(given); len(g.Addresses) == 0 {
+	r.addresses = model.Strings(given)
+	if len(g.Addresses) == 0 {
 		r.addresses = append(r.addresses, svc.LoadBalancerHosts...)
 	}
 	r.addresses = r.addresses[:min(len(r.addresses), maxAddresses)]
@@ -162,7 +163,8 @@ func (r *readiness) ofSet(set *model.ListenerSet) model.Condition {
 		if !l.Valid {
 			continue
 		}
-		if c = r.ofListener(l); !c.True {
+		c = r.ofListener(l)
+		if !c.True {
 			break
 		}
 	}

@@ -66,7 +66,9 @@ type frontState struct {
 func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gateway, f *frontState) error {
 	name := model.GatewayService(g.Ref.ObjectName)
 	have := s.Service(name)
-	f.ports, f.problem, f.exhausted = slices.Clone(g.Ports), "", false
+	f.ports = slices.Clone(g.Ports)
+	f.problem = ""
+	f.exhausted = false
 	refusal := f.refusal
 	f.refusal = model.Condition{}
 	accepted, _ := g.Conditions.Get(model.Accepted)
@@ -94,7 +96,8 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		fs.hold(f, targetsOf(have))
 	} else if err := fs.write(ctx, s, g, f); err != nil {
 		if !proxyservice.IsWriteConflict(err) {
-			if f.refusal = refusal; refusal.Generation != g.Generation {
+			f.refusal = refusal
+			if refusal.Generation != g.Generation {
 				f.refusal = model.Condition{Generation: g.Generation,
 					Message: fmt.Sprintf("Service %s cannot be written: %v", name, err)}
 			}
@@ -185,7 +188,8 @@ func (fs *fronts) write(ctx context.Context, s *model.Snapshot, g *model.Gateway
 // as the Service of the proxies. Only minato and MetalLB are known to need no NodePorts.
 func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.GatewayService(g.Ref.ObjectName)
-	nodePorts, class := fs.cfg.ProxyService != model.ServiceName{}, fs.cfg.LoadBalancerClass
+	nodePorts := fs.cfg.ProxyService != model.ServiceName{}
+	class := fs.cfg.LoadBalancerClass
 	if class == "" && s.LoadBalancing != nil {
 		class = s.LoadBalancing.Class
 	}
@@ -233,7 +237,8 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 	const ranges = corev1.AnnotationLoadBalancerSourceRangesKey
-	if delete(annotations, ranges); len(g.SourceRanges) > 0 && !g.IsInternal() {
+	delete(annotations, ranges)
+	if len(g.SourceRanges) > 0 && !g.IsInternal() {
 		annotations[ranges] = strings.Join(model.Strings(g.SourceRanges), ",")
 		svc.Spec.LoadBalancerSourceRanges = model.Strings(forAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
 	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), ranges) {
@@ -241,13 +246,18 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 	}
 	maps.Copy(labels, labelsOf(g))
 	keys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
-	oldLabels, oldAnnotations := svc.Annotations[labelsAnnotation], svc.Annotations[annotationsAnnotation]
+	oldLabels := svc.Annotations[labelsAnnotation]
+	oldAnnotations := svc.Annotations[annotationsAnnotation]
 	annotations[labelsAnnotation], annotations[annotationsAnnotation] = keys(labels), keys(annotations)
 	svc.Labels = replaceKeys(svc.Labels, oldLabels, labels)
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
 
-	spec, old := &svc.Spec, svc.Spec.Ports
-	spec.Type, spec.Selector, spec.ExternalName, spec.Ports = corev1.ServiceTypeLoadBalancer, nil, "", nil
+	spec := &svc.Spec
+	old := svc.Spec.Ports
+	spec.Type = corev1.ServiceTypeLoadBalancer
+	spec.Selector = nil
+	spec.ExternalName = ""
+	spec.Ports = nil
 	spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
 	var all []model.GatewayPort
 	for _, p := range ports {
@@ -276,8 +286,12 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 // removeBalancer gives a Service the type ClusterIP, and clears the fields that the API forbids for that type.
 func removeBalancer(svc *corev1.Service) {
 	spec := &svc.Spec
-	spec.Type, spec.ExternalTrafficPolicy, spec.HealthCheckNodePort = corev1.ServiceTypeClusterIP, "", 0
-	spec.LoadBalancerClass, spec.AllocateLoadBalancerNodePorts, spec.LoadBalancerSourceRanges = nil, nil, nil
+	spec.Type = corev1.ServiceTypeClusterIP
+	spec.ExternalTrafficPolicy = ""
+	spec.HealthCheckNodePort = 0
+	spec.LoadBalancerClass = nil
+	spec.AllocateLoadBalancerNodePorts = nil
+	spec.LoadBalancerSourceRanges = nil
 	delete(svc.Annotations, corev1.AnnotationLoadBalancerSourceRangesKey)
 	for i := range spec.Ports {
 		spec.Ports[i].NodePort = 0

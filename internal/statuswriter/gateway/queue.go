@@ -76,7 +76,8 @@ func (q *queue) attempt(ctx context.Context, ref model.ObjectRef,
 		q.Forget(ref)
 		q.report(ref, nil)
 	default:
-		if q.AddRateLimited(ref); q.NumRequeues(ref) > quietFailures {
+		q.AddRateLimited(ref)
+		if q.NumRequeues(ref) > quietFailures {
 			q.report(ref, err)
 		}
 	}
@@ -92,7 +93,8 @@ func (q *queue) report(ref model.ObjectRef, err error) {
 	case err == nil:
 		delete(q.failed, ref)
 	default:
-		if q.failed[ref] = err; !known {
+		q.failed[ref] = err
+		if !known {
 			q.api.Log.Warn("cannot write an object of the Gateway API; trying again", "object", ref, "error", err)
 		}
 	}

@@ -120,7 +120,8 @@ type apiParent struct {
 
 // merge updates minato's entries in their places, deletes the stale ones, and adds new ones as long as there is room.
 func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
-	all, found := emptied(have), make([]bool, len(e.want))
+	all := emptied(have)
+	found := make([]bool, len(e.want))
 	for _, text := range have {
 		var entry apiEntry
 		if err := json.Unmarshal(text, &entry); err != nil {

@@ -24,7 +24,8 @@ func (t *targets) free(port uint16) {
 // choose returns the unused port that has been free for the longest time; 0 if all are used. It starts behind the
 // highest port in use, because an earlier process may just have freed the ports below.
 func (t *targets) choose(used map[uint16]bool) uint16 {
-	start, best := 0, -1
+	start := 0
+	best := -1
 	for port := range used {
 		start = max(start, int(port)-model.FirstGatewayTargetPort+1)
 	}
@@ -86,7 +87,8 @@ func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontSta
 	used, held := fs.usedBeside(s, g.Ref.ObjectName)
 	for i := range f.ports {
 		p := &f.ports[i]
-		if p.TargetPort = 0; p.Proxied && live[p.Name()] == f.targets[p.Name()] && !held[live[p.Name()]] {
+		p.TargetPort = 0
+		if p.Proxied && live[p.Name()] == f.targets[p.Name()] && !held[live[p.Name()]] {
 			p.TargetPort = live[p.Name()]
 			used[p.TargetPort] = true
 		}
@@ -95,7 +97,8 @@ func (fs *fronts) assignTargets(s *model.Snapshot, g *model.Gateway, f *frontSta
 		for i := range f.ports {
 			if p := &f.ports[i]; p.Proxied && p.TargetPort == 0 {
 				if port := find(p.Name()); port != 0 && !used[port] {
-					p.TargetPort, used[port] = port, true
+					p.TargetPort = port
+					used[port] = true
 				}
 			}
 		}

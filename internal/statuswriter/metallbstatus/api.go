@@ -31,7 +31,8 @@ func (t *table) each(ctx context.Context, yield func(object)) error {
 	for options := (metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}); ; {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		page, err := t.resource().List(limited, options)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return fmt.Errorf("list them: %w", err)
 		}
 		for _, u := range page.Items {
@@ -41,7 +42,8 @@ func (t *table) each(ctx context.Context, yield func(object)) error {
 			}
 			yield(o)
 		}
-		if options.Continue = page.GetContinue(); options.Continue == "" {
+		options.Continue = page.GetContinue()
+		if options.Continue == "" {
 			return nil
 		}
 	}

@@ -46,7 +46,12 @@ func newTable(k kind, cfg Config, limit *rate.Limiter) *table {
 }
 
 func (t *table) forget() {
-	t.have, t.objects, t.stale, t.queue, t.queued, t.listAt = nil, 0, nil, nil, nil, time.Time{}
+	t.have = nil
+	t.objects = 0
+	t.stale = nil
+	t.queue = nil
+	t.queued = nil
+	t.listAt = time.Time{}
 	t.setFull(false)
 }
 
@@ -143,7 +148,10 @@ func (t *table) write(ctx context.Context, s *model.Snapshot, plan *announce.Pla
 				t.enqueue(service)
 			}
 		default:
-			t.stale, t.queue, t.queued = nil, nil, nil // frees their memory
+			// frees their memory
+			t.stale = nil
+			t.queue = nil
+			t.queued = nil
 			return max(time.Until(t.listAt), time.Millisecond)
 		}
 		if err == errLater {
@@ -216,7 +224,8 @@ func (t *table) put(ctx context.Context, service model.ServiceName, node string,
 
 func (t *table) remove(service model.ServiceName, node string) {
 	i := t.index(service, node)
-	if t.have[service] = slices.Delete(t.have[service], i, i+1); len(t.have[service]) == 0 {
+	t.have[service] = slices.Delete(t.have[service], i, i+1)
+	if len(t.have[service]) == 0 {
 		delete(t.have, service)
 	}
 	t.objects--
@@ -247,7 +256,8 @@ func (t *table) setFull(full bool) {
 		return
 	}
 	var found []status.Observation
-	if t.full = full; full {
+	t.full = full
+	if full {
 		found = append(found, status.Observation{
 			Part: t.name,
 			Text: fmt.Sprintf("minato writes at most %d of these objects, "+

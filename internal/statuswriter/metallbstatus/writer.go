@@ -42,8 +42,10 @@ type Writer struct {
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
-	cfg.WritesPerSecond, cfg.MaxObjects = cmp.Or(cfg.WritesPerSecond, 20), cmp.Or(cfg.MaxObjects, 20_000)
-	cfg.RetryDelay, cfg.RelistInterval = cmp.Or(cfg.RetryDelay, time.Second), cmp.Or(cfg.RelistInterval, 30*time.Minute)
+	cfg.WritesPerSecond = cmp.Or(cfg.WritesPerSecond, 20)
+	cfg.MaxObjects = cmp.Or(cfg.MaxObjects, 20_000)
+	cfg.RetryDelay = cmp.Or(cfg.RetryDelay, time.Second)
+	cfg.RelistInterval = cmp.Or(cfg.RelistInterval, 30*time.Minute)
 	limit := rate.NewLimiter(rate.Limit(cfg.WritesPerSecond), 2*cfg.WritesPerSecond)
 	return &Writer{cfg: cfg, l2: newTable(layer2(), cfg, limit), bgp: newTable(bgp(), cfg, limit)}
 }
@@ -78,7 +80,8 @@ func (w *Writer) forget() {
 
 // follow plans a snapshot, and queues the Services whose objects may differ now.
 func (w *Writer) follow(s *model.Snapshot) {
-	last, before := w.last, w.plan
+	last := w.last
+	before := w.plan
 	switch {
 	case w.l2.have == nil && w.bgp.have == nil:
 		w.last, w.plan = nil, nil

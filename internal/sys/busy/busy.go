@@ -30,7 +30,8 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() { // ends with ctx
 		defer cancel(context.DeadlineExceeded)
-		step, extension := timeout/steps, min((maxFactor-1)*timeout, maxExtension)
+		step := timeout / steps
+		extension := min((maxFactor-1)*timeout, maxExtension)
 		before := read()
 		for idle := 0; idle < steps && wake.Sleep(ctx, step) == nil; {
 			now := read()

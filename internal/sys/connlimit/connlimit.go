@@ -144,13 +144,15 @@ func (g *group) enter(client netip.Addr) bool {
 func (g *group) leave(client netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.open--; g.open < g.limit/4 {
+	g.open--
+	if g.open < g.limit/4 {
 		g.full = false // log the next time again
 	}
 	if !client.IsValid() {
 		return
 	}
-	if g.clients[client]--; g.clients[client] == 0 {
+	g.clients[client]--
+	if g.clients[client] == 0 {
 		delete(g.clients, client)
 	}
 }
@@ -158,7 +160,8 @@ func (g *group) leave(client netip.Addr) {
 // ClientKey returns the address that counts as one client: an IPv4 address, or an IPv6 /64, since networks give a whole
 // /64 to one customer.
 func ClientKey(addr netip.Addr) netip.Addr {
-	if addr = addr.Unmap().WithZone(""); addr.Is6() {
+	addr = addr.Unmap().WithZone("")
+	if addr.Is6() {
 		return netip.PrefixFrom(addr, 64).Masked().Addr()
 	}
 	return addr

@@ -87,7 +87,8 @@ type idleConns struct {
 }
 
 func (i *idleConns) push(c *Slot, now time.Time) {
-	if c.listed.Store(now.UnixNano()); c.all != nil {
+	c.listed.Store(now.UnixNano())
+	if c.all != nil {
 		i.all.MoveToBack(c.all)
 		i.byClient[c.client].MoveToBack(c.own)
 		return
@@ -106,7 +107,8 @@ func (i *idleConns) remove(c *Slot) {
 		return
 	}
 	own := i.byClient[c.client]
-	if own.Remove(c.own); own.Len() == 0 {
+	own.Remove(c.own)
+	if own.Len() == 0 {
 		delete(i.byClient, c.client)
 	}
 	i.all.Remove(c.all)
@@ -118,7 +120,8 @@ func (i *idleConns) remove(c *Slot) {
 func (i *idleConns) oldest(among *list.List) *Slot {
 	for among != nil && among.Len() > 0 {
 		c := among.Front().Value.(*Slot)
-		if i.remove(c); c.uses.CompareAndSwap(idle, closed) {
+		i.remove(c)
+		if c.uses.CompareAndSwap(idle, closed) {
 			return c
 		}
 	}

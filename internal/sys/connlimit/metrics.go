@@ -28,7 +28,9 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 	defer l.mu.Unlock()
 	for _, g := range l.groups {
 		g.mu.Lock()
-		open, refused, evicted := g.open, g.refused, g.evicted
+		open := g.open
+		refused := g.refused
+		evicted := g.evicted
 		g.mu.Unlock()
 		out <- prometheus.MustNewConstMetric(openConnections, prometheus.GaugeValue, float64(open), g.name)
 		out <- prometheus.MustNewConstMetric(maxConnections, prometheus.GaugeValue, float64(g.limit), g.name)

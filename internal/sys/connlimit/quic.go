@@ -16,18 +16,21 @@ type QUICSlot struct {
 // if the connection has to make room. The limits are low, since a client that is refused uses TCP: handshakes get an
 // eighth of all connections, and one client half of that at most.
 func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
-	g, client := b.limits.group(proxies), ClientKey(from)
+	g := b.limits.group(proxies)
+	client := ClientKey(from)
 	window := b.HTTP3Window()
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.handshakes += handshakes
-		if g.quic[client] += conns; g.quic[client] == 0 {
+		g.quic[client] += conns
+		if g.quic[client] == 0 {
 			delete(g.quic, client)
 		}
 		// it may fill each one
 		most := max(min(g.limit/16, int(b.limits.memory/2/(window.MaxStreams*window.MemoryPerStream))), 2)
-		if fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most; !fits && conns > 0 {
+		fits = g.handshakes <= max(g.limit/8, 4) && g.quic[client] <= most
+		if !fits && conns > 0 {
 			g.refused++
 		}
 		return fits

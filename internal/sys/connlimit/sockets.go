@@ -74,7 +74,8 @@ func (s *sockets) count(owner IdleCloser, by int) (ok bool) {
 		return false
 	}
 	s.free -= by
-	if s.byOwner[owner] += by; s.byOwner[owner] == 0 {
+	s.byOwner[owner] += by
+	if s.byOwner[owner] == 0 {
 		delete(s.byOwner, owner)
 	}
 	return true

@@ -39,7 +39,8 @@ func NewClient(socket string) *Client {
 // Backend.ReadOnlyMux.
 func NewAPIClient(api *url.URL, transport http.RoundTripper) *Client {
 	base := *api
-	base.Path, base.RawPath = path.Join("/", api.Path, APIPath), ""
+	base.Path = path.Join("/", api.Path, APIPath)
+	base.RawPath = ""
 	return &Client{http.Client{Transport: transport}, &base}
 }
 
@@ -70,7 +71,9 @@ func (c *Client) DashboardHandler() http.Handler {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL = &url.URL{Scheme: c.base.Scheme, Host: c.base.Host,
 				Path: c.base.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path), RawQuery: r.In.URL.RawQuery}
-			r.Out.Host, r.Out.Header = "", http.Header{} // an API would obey a visitor's headers, such as Impersonate-User
+			// an API would obey a visitor's headers, such as Impersonate-User
+			r.Out.Host = ""
+			r.Out.Header = http.Header{}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, "minato does not answer: "+err.Error(), http.StatusBadGateway)

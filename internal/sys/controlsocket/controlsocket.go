@@ -217,7 +217,8 @@ type output func(r *http.Request, q Query, w io.Writer) (exit int, err error)
 // once.
 func streams(f output) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		q, out := query(r), io.Writer(w)
+		q := query(r)
+		out := io.Writer(w)
 		if q.Watch {
 			out = flushed{w, http.NewResponseController(w)}
 		}

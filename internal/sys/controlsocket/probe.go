@@ -51,7 +51,8 @@ func (c *Client) Probe(ctx context.Context, q url.Values, say func(string), out 
 			say(m.Say)
 			continue
 		}
-		if _, err = io.WriteString(out, m.Output); m.Error != "" {
+		_, err = io.WriteString(out, m.Output)
+		if m.Error != "" {
 			err = errors.New(m.Error)
 		}
 		return m.Exit, err

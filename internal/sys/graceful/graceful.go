@@ -49,7 +49,8 @@ func New(s *http.Server) *Server {
 		s.ReadHeaderTimeout = header
 	}
 	d := &Server{http: s}
-	next, observe := s.Handler, s.ConnState
+	next := s.Handler
+	observe := s.ConnState
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if d.draining.Load() && r.Header.Get("Upgrade") == "" {
 			w.Header().Set("Connection", "close") // in HTTP/2, this sends GOAWAY

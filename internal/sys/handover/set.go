@@ -160,8 +160,11 @@ func (s *Set) forgetClosed() {
 	for name, sock := range s.offered {
 		if raw, err := sock.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
 			delete(s.offered, name)
-		} else if left--; left == 0 {
-			return
+		} else {
+			left--
+			if left == 0 {
+				return
+			}
 		}
 	}
 }

@@ -60,7 +60,9 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	if err != nil {
 		return fmt.Errorf("reach the running process: %w", err)
 	}
-	s.inherited, s.conn, s.left = map[string]*os.File{}, c.(*net.UnixConn), make(chan struct{})
+	s.inherited = map[string]*os.File{}
+	s.conn = c.(*net.UnixConn)
+	s.left = make(chan struct{})
 	giveUp := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer giveUp()
 	if err := s.receiveAll(giveUp); err != nil {
@@ -310,7 +312,8 @@ func isGone(err error) bool {
 
 // read reads one message, and the socket that came with it, if any.
 func read(c *net.UnixConn) (text string, file *os.File, err error) {
-	buf, oob := make([]byte, maxMessage), make([]byte, unix.CmsgSpace(4))
+	buf := make([]byte, maxMessage)
+	oob := make([]byte, unix.CmsgSpace(4))
 	n, oobn, _, _, err := c.ReadMsgUnix(buf, oob)
 	if err != nil {
 		return "", nil, err

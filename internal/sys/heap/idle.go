@@ -48,7 +48,8 @@ func (c idleCollector) run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
-		if burst := c.burst; c.due(readHeap()) {
+		burst := c.burst
+		if c.due(readHeap()) {
 			if burst {
 				runtime.GC() // a sync.Pool gives up its buffers only at the second collection
 			}
@@ -59,13 +60,18 @@ func (c idleCollector) run(ctx context.Context) error {
 
 // due takes the bytes that the program has ever allocated, and those that were live at the last collection.
 func (c *idleCollector) due(allocated, live uint64) bool {
-	idle, early := allocated-c.atTick <= idleBytes, allocated-c.atTick <= c.early
-	c.atTick, c.waited, c.burst = allocated, c.waited+tick, c.burst || !idle
+	idle := allocated-c.atTick <= idleBytes
+	early := allocated-c.atTick <= c.early
+	c.atTick = allocated
+	c.waited = c.waited + tick
+	c.burst = c.burst || !idle
 	garbage := allocated-c.atCollection >= live/garbageShare && (early || c.burst)
 	if !idle || !garbage && c.waited < longestWait {
 		return false
 	}
-	c.atCollection, c.waited, c.burst = allocated, 0, false
+	c.atCollection = allocated
+	c.waited = 0
+	c.burst = false
 	return true
 }
 

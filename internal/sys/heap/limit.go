@@ -34,7 +34,8 @@ func MemoryLimit() int64 {
 			file = "memory.limit_in_bytes"
 		}
 		for group := path.Join("/", fields[2]); ; group = path.Dir(group) {
-			if limit(read("sys/fs/cgroup", fields[1], group, file), 1); group == "/" {
+			limit(read("sys/fs/cgroup", fields[1], group, file), 1)
+			if group == "/" {
 				break
 			}
 		}

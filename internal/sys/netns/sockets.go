@@ -20,11 +20,13 @@ const (
 
 // IsListening reports whether a program in the namespace listens at an address, over TCP or UDP.
 func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error) {
-	dump, state := netlink.SocketDiagTCP, uint8(tcpListen)
+	dump := netlink.SocketDiagTCP
+	state := uint8(tcpListen)
 	switch protocol {
 	case unix.IPPROTO_TCP:
 	case unix.IPPROTO_UDP:
-		dump, state = netlink.SocketDiagUDP, udpOpen
+		dump = netlink.SocketDiagUDP
+		state = udpOpen
 	default:
 		return false, fmt.Errorf("sockets of protocol %d cannot be listed", protocol)
 	}

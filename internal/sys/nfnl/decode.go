@@ -113,7 +113,8 @@ func decodeElement(b []byte) (e Element) {
 			e.Data, e.Verdict = DecodeData(v)
 		case unix.NFTA_SET_ELEM_FLAGS:
 			f := DecodeU32(v)
-			e.CatchAll, e.IntervalEnd = f&elemCatchAll != 0, f&unix.NFT_SET_ELEM_INTERVAL_END != 0
+			e.CatchAll = f&elemCatchAll != 0
+			e.IntervalEnd = f&unix.NFT_SET_ELEM_INTERVAL_END != 0
 		case unix.NFTA_SET_ELEM_TIMEOUT:
 			e.TimeoutMS = DecodeU64(v)
 		case unix.NFTA_SET_ELEM_EXPIRATION:

@@ -33,9 +33,11 @@ func (h Header) LoadTTL(dst Reg) Expr { return Payload(NetworkHeader, h.TTL, 1, 
 
 // SetTTL stores it, and corrects the checksum of IPv4.
 func (h Header) SetTTL(src Reg) Expr {
-	checksum, offset := unix.NFT_PAYLOAD_CSUM_INET, 10
+	checksum := unix.NFT_PAYLOAD_CSUM_INET
+	offset := 10
 	if h.AddrType == TypeAddr6 {
-		checksum, offset = unix.NFT_PAYLOAD_CSUM_NONE, 0
+		checksum = unix.NFT_PAYLOAD_CSUM_NONE
+		offset = 0
 	}
 	return expr("payload", u32(unix.NFTA_PAYLOAD_SREG, src), u32(unix.NFTA_PAYLOAD_BASE, NetworkHeader),
 		u32(unix.NFTA_PAYLOAD_OFFSET, h.TTL), u32(unix.NFTA_PAYLOAD_LEN, 1),

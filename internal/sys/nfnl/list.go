@@ -34,7 +34,10 @@ func (c *Conn) Chains(f Family, table string) ([]Chain, error) {
 // Chain finds a chain by its name, without listing the others. ok is false if there is none.
 func (c *Conn) Chain(f Family, table, name string) (chain Chain, ok bool, err error) {
 	req := append(names(table, ""), str(unix.NFTA_CHAIN_NAME, name)...)
-	err = c.request(nftables|unix.NFT_MSG_GETCHAIN, 0, f, req, func(b []byte) { chain, ok = DecodeChain(f, b), true })
+	err = c.request(nftables|unix.NFT_MSG_GETCHAIN, 0, f, req, func(b []byte) {
+		chain = DecodeChain(f, b)
+		ok = true
+	})
 	return chain, ok, wrap(ignoreMissing(err), "look up chain %s of table %s", name, table)
 }
 
@@ -87,7 +90,8 @@ func (c *Conn) Generation() (id uint32, err error) {
 func (c *Conn) Count(f Family, table, set string) (n int, ok bool, err error) {
 	err = c.request(nftables|unix.NFT_MSG_GETSET, 0, f, names(table, set), func(b []byte) {
 		v := Attr(b, setCount)
-		n, ok = int(DecodeU32(v)), v != nil
+		n = int(DecodeU32(v))
+		ok = v != nil
 	})
 	return n, ok, wrap(ignoreMissing(err), "count elements of %s %s", table, set)
 }
@@ -99,7 +103,8 @@ func (c *Conn) Element(f Family, table, set string, key []byte) (e Element, ok b
 		nested(unix.NFTA_LIST_ELEM, data(unix.NFTA_SET_ELEM_KEY, key))))
 	err = c.request(nftables|unix.NFT_MSG_GETSETELEM, 0, f, req, func(b []byte) {
 		for found := range DecodeElements(bytes.Clone(b)) {
-			e, ok = found, true
+			e = found
+			ok = true
 		}
 	})
 	return e, ok, wrap(ignoreMissing(err), "look up an element of %s %s", table, set)

@@ -166,7 +166,8 @@ func (r *relay) endQuietest() {
 	var quietest *session
 	for a, c := range r.sessions {
 		if quietest == nil || c.used.Load() < quietest.used.Load() {
-			client, quietest = a, c
+			client = a
+			quietest = c
 		}
 	}
 	quietest.Close()

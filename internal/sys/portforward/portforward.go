@@ -49,8 +49,8 @@ type Forwarder struct {
 
 // New returns a Forwarder without ports.
 func New(cfg Config) *Forwarder {
-	cfg.IdleTimeout, cfg.MaxSessions = cmp.Or(cfg.IdleTimeout, DefaultIdleTimeout),
-		cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, DefaultIdleTimeout)
+	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
 	f := &Forwarder{cfg: cfg}
 	f.ctx, f.end = context.WithCancel(context.Background())
 	return f
@@ -127,7 +127,8 @@ func copyTo(to, from Stream, halfClosed time.Duration) {
 		from.Close()
 		return
 	}
-	if _ = to.CloseWrite(); halfClosed > 0 {
+	_ = to.CloseWrite()
+	if halfClosed > 0 {
 		_ = to.SetReadDeadline(time.Now().Add(halfClosed))
 	}
 }

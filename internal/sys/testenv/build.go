@@ -52,7 +52,8 @@ func TrackSources(pkg string) error {
 func runGo(args ...string) (string, error) {
 	var problems strings.Builder
 	cmd := exec.Command("go", args...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "CGO_ENABLED=0"), &problems
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Stderr = &problems
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("run go %s for %s: %w\n%s", args[0], args[len(args)-1], err, &problems)

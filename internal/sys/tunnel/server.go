@@ -63,7 +63,8 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		return err
 	}
 	port, err := strconv.ParseUint(q.Get("port"), 10, 16)
-	if t.Port = uint16(port); err != nil || t.Protocol != "tcp" && t.Protocol != "udp" ||
+	t.Port = uint16(port)
+	if err != nil || t.Protocol != "tcp" && t.Protocol != "udp" ||
 		r.Header.Get("Upgrade") != upgrade {
 		return ErrBadRequest
 	}
@@ -85,7 +86,8 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	open, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(lastRequests, end) })()
-	if client := (stream{conn, buffered}); t.Protocol == "tcp" {
+	client := (stream{conn, buffered})
+	if t.Protocol == "tcp" {
 		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
 	} else {
 		portforward.PipeDatagrams(open, newDatagrams(client), backend)
@@ -104,7 +106,8 @@ func (s *Server) count(namespace string, change int) bool {
 		s.byNamespace = map[string]int{}
 	}
 	s.open += change
-	if s.byNamespace[namespace] += change; s.byNamespace[namespace] == 0 {
+	s.byNamespace[namespace] += change
+	if s.byNamespace[namespace] == 0 {
 		delete(s.byNamespace, namespace)
 	}
 	return true

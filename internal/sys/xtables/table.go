@@ -209,7 +209,8 @@ func (t *Table) encode() (h hooks, entries []byte, all []Rule, err error) {
 	starts := map[string]uint32{}
 	add := func(rules ...Rule) {
 		for _, r := range rules {
-			all, h.Size = append(all, r), h.Size+uint32(len(r.entry))
+			all = append(all, r)
+			h.Size = h.Size + uint32(len(r.entry))
 		}
 	}
 	for _, c := range t.Chains {

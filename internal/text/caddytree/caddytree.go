@@ -77,7 +77,8 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 	}
 	if _, isSnippet := p.snippets["*.server"]; !isSnippet {
 		last := len(p.tree.Imports) - 1
-		p.tree.ImplicitImports, p.tree.Imports = p.tree.Imports[last].Files, p.tree.Imports[:last]
+		p.tree.ImplicitImports = p.tree.Imports[last].Files
+		p.tree.Imports = p.tree.Imports[:last]
 	}
 	return &p.tree, p.servers()
 }
@@ -182,7 +183,8 @@ func (p *parser) snippet(b *Line, name string) error {
 		case "{":
 			depth++
 		case "}":
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				p.snippets[name] = tokens
 				return nil
 			}
@@ -234,7 +236,8 @@ func (p *parser) arguments(l *Line, depth int) error {
 		default:
 			p.take()
 			closed, err := p.block(l, depth+1)
-			if opened = true; err != nil {
+			opened = true
+			if err != nil {
 				return err
 			} else if !closed {
 				return p.unclosed(l)

@@ -52,7 +52,8 @@ func (p *parser) peek() (t token, ok bool) {
 
 // take removes the next token, which must exist.
 func (p *parser) take() token {
-	p.last, p.rest = p.rest[len(p.rest)-1], p.rest[:len(p.rest)-1]
+	p.last = p.rest[len(p.rest)-1]
+	p.rest = p.rest[:len(p.rest)-1]
 	return p.last
 }
 
@@ -93,7 +94,8 @@ func (p *parser) expand(at Position, pattern string) error {
 		p.words += len(p.files)
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
-	if p.imports, p.words = p.imports+1, p.words+len(tokens); p.imports > maxImports || p.words > maxWords {
+	p.imports, p.words = p.imports+1, p.words+len(tokens)
+	if p.imports > maxImports || p.words > maxWords {
 		return at.Errorf("import %s: there are more than %d imports or %d imported words; does it import itself?",
 			pattern, maxImports, maxWords)
 	}

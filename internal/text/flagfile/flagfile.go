@@ -123,7 +123,8 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 	count := 0
 	for _, item := range items {
 		var text string
-		switch item = resolved(item); {
+		item = resolved(item)
+		switch {
 		case isNull(item) && (item == value || item.Value == ""):
 			continue
 		case isNull(item):
@@ -133,10 +134,12 @@ func (r *reader) setting(s Setting, value *yaml.Node) error {
 		case item.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
 			text = strings.TrimSpace(text) // a block ends with a line break
 		}
-		if count += 1 + strings.Count(text, ","); count > maxValues {
+		count += 1 + strings.Count(text, ",")
+		if count > maxValues {
 			return fmt.Errorf("%s has more than %d values", s.Name, maxValues)
 		}
-		if r.size += len(text); r.size > maxSize {
+		r.size += len(text)
+		if r.size > maxSize {
 			return fmt.Errorf("with the aliases in %s, the values are larger than 1 MiB", s.Name)
 		}
 		s.Values = append(s.Values, text)

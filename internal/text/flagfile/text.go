@@ -77,7 +77,8 @@ var (
 
 // syntaxError quotes the line of an error of package yaml, which has the number only in its text.
 func syntaxError(file string, text []byte, err error) error {
-	all, parts := lines(text), yamlError.FindStringSubmatch(err.Error())
+	all := lines(text)
+	parts := yamlError.FindStringSubmatch(err.Error())
 	line, _ := strconv.Atoi(parts[1]) // it is left out for the first line
 	problem := parts[2]
 	if anchor := unknownAnchor.FindStringSubmatch(problem); anchor != nil {

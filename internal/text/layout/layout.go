@@ -39,7 +39,8 @@ type row struct {
 // above it. Text between backticks is never wrapped, so that a command can be copied.
 func (l *Lines) Add(label string, texts ...string) {
 	for _, text := range texts {
-		l.rows, label = append(l.rows, row{label: label, texts: []string{text}}), ""
+		l.rows = append(l.rows, row{label: label, texts: []string{text}})
+		label = ""
 	}
 }
 

@@ -106,7 +106,8 @@ func splitWide(word string) (parts []string) {
 	begin := 0
 	for i, r := range word {
 		if runeWidth(r) == 2 && strings.TrimLeft(word[begin:i], " ") != "" {
-			parts, begin = append(parts, word[begin:i]), i
+			parts = append(parts, word[begin:i])
+			begin = i
 		}
 	}
 	return append(parts, word[begin:])

@@ -63,7 +63,8 @@ func Parse(text string) ([]Directive, error) {
 	}
 	c := comparison{rest: text}
 	all := c.block(parsed.GetDirectives(), 0)
-	if c.skip(); c.failed || c.rest != "" {
+	c.skip()
+	if c.failed || c.rest != "" {
 		before := text[:len(text)-len(c.rest)] // the text itself may have a credential
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
@@ -79,7 +80,8 @@ type comparison struct {
 
 func (c *comparison) skip() {
 	for !c.failed {
-		if c.rest = strings.TrimLeft(c.rest, " \t\r\n"); !strings.HasPrefix(c.rest, "#") {
+		c.rest = strings.TrimLeft(c.rest, " \t\r\n")
+		if !strings.HasPrefix(c.rest, "#") {
 			return
 		}
 		_, c.rest, _ = strings.Cut(c.rest, "\n")
@@ -88,7 +90,8 @@ func (c *comparison) skip() {
 
 // take passes the next token, if it is the expected one and ok.
 func (c *comparison) take(token string, ok bool) {
-	if c.skip(); c.failed || !ok || !strings.HasPrefix(c.rest, token) {
+	c.skip()
+	if c.failed || !ok || !strings.HasPrefix(c.rest, token) {
 		c.failed = true
 		return
 	}
@@ -97,12 +100,14 @@ func (c *comparison) take(token string, ok bool) {
 
 func (c *comparison) word(written string) string {
 	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`") // most are, and word is slow
-	if c.take(written, plain || word.MatchString(written)); c.failed {
+	c.take(written, plain || word.MatchString(written))
+	if c.failed {
 		return ""
 	}
 	ends := " \t\r\n;{"
 	if written[0] == '"' || written[0] == '\'' {
-		written, ends = written[1:len(written)-1], ends+")"
+		written = written[1 : len(written)-1]
+		ends = ends + ")"
 	}
 	c.failed = c.rest == "" || !strings.Contains(ends, c.rest[:1])
 	return escapes.Replace(written)
@@ -140,7 +145,8 @@ func (c *comparison) block(parsed []config.IDirective, depth int) (all []Directi
 
 // lua passes code whose end is the same whether or not braces count in its strings and comments.
 func (c *comparison) lua(code string) string {
-	bare, depth := luaText.ReplaceAllString(code+"\n", " "), 0
+	bare := luaText.ReplaceAllString(code+"\n", " ")
+	depth := 0
 	for _, char := range bare {
 		if char == '{' {
 			depth++

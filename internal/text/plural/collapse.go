@@ -7,7 +7,8 @@ import (
 
 // CollapseSimilar keeps only the first of three or more lines that end in the same reason, and adds their number.
 func CollapseSimilar(lines []string) (folded []string) {
-	count, shown := map[string]int{}, map[string]bool{}
+	count := map[string]int{}
+	shown := map[string]bool{}
 	for _, line := range lines {
 		count[reasonOf(line)]++
 	}

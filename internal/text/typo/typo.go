@@ -27,7 +27,9 @@ func abs(n int) int { return max(n, -n) }
 
 // edits counts them (Damerau-Levenshtein, optimal string alignment).
 func edits(a, b string) int {
-	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	last := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j
 	}

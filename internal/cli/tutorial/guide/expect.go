@@ -102,7 +102,8 @@ func cut(text string, columns int) string {
 		if r >= 0x1100 {
 			width = 2
 		}
-		if used += width; used > columns-1 {
+		used += width
+		if used > columns-1 {
 			return text[:i] + "…"
 		}
 	}

@@ -38,7 +38,8 @@ func (s storage) GetSingularName() string { return "" }
 func (s storage) Kind() string            { return s.kind }
 
 func (s storage) List(ctx context.Context, options *internalversion.ListOptions) (runtime.Object, error) {
-	byLabel, byField := labels.Everything(), fields.Everything()
+	byLabel := labels.Everything()
+	byField := fields.Everything()
 	if options != nil && options.LabelSelector != nil {
 		byLabel = options.LabelSelector
 	}

@@ -27,7 +27,9 @@ func (a *Authority) backdate() error {
 	if err != nil {
 		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
 	}
-	a.past, a.pem, a.Backdated = a.cert.NotBefore, p.CertPEM, true
+	a.past = a.cert.NotBefore
+	a.pem = p.CertPEM
+	a.Backdated = true
 	_, a.cert, _, err = a.read("ca")
 	return err
 }

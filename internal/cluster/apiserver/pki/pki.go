@@ -77,7 +77,9 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	a := &Authority{dir: dir, Lifetime: leafLifetime, now: now, past: earliest}
 	p, cert, key, err := a.read("ca")
 	if err == nil {
-		a.cert, a.key, a.pem = cert, key, p.CertPEM
+		a.cert = cert
+		a.key = key
+		a.pem = p.CertPEM
 		if err := a.backdate(); err != nil {
 			return nil, err
 		}
@@ -101,7 +103,8 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if _, a.cert, a.key, err = a.read("ca"); err != nil {
 		return nil, fmt.Errorf("read the certificate authority: %w", err)
 	}
-	a.pem, a.Created = p.CertPEM, true
+	a.pem = p.CertPEM
+	a.Created = true
 	return a, nil
 }
 
@@ -192,9 +195,11 @@ func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (
 	}
 	t.SerialNumber = serial
 	t.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
-	parent, signer := a.cert, a.key
+	parent := a.cert
+	signer := a.key
 	if t.IsCA {
-		parent, signer = t, key
+		parent = t
+		signer = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, parent, key.Public(), signer)
 	if err != nil {

@@ -31,7 +31,8 @@ func (a *Authority) Renew() (renewed bool, err error) {
 	for name, v := range a.issued.Range {
 		if old := v.(issued); a.due(old.tls.Leaf) {
 			_, failed := a.keep(name.(string), old.template)
-			renewed, err = renewed || failed == nil, errors.Join(err, failed)
+			renewed = renewed || failed == nil
+			err = errors.Join(err, failed)
 		}
 	}
 	return renewed, err

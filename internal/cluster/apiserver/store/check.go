@@ -108,7 +108,8 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 		defer file.Close()
 		files = append(files, fileutil.NewFileReader(file))
 	}
-	decoder, hasSnapshot := wal.NewDecoder(files...), false
+	decoder := wal.NewDecoder(files...)
+	hasSnapshot := false
 	sum.state = new(raftpb.HardState)
 	var record walpb.Record
 	for err = decoder.Decode(&record); err == nil; err = decoder.Decode(&record) {
@@ -125,10 +126,13 @@ func scanLog(folder string, saved uint64) (sum logSummary, err error) {
 			if err := proto.Unmarshal(record.Data, &snapshot); err != nil {
 				return sum, err
 			}
-			hasSnapshot, sum.last, sum.redundant = true, max(sum.last, snapshot.GetIndex()), 0
+			hasSnapshot = true
+			sum.last = max(sum.last, snapshot.GetIndex())
+			sum.redundant = 0
 		case wal.EntryType:
 			entry := wal.MustUnmarshalEntry(record.Data)
-			if sum.last = entry.GetIndex(); entry.GetIndex() <= saved {
+			sum.last = entry.GetIndex()
+			if entry.GetIndex() <= saved {
 				sum.savedTerm = entry.GetTerm()
 				sum.redundant += len(entry.Data)
 			}

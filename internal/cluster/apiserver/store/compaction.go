@@ -71,7 +71,8 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if h.timeMark = next; next-old > burst {
+	h.timeMark = next
+	if next-old > burst {
 		h.requestSnapshot() // lets it drop the entries of its log
 	}
 	return h.compact(ctx, old)

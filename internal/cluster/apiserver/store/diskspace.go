@@ -46,7 +46,8 @@ func (h *housekeeper) makeRoom(ctx context.Context, tick bool) error {
 	}
 	switch was := m.excess.Load() > 0; {
 	case size > m.quota:
-		if m.excess.Store(size); !was {
+		m.excess.Store(size)
+		if !was {
 			h.log.Warn("the store is full", "error", h.CheckQuota())
 		}
 	case was:

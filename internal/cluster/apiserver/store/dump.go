@@ -70,7 +70,8 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 		if _, err := client.Txn(ctx).Then(batch...).Commit(); err != nil {
 			return fmt.Errorf("write the store: %w", err)
 		}
-		batch, bytes = batch[:0], 0
+		batch = batch[:0]
+		bytes = 0
 		return nil
 	}
 	for o, err := range objects {
@@ -89,7 +90,8 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 			options = append(options, clientv3.WithLease(lease))
 		}
 		bytes += len(o.Key) + len(o.Value)
-		if batch = append(batch, clientv3.OpPut(string(o.Key), string(o.Value), options...)); len(batch) == maxTxnOps ||
+		batch = append(batch, clientv3.OpPut(string(o.Key), string(o.Value), options...))
+		if len(batch) == maxTxnOps ||
 			bytes > batchBytes {
 			if err := commit(); err != nil {
 				return err

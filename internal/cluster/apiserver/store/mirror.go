@@ -66,7 +66,8 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 		return nil, fmt.Errorf("read the store: %w", err)
 	}
 	for _, kv := range answer.Kvs {
-		kv.CreateRevision, kv.ModRevision = kv.CreateRevision*perRevision, kv.ModRevision*perRevision
+		kv.CreateRevision = kv.CreateRevision * perRevision
+		kv.ModRevision = kv.ModRevision * perRevision
 		m.values[string(kv.Key)] = kv
 	}
 	m.revision = answer.Header.Revision * perRevision
@@ -150,13 +151,17 @@ func (m *Mirror) record(key string, revision int64, old, next *mvccpb.KeyValue) 
 	event := &clientv3.Event{Type: mvccpb.Event_PUT, Kv: next, PrevKv: old}
 	switch {
 	case next == nil:
-		event.Type, event.Kv = mvccpb.Event_DELETE, &mvccpb.KeyValue{}
+		event.Type = mvccpb.Event_DELETE
+		event.Kv = &mvccpb.KeyValue{}
 	case old == nil:
-		next.CreateRevision, next.Version = revision, 1
+		next.CreateRevision = revision
+		next.Version = 1
 	default:
-		next.CreateRevision, next.Version = old.CreateRevision, old.Version+1
+		next.CreateRevision = old.CreateRevision
+		next.Version = old.Version + 1
 	}
-	event.Kv.Key, event.Kv.ModRevision = []byte(key), revision
+	event.Kv.Key = []byte(key)
+	event.Kv.ModRevision = revision
 	set(m.values, key, next)
 	m.revision, m.events, m.bytes = revision, append(m.events, event), m.bytes+eventSize(event)
 	m.times = append(m.times, time.Now())
@@ -220,7 +225,8 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 		return answer, nil
 	}
 	if q.Limit > 0 && answer.Count > q.Limit {
-		keys, answer.More = keys[:q.Limit], true
+		keys = keys[:q.Limit]
+		answer.More = true
 	}
 	for _, key := range keys {
 		answer.Kvs = append(answer.Kvs, values[key])

@@ -24,7 +24,8 @@ func (w mirrorWatcher) RequestProgress(context.Context) error {
 }
 
 func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv3.OpOption) clientv3.WatchChan {
-	op, answers := clientv3.OpGet(key, options...), make(chan clientv3.WatchResponse)
+	op := clientv3.OpGet(key, options...)
+	answers := make(chan clientv3.WatchResponse)
 	at := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
 	go func() { // ends with ctx
 		defer close(answers)
@@ -61,7 +62,8 @@ func (m *Mirror) next(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-cha
 	defer m.mu.Unlock()
 	answer.Header = &etcdserverpb.ResponseHeader{Revision: m.revision}
 	if w.revision < m.oldest {
-		answer.Canceled, answer.CompactRevision = true, m.oldest
+		answer.Canceled = true
+		answer.CompactRevision = m.oldest
 		return answer, nil
 	}
 	for _, e := range m.eventsAfter(w.revision) {

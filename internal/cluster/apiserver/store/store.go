@@ -83,7 +83,8 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 // housekeeper's goroutine or block it forever, so every wait for it also ends with a failure.
 func (s *Store) startKeeping(ctx context.Context, quota int64) error {
 	ctx, cancel := context.WithCancel(ctx)
-	prepared, ended := make(chan error, 1), make(chan struct{})
+	prepared := make(chan error, 1)
+	ended := make(chan struct{})
 	s.stopKeeping = func() {
 		cancel()
 		select {
@@ -97,7 +98,8 @@ func (s *Store) startKeeping(ctx context.Context, quota int64) error {
 		defer func() { s.stopPurging() }() // defragmenting replaces the function
 		h := &housekeeper{Store: s}
 		err := h.prepare(ctx, quota)
-		if prepared <- err; err == nil {
+		prepared <- err
+		if err == nil {
 			h.run(ctx, compactEvery)
 		}
 	}()

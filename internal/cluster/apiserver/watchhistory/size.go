@@ -24,7 +24,8 @@ func (h *History) limitSize() {
 	for _, event := range added {
 		// The previous object is usually that of an earlier event, so only the larger of the two counts.
 		size := max(sizeOf(event.FieldByName("Object")), sizeOf(event.FieldByName("PrevObject")))
-		h.sizes, h.bytes = append(h.sizes, size), h.bytes+size
+		h.sizes = append(h.sizes, size)
+		h.bytes = h.bytes + size
 	}
 	if !h.tooLarge() {
 		return

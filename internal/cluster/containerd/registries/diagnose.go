@@ -55,14 +55,18 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 	if settings.err != nil {
 		return message + "; " + settings.err.Error()
 	}
-	action, counted := "resolve the image", false
+	action := "resolve the image"
+	counted := false
 	if failed := failedDownload.FindStringSubmatch(message); failed != nil {
 		kind := "blob"
 		if failed[1] == "/manifests/" {
-			kind, counted = "manifest", true
+			kind = "manifest"
+			counted = true
 		}
 		digest = failed[2]
-		p.method, p.object, action = http.MethodGet, kind+"s/"+digest, "download "+kind+" "+digest
+		p.method = http.MethodGet
+		p.object = kind + "s/" + digest
+		action = "download " + kind + " " + digest
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
 	if counted && f.wasReceived(digest) {

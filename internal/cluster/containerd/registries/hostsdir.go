@@ -73,7 +73,8 @@ func readAll(source string) map[string]registry {
 	}
 	var misplaced error
 	for _, entry := range entries {
-		name, path := entry.Name(), filepath.Join(source, entry.Name())
+		name := entry.Name()
+		path := filepath.Join(source, entry.Name())
 		switch info, err := os.Stat(path); { // follows links
 		case strings.HasPrefix(name, "."):
 		case err != nil:

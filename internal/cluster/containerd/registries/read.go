@@ -90,7 +90,8 @@ func read(dir string) (r registry) {
 	text, err := readText(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, missing := os.Lstat(file); missing != nil { // a link to nothing is an error
-			file, err = dir, nil
+			file = dir
+			err = nil
 		}
 	}
 	if err != nil {
@@ -146,7 +147,8 @@ func (r *registry) parse(text []byte) (unknown []toml.Key, err error) {
 			continue
 		}
 		if h, ok := file.Hosts[key[1]]; ok {
-			if h.url = key[1]; h.url == "" {
+			h.url = key[1]
+			if h.url == "" {
 				return nil, errors.New("a host has no URL")
 			}
 			r.hosts = append(r.hosts, h)

@@ -106,7 +106,8 @@ func (l *Limits) parse(s setting) (err error) {
 		quota, period, _ := strings.Cut(s.value, " ")
 		l.CPUQuota, l.CPUPeriod = number(quota), uint64(number(period))
 	case "memory.limit_in_bytes", "memory.max":
-		if l.Memory = number(s.value); l.Memory > 1<<60 { // version 1 shows a huge number if there is no limit
+		l.Memory = number(s.value)
+		if l.Memory > 1<<60 { // version 1 shows a huge number if there is no limit
 			l.Memory = 0
 		}
 	}

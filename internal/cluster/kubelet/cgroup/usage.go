@@ -49,18 +49,26 @@ func NewMeter() (Meter, error) {
 // Read returns the resource usage of the cgroup at path, including all cgroups below it. The error wraps fs.ErrNotExist
 // if there is no such cgroup.
 func (m Meter) Read(path string) (u Usage, err error) {
-	unit, file, of := time.Nanosecond, "cpuacct.usage", ""
+	unit := time.Nanosecond
+	file := "cpuacct.usage"
+	of := ""
 	if m.cpu.version2 {
-		unit, file, of = time.Microsecond, "cpu.stat", "usage_usec"
+		unit = time.Microsecond
+		file = "cpu.stat"
+		of = "usage_usec"
 	}
 	cpu, err := numbers(filepath.Join(m.cpu.root, path, file))
 	if err != nil {
 		return u, err
 	}
 	u.CPU = time.Duration(cpu[of]) * unit
-	current, prefix, anonymous := "memory.usage_in_bytes", "total_", "total_rss"
+	current := "memory.usage_in_bytes"
+	prefix := "total_"
+	anonymous := "total_rss"
 	if m.memory.version2 {
-		current, prefix, anonymous = "memory.current", "", "anon"
+		current = "memory.current"
+		prefix = ""
+		anonymous = "anon"
 	}
 	dir := filepath.Join(m.memory.root, path)
 	memory, err := numbers(filepath.Join(dir, current))
@@ -73,7 +81,8 @@ func (m Meter) Read(path string) (u Usage, err error) {
 	}
 	u.Memory, u.RSS = memory[""], stat[anonymous]
 	u.WorkingSet = u.Memory - min(u.Memory, stat[prefix+"inactive_file"]) // as in cAdvisor
-	u.PageFaults, u.MajorPageFaults = stat[prefix+"pgfault"], stat[prefix+"pgmajfault"]
+	u.PageFaults = stat[prefix+"pgfault"]
+	u.MajorPageFaults = stat[prefix+"pgmajfault"]
 	return u, nil
 }
 

@@ -11,7 +11,8 @@ import (
 func (r *Runtime) CrashAt(n int, crash func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.crashAt, r.crash = n, crash
+	r.crashAt = n
+	r.crash = crash
 }
 
 // EndCrash ends the simulated crash.

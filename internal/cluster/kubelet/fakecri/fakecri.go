@@ -152,7 +152,9 @@ func (r *Runtime) StartedContainers() []string {
 
 func (r *Runtime) end(c *container, code int32) {
 	r.codes = append(r.codes, code)
-	c.state, c.code, c.finished = cri.ContainerState_CONTAINER_EXITED, code, time.Now()
+	c.state = cri.ContainerState_CONTAINER_EXITED
+	c.code = code
+	c.finished = time.Now()
 }
 
 // ContainerConfig returns the configuration of the newest container with a name, and that of its sandbox. Both are nil
@@ -318,7 +320,8 @@ func (r *Runtime) StartContainer(_ context.Context, id string) error {
 		if c.state != cri.ContainerState_CONTAINER_CREATED {
 			panic("starting a container twice")
 		}
-		c.state, c.started = cri.ContainerState_CONTAINER_RUNNING, time.Now()
+		c.state = cri.ContainerState_CONTAINER_RUNNING
+		c.started = time.Now()
 		r.started = append(r.started, c.config.Metadata.Name)
 		return nil
 	})

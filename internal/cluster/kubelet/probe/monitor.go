@@ -134,7 +134,10 @@ func (m *Monitor) run(ctx, demanding context.Context, w *watch) {
 		both.Go(func() {
 			m.repeat(demanding, w, spec, "Liveness", func(r Result) bool {
 				if r == probe.Failure {
-					m.set(w, func(s *State) { s.Alive, s.FailedProbe = false, "Liveness" })
+					m.set(w, func(s *State) {
+						s.Alive = false
+						s.FailedProbe = "Liveness"
+					})
 				}
 				return r != probe.Failure // after a failure, the container is restarted
 			})
@@ -156,7 +159,8 @@ func (m *Monitor) startup(ctx context.Context, w *watch, spec *v1.Probe) (starte
 	m.repeat(ctx, w, spec, "Startup", func(r Result) bool {
 		m.set(w, func(s *State) {
 			if r == probe.Failure {
-				s.Alive, s.FailedProbe = false, "Startup"
+				s.Alive = false
+				s.FailedProbe = "Startup"
 				return
 			}
 			s.Started, started = true, true
@@ -192,7 +196,8 @@ func (m *Monitor) repeat(ctx context.Context, w *watch, spec *v1.Probe, kind str
 		if result == last {
 			run++
 		} else {
-			last, run = result, 1
+			last = result
+			run = 1
 		}
 		threshold := spec.FailureThreshold
 		if result == probe.Success {

@@ -54,7 +54,8 @@ func (s Server) logs(w http.ResponseWriter, r *http.Request) {
 	path := s.logFile(pod, c)
 	w.Header().Set("Content-Type", "text/plain")
 	out, errs := streams(r.URL.Query().Get("stream"), &flusher{w})
-	stdout, stderr := &counter{Writer: out}, &counter{Writer: errs}
+	stdout := &counter{Writer: out}
+	stderr := &counter{Writer: errs}
 	file, _ := os.Stat(path) // nil if there is no log
 	err = logs.ReadLogs(r.Context(), path, c.Id, options, settled{s.Runtime}, stdout, stderr)
 	if file != nil && *options == (logs.LogOptions{}) && forOneClient(pod, name) {

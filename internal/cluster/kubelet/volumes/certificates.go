@@ -25,7 +25,8 @@ func (v Volumes) anchorFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProjection, 
 // credentialFiles keeps the files of an earlier process until the signer has answered this one. Otherwise no container
 // of the pod could restart meanwhile, and no other source would be updated.
 func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (files, error) {
-	spec, result := volume.Projected.Sources[source].PodCertificate, make(files)
+	spec := volume.Projected.Sources[source].PodCertificate
+	result := make(files)
 	key, chain, missing := v.Certificates.Credentials(pod, volume.Name, source)
 	contents := map[string][]byte{spec.KeyPath: key, spec.CertificateChainPath: chain,
 		spec.CredentialBundlePath: slices.Concat(key, chain)}

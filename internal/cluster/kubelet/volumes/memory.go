@@ -68,7 +68,8 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 			continue
 		}
 		if err == nil {
-			removed, err = true, v.removeVolume(pod.UID, spec.Name)
+			removed = true
+			err = v.removeVolume(pod.UID, spec.Name)
 		}
 		if err != nil {
 			return removed, fmt.Errorf("move volume %s into memory: %w", spec.Name, err)

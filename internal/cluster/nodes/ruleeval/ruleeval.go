@@ -199,7 +199,8 @@ func (e *Evaluator) rule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 				return mayAccept, false
 			}
 		default: // it may write any register, and may end the rule
-			regs, known = registers{}, false
+			regs = registers{}
+			known = false
 		}
 		if known && !matches {
 			return nil, true
@@ -248,9 +249,11 @@ func (e *Evaluator) header(base uint32) bits {
 	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.Port != 0:
 		h.put(2, exactly(binary.BigEndian.AppendUint16(nil, e.Port)))
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER:
-		protocolAt, addr := uint32(9), netip.IPv4Unspecified()
+		protocolAt := uint32(9)
+		addr := netip.IPv4Unspecified()
 		if e.ip == nfnl.IPv6 {
-			protocolAt, addr = 6, netip.IPv6Unspecified()
+			protocolAt = 6
+			addr = netip.IPv6Unspecified()
 		}
 		h.put(protocolAt, exactly([]byte{e.Protocol}))
 		for at, p := range map[uint32]netip.Prefix{nfnl.SourceOffset(addr): e.Src, nfnl.DestinationOffset(addr): e.Dst} {

@@ -270,7 +270,8 @@ func (a *assignment) masquerade(k nftables.Key, want bool) {
 func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 	i, planned := slices.BinarySearchFunc(a.plan.Pools, key,
 		func(p nftables.Pool, k nftables.PoolKey) int { return p.Key.Compare(k) })
-	pool, waits := a.previous.pool(id), false
+	pool := a.previous.pool(id)
+	waits := false
 	for _, k := range pool.frontends {
 		if _, _, ok := a.plan.Frontend(k); ok {
 			continue

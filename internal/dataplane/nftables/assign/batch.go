@@ -99,7 +99,8 @@ func (b *Batch) Len() int { return b.size }
 // Operations returns the operations of a step.
 func (b *Batch) Operations(step Step) Operations {
 	shared := b.shared(step)
-	del, add := [][]rules.Element{shared.del}, [][]rules.Element{shared.add}
+	del := [][]rules.Element{shared.del}
+	add := [][]rules.Element{shared.add}
 	var fill []filling
 	for i := range b.changes {
 		del = append(del, b.changes[i].steps[step].del)
@@ -112,7 +113,8 @@ func (b *Batch) Operations(step Step) Operations {
 func each(lists [][]rules.Element, fill []filling) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
 		if len(fill) > 0 {
-			ep, slot := rules.Element{Set: rules.SetEndpoint}, rules.Element{Set: rules.SetSlot}
+			ep := rules.Element{Set: rules.SetEndpoint}
+			slot := rules.Element{Set: rules.SetSlot}
 			for _, f := range fill {
 				if !f.each(&ep, &slot, yield) {
 					return

@@ -68,7 +68,8 @@ func (a *assignment) fill(id uint32, want []netip.AddrPort) {
 
 // setSlot moves a slot from one endpoint to another. from is 0 for a new slot.
 func (a *assignment) setSlot(id uint32, slot int, from, to uint32) {
-	if e := (rules.Element{Set: rules.SetSlot, Pool: id, Slot: uint32(slot), Endpoint: to}); from == 0 {
+	e := (rules.Element{Set: rules.SetSlot, Pool: id, Slot: uint32(slot), Endpoint: to})
+	if from == 0 {
 		a.add(StepPrepare, e)
 	} else if from != to {
 		a.replace(StepPrepare, e)
@@ -111,8 +112,11 @@ func (a *assignment) fillEmpty(pool uint32, want []netip.AddrPort) {
 // more.
 func (f filling) each(ep, slot *rules.Element, yield func(*rules.Element) bool) bool {
 	for i, id := range f.ids {
-		ep.Endpoint, ep.Target = id, f.targets[i]
-		slot.Pool, slot.Slot, slot.Endpoint = f.pool, uint32(i), id
+		ep.Endpoint = id
+		ep.Target = f.targets[i]
+		slot.Pool = f.pool
+		slot.Slot = uint32(i)
+		slot.Endpoint = id
 		if !yield(ep) || !yield(slot) {
 			return false
 		}

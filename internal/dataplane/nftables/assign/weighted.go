@@ -17,7 +17,8 @@ func (a *assignment) fillWeighted(id uint32, want *nftables.Pool) {
 	have := make([]uint32, want.Class.Slots)
 	copy(have, a.previous.pool(id).slots)
 	ids := a.identify(id, want)
-	used, missing := map[uint32]bool{}, map[uint32]int{}
+	used := map[uint32]bool{}
+	missing := map[uint32]int{}
 	for i, ep := range ids {
 		used[ep], missing[ep] = true, want.Slots[i]
 	}
@@ -46,7 +47,8 @@ func (a *assignment) identify(id uint32, want *nftables.Pool) []uint32 {
 	var removed []uint32
 	for _, ep := range a.previous.pool(id).slots {
 		addr, exists := a.previous.endpoint(ep)
-		if slots[ep]++; !exists || slots[ep] > 1 {
+		slots[ep]++
+		if !exists || slots[ep] > 1 {
 			continue
 		}
 		if i, ok := slices.BinarySearchFunc(want.Endpoints, addr, netip.AddrPort.Compare); ok && ids[i] == 0 {

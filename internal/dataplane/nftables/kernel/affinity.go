@@ -60,7 +60,8 @@ func (c *clients) check(l live) (warning string, err error) {
 		}
 		forgone := rules.CountAffinityOverflows(listed)
 		full = c.checked && forgone > c.forgone
-		c.forgone, c.checked = forgone, true
+		c.forgone = forgone
+		c.checked = true
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,14 +69,17 @@ func (c *clients) check(l live) (warning string, err error) {
 	level := 0
 	switch {
 	case full:
-		level, c.problem = 2, fmt.Sprintf(
+		level = 2
+		c.problem = fmt.Sprintf(
 			"%s: session affinity has no room for more than %d clients of %s, and further ones get any endpoint",
 			advice, l.MaxAffinityClients, l.ID.MetricLabel())
 	case 10*n >= 9*l.MaxAffinityClients:
-		level, c.problem = 1, fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
+		level = 1
+		c.problem = fmt.Sprintf("%s: session affinity remembers %d of at most %d clients of %s", advice, n,
 			l.MaxAffinityClients, l.ID.MetricLabel())
 	default:
-		c.problem, c.warned = "", 0
+		c.problem = ""
+		c.warned = 0
 	}
 	if level <= c.warned {
 		return "", nil

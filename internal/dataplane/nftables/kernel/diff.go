@@ -110,8 +110,14 @@ func (t *table) compareNodeSet(set rules.SetName) (same, catchAll bool, err erro
 		return fmt.Sprintf("%x %x %t %t", e.Key, e.Data, e.CatchAll, e.IntervalEnd)
 	}
 	var have, want []string
-	err = t.kernel.Elements(t.ID, t.Name, set, func() { have, catchAll = have[:0], false },
-		func(e nfnl.Element) { have, catchAll = append(have, raw(e)), catchAll || e.CatchAll })
+	err = t.kernel.Elements(t.ID, t.Name, set, func() {
+		have = have[:0]
+		catchAll = false
+	},
+		func(e nfnl.Element) {
+			have = append(have, raw(e))
+			catchAll = catchAll || e.CatchAll
+		})
 	for _, e := range t.node[set] {
 		want = append(want, raw(e))
 	}
@@ -125,7 +131,10 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 	seed := maphash.MakeSeed()
 	var have, want uint64
 	foreign := 0
-	err := t.each(set, func() { have, foreign = 0, 0 },
+	err := t.each(set, func() {
+		have = 0
+		foreign = 0
+	},
 		func(e rules.Element) { have += maphash.Comparable(seed, e) }, func(nfnl.Element) { foreign++ })
 	if err != nil {
 		return nil, err
@@ -140,7 +149,10 @@ func (t *table) diffSet(set rules.SetName) ([]string, error) {
 func (t *table) listDifferences(set rules.SetName) ([]string, error) {
 	var kernel map[rules.Element]rules.Element
 	var out []string
-	err := t.each(set, func() { kernel, out = map[rules.Element]rules.Element{}, nil },
+	err := t.each(set, func() {
+		kernel = map[rules.Element]rules.Element{}
+		out = nil
+	},
 		func(e rules.Element) { kernel[e.KeyOnly()] = e },
 		func(n nfnl.Element) {
 			out = append(out, t.difference("extra", fmt.Sprintf("%s %x: %x", set, n.Key, n.Data)))

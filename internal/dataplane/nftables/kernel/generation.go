@@ -68,7 +68,8 @@ func (w *watched) follow() error {
 func (w *watched) compare(read func() error) error {
 	start := time.Now()
 	g, err := w.Generation()
-	w.known, w.generation = err == nil, g
+	w.known = err == nil
+	w.generation = g
 	if err == nil {
 		err = read()
 	}
@@ -76,7 +77,8 @@ func (w *watched) compare(read func() error) error {
 		w.known = false
 		return err
 	}
-	w.at, w.took = time.Now(), time.Since(start)
+	w.at = time.Now()
+	w.took = time.Since(start)
 	w.known, err = w.alone()
 	return err
 }

@@ -199,7 +199,8 @@ func (a *Applier) outdated() bool { return outdated(a.tables) }
 // Run does the periodic work until ctx ends, and then returns nil: it deletes stale flows, and checks how many clients
 // session affinity remembers. It uses a socket of its own, because Program would have to wait if they shared one.
 func (a *Applier) Run(ctx context.Context) error {
-	flows, rules := a.cfg.Conntrack, a.cfg.Kernel
+	flows := a.cfg.Conntrack
+	rules := a.cfg.Kernel
 	if a.own {
 		conn, err := nfnl.Open(a.cfg.Netns)
 		if err != nil {

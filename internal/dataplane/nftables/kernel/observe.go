@@ -17,7 +17,10 @@ import (
 
 // observe reads all tables again. Afterwards all Services have to be planned again.
 func (a *Applier) observe() error {
-	a.lost, a.sweep, a.node, a.seen = true, true, nil, nil
+	a.lost = true
+	a.sweep = true
+	a.node = nil
+	a.seen = nil
 	return explainFloor(a.kernel.compare(func() error {
 		for _, t := range a.tables {
 			if err := t.observe(); err != nil {

@@ -162,7 +162,9 @@ func (a *Applier) round(ctx context.Context, next *model.Snapshot, names service
 	for n, err := range r.failed {
 		var refusal *nfnl.Error
 		if svc := next.Service(n); errors.As(err, &refusal) && (svc == nil || a.reread[n] != svc) {
-			a.lost, a.reread[n] = true, svc // the kernel may differ from the recorded state
+			// the kernel may differ from the recorded state
+			a.lost = true
+			a.reread[n] = svc
 		}
 	}
 	return r, err

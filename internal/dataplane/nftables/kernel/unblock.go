@@ -38,10 +38,14 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (rescued []netip.Addr, err e
 func drops(conn *nfnl.Conn, a netip.Addr) (inRange bool, err error) {
 	f := nfnl.FamilyOf(a)
 	var nearest netip.Addr // the last bound of a range up to a
-	err = conn.Elements(f, DefaultTable, rules.SetServiceCIDRs, func() { nearest, inRange = netip.Addr{}, false },
+	err = conn.Elements(f, DefaultTable, rules.SetServiceCIDRs, func() {
+		nearest = netip.Addr{}
+		inRange = false
+	},
 		func(e nfnl.Element) {
 			if bound, _ := netip.AddrFromSlice(e.Key); !a.Less(bound) && nearest.Less(bound) {
-				nearest, inRange = bound, !e.IntervalEnd
+				nearest = bound
+				inRange = !e.IntervalEnd
 			}
 		})
 	if err != nil || !inRange {

@@ -86,7 +86,8 @@ func (c *Encoder) Encode(e Element) nfnl.Element {
 	keyLen := len(c.buf)
 	c.buf = c.appendData(c.buf, e)
 	n.Data = c.buf[keyLen:]
-	n.Comment, n.HasCounter = e.Label, e.Set == SetCount && e != FallbackCounter
+	n.Comment = e.Label
+	n.HasCounter = e.Set == SetCount && e != FallbackCounter
 	return n
 }
 
@@ -129,7 +130,8 @@ func (c *Encoder) Decode(set SetName, n nfnl.Element) (e Element, ok bool) {
 	if n.CatchAll {
 		return FallbackCounter, set == SetCount
 	}
-	e, ok = Element{Set: set}, true
+	e = Element{Set: set}
+	ok = true
 	k, d := reader{c.Family, n.Key}, reader{c.Family, n.Data}
 	switch set {
 	case SetService:

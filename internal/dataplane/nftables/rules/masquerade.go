@@ -26,7 +26,8 @@ func goTo(chain string) []nfnl.Expr {
 // own returns the rules for connections that start on the node. They use the pools of pods, but the kernel has chosen
 // their source for the frontend's address, and an endpoint may have no route to it.
 func (r Table) own() []nfnl.Rule {
-	next, masquerade := goTo(chainFrontend), setMark(MasqueradeMark)
+	next := goTo(chainFrontend)
+	masquerade := setMark(MasqueradeMark)
 	return []nfnl.Rule{
 		r.rule(chainOwn, "source is inside", r.inside(r.saddr), next),
 		r.rule(chainOwn, "masquerade as for other machines", outside(), r.destination(r.address()),

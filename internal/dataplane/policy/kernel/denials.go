@@ -65,7 +65,8 @@ func (a *Applier) describe(d *netpol.Denial) {
 	if m := a.members[d.To.Addr()]; m != nil {
 		d.ToPod = m.Name
 	}
-	pod, peer := d.From, d.To.Addr()
+	pod := d.From
+	peer := d.To.Addr()
 	if d.Direction == netpol.Ingress {
 		pod, peer = peer, pod
 	}

@@ -98,7 +98,9 @@ func (a *Applier) findProxies(all []flow) {
 			f.socket = a.socketOf(tuple{protocol, f.Src, f.Dst})
 		}
 		if f.socket != nil || f.ofNode && f.ReplyDst.Addr() == proxy { // the latter may be of the replaced process
-			f.from, f.ofNode, proxies[tuple{protocol, f.ReplyDst, f.ReplySrc}] = proxy, false, proxy
+			f.from = proxy
+			f.ofNode = false
+			proxies[tuple{protocol, f.ReplyDst, f.ReplySrc}] = proxy
 		}
 	}
 	for i, f := range all {

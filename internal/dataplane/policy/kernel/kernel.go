@@ -87,7 +87,8 @@ func (a *Applier) Update(c policy.Changes) error {
 	c.Policies = maps.Clone(c.Policies)
 	mayFit := false
 	for name, p := range c.Policies {
-		a.narrowed, mayFit = true, mayFit || len(a.crowded) > 0 && a.policies[name] != nil
+		a.narrowed = true
+		mayFit = mayFit || len(a.crowded) > 0 && a.policies[name] != nil
 		delete(a.tooLarge, name)
 		delete(a.crowded, name)
 		if p == nil {
@@ -101,7 +102,8 @@ func (a *Applier) Update(c policy.Changes) error {
 	}
 	for addr, m := range c.Members {
 		a.narrowed = a.narrowed || a.members[addr] != nil
-		if a.members[addr] = m; m == nil {
+		a.members[addr] = m
+		if m == nil {
 			delete(a.members, addr)
 		}
 	}
@@ -181,7 +183,9 @@ func (a *Applier) repair(cause error) error {
 // rebuild plans everything again. While the old and the new tables are both in force, they allow what both allow.
 func (a *Applier) rebuild() error {
 	wereCrowded := a.crowded
-	a.plan, a.settled, a.crowded = nil, false, nil
+	a.plan = nil
+	a.settled = false
+	a.crowded = nil
 	var plan *policy.Plan
 	if len(a.policies) > 0 {
 		var err error
@@ -193,12 +197,14 @@ func (a *Applier) rebuild() error {
 			return err
 		}
 	}
-	others, found := map[*node][]nfnl.Table{}, false
+	others := map[*node][]nfnl.Table{}
+	found := false
 	err := a.each(func(n *node) (err error) {
 		if plan == nil {
 			n.table = ""
 		}
-		if others[n], err = n.others(); len(others[n]) > 0 && !found {
+		others[n], err = n.others()
+		if len(others[n]) > 0 && !found {
 			found = true
 			awaitPackets()
 		}
@@ -209,7 +215,10 @@ func (a *Applier) rebuild() error {
 		err = a.each(func(n *node) error { return n.delete(others[n]) })
 	}
 	if err == nil {
-		a.plan, a.settled, a.narrowed, a.compared = plan, true, true, time.Now()
+		a.plan = plan
+		a.settled = true
+		a.narrowed = true
+		a.compared = time.Now()
 	}
 	return err
 }
@@ -220,7 +229,8 @@ const harmless = 1000
 // prepare closes the heaviest policies until the others fit into the plan and into the kernel. It begins with
 // those that were closed before, so that no working policy takes their place by chance.
 func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan, error) {
-	policies, crowded := maps.Clone(a.policies), map[model.ObjectName]string{}
+	policies := maps.Clone(a.policies)
+	crowded := map[model.ObjectName]string{}
 	for round := 1; ; round++ {
 		plan := policy.New()
 		_, err := plan.Update(policy.Changes{Policies: policies, Members: a.members})

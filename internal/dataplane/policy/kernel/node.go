@@ -154,9 +154,13 @@ func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 		if l.fence || e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6() {
 			return
 		}
-		addr, id, zero := e.Addrs.Addr().AsSlice(), nfnl.NativeU32(e.Key[0]), nfnl.NativeU32(0)
+		addr := e.Addrs.Addr().AsSlice()
+		id := nfnl.NativeU32(e.Key[0])
+		zero := nfnl.NativeU32(0)
 		value := slices.Concat(zero, nfnl.NativeU32(e.Value[0]))
-		switch set, second := string(e.Set), e.Key[1]; e.Set {
+		set := string(e.Set)
+		second := e.Key[1]
+		switch e.Set {
 		case policy.SetPod:
 			if yield(set, nfnl.Element{Key: addr, Data: slices.Concat(value, nfnl.NativeU32(e.Value[1]))}) {
 				yield(setSelf, nfnl.Element{Key: slices.Concat(addr, addr)})

@@ -73,7 +73,8 @@ func (p *ProxyConnTracker) add(c net.Conn) {
 	if p.sockets == nil {
 		p.sockets = map[tuple]socket{}
 	}
-	if p.sockets[t] = c.(socket); len(p.sockets) > 2*p.open+64 {
+	p.sockets[t] = c.(socket)
+	if len(p.sockets) > 2*p.open+64 {
 		maps.DeleteFunc(p.sockets, func(_ tuple, s socket) bool { return !control(s, func(int) {}) })
 		p.open = len(p.sockets)
 	}

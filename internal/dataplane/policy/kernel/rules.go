@@ -75,11 +75,14 @@ func (l layout) sets() []nfnl.Set {
 	if l.fence {
 		return nil
 	}
-	addr, length, mark := nfnl.TypeAddr4, uint32(4*l.words()), nfnl.TypeMark
+	addr := nfnl.TypeAddr4
+	length := uint32(4 * l.words())
+	mark := nfnl.TypeMark
 	if l.ClusterDNS.Is6() {
 		addr = nfnl.TypeAddr6
 	}
-	two, three := nfnl.Concat(mark, mark), nfnl.Concat(mark, mark, mark)
+	two := nfnl.Concat(mark, mark)
+	three := nfnl.Concat(mark, mark, mark)
 	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
 	all := []nfnl.Set{
 		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: three, DataLen: 12},
@@ -114,7 +117,9 @@ func (l layout) chain(name string, rules ...exprs) chain {
 }
 
 func (c chain) at(kind string, hook nfnl.Hook, priority int32) chain {
-	c.Type, c.Hook, c.Priority = kind, hook, priority
+	c.Type = kind
+	c.Hook = hook
+	c.Priority = priority
 	return c
 }
 
@@ -154,7 +159,8 @@ func (l layout) chains() []chain {
 		return []chain{l.chain("input", slices.Concat(podLink(netpol.Egress), verdict(nfnl.Drop, ""))).
 			at("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
-	accept, proxy := verdict(nfnl.Accept, ""), netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
+	accept := verdict(nfnl.Accept, "")
+	proxy := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	known := slices.Concat(inState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
 	judge := func(d netpol.Direction) exprs { return slices.Concat(podLink(d), verdict(nfnl.Jump, string(d))) }
 	first := append([]exprs{known}, l.strays()...)
@@ -245,7 +251,8 @@ func (l layout) judge(d netpol.Direction, name, otherwise string) []chain {
 // grants returns the rules that let a packet pass if its port is in the list of a grant. key loads the grant's key.
 func grants(key exprs, at int, otherwise string) []exprs {
 	list := slices.Concat(key, exprs{nfnl.LookupMap(string(policy.SetGrant), nfnl.R(at), nfnl.R(rList-1))})
-	port, pass := nfnl.R(rList+2), verdict(nfnl.Return, "")
+	port := nfnl.R(rList + 2)
+	pass := verdict(nfnl.Return, "")
 	withPort := slices.Concat(list, exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(rList+1)), destinationPort(port)})
 	return []exprs{
 		slices.Concat(withPort, exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(rList))}, pass),
@@ -260,7 +267,8 @@ func destinationPort(to nfnl.Reg) nfnl.Expr { return nfnl.Payload(nfnl.Transport
 
 // denials returns the chain that counts and drops. No policy keeps a pod from itself, even through a Service.
 func (l layout) denials(d netpol.Direction) chain {
-	ends, port := exprs{l.load(false, 0), l.load(true, l.words())}, nfnl.R(2*l.words()+1)
+	ends := exprs{l.load(false, 0), l.load(true, l.words())}
+	port := nfnl.R(2*l.words() + 1)
 	c := l.chain(denied(d), slices.Concat(ends, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdict(nfnl.Return, "")))
 	isNew := inState(nfnl.CtStateNew) // unlike neighbour discovery
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmp()} {
@@ -271,7 +279,8 @@ func (l layout) denials(d netpol.Direction) chain {
 		c.rules = append(c.rules, slices.Concat(isNew, hasProtocol(p), ends,
 			exprs{nfnl.Meta(nfnl.MetaL4Proto, port-1), load, nfnl.CountInSet(denied(d), nfnl.R(0))}))
 	}
-	if c.rules = append(c.rules, append(isNew, nfnl.Counter())); !l.audit {
+	c.rules = append(c.rules, append(isNew, nfnl.Counter()))
+	if !l.audit {
 		c.rules = append(c.rules, verdict(nfnl.Drop, ""))
 	}
 	return c

@@ -65,7 +65,9 @@ func (d *Document) Template() string { return d.source }
 // WithContent returns a document with the same positions and another content.
 func (d *Document) WithContent(value []byte) *Document {
 	changed := NewRendered(value, d.file, d.run, d.Locate)
-	changed.Discovered, changed.Chart, changed.namespace = d.Discovered, d.Chart, d.namespace
+	changed.Discovered = d.Discovered
+	changed.Chart = d.Chart
+	changed.namespace = d.namespace
 	return changed
 }
 
@@ -154,13 +156,18 @@ var (
 // Split cuts a file into documents at the same lines as kubectl does. kubectl's own reader tells no line numbers, and
 // stops at the first fault.
 func Split(file string, text []byte) (all []*Document) {
-	start, end, first, number := 0, 0, 1, 1
+	start := 0
+	end := 0
+	first := 1
+	number := 1
 	for line := range bytes.Lines(text) {
 		if rest, ok := bytes.CutPrefix(line, []byte("---")); ok {
 			all = append(all, splitJSON(file, first, text[start:end])...)
 			start, first = end+len(line), number+1
-			if rest = bytes.TrimSpace(rest); len(rest) > 0 && rest[0] != '#' {
-				start, first = end+len("---"), number
+			rest = bytes.TrimSpace(rest)
+			if len(rest) > 0 && rest[0] != '#' {
+				start = end + len("---")
+				first = number
 			}
 		} else if string(bytes.TrimRight(line, " \n")) == "..." || bytes.HasPrefix(line, []byte("%YAML ")) {
 			all = append(all, splitJSON(file, first, text[start:end])...)
@@ -174,14 +181,16 @@ func Split(file string, text []byte) (all []*Document) {
 // splitJSON returns a document for each of the JSON objects that a text starts with, and one for the rest.
 func splitJSON(file string, first int, text []byte) (all []*Document) {
 	for bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
-		decoder, value := json.NewDecoder(bytes.NewReader(text)), json.RawMessage{}
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		value := json.RawMessage{}
 		if decoder.Decode(&value) != nil {
 			break
 		}
 		end := int(decoder.InputOffset())
 		first += bytes.Count(text[:end-len(value)], []byte("\n"))
 		all = append(all, &Document{file: file, first: first, text: value})
-		first, text = first+bytes.Count(value, []byte("\n")), text[end:]
+		first = first + bytes.Count(value, []byte("\n"))
+		text = text[end:]
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
 		return all
@@ -242,7 +251,8 @@ func (d *Document) lineAt(offset int) int { return 1 + bytes.Count(d.text[:offse
 // textOf returns a line of the document, or "" if there is none with this number.
 func (d *Document) textOf(number int) string {
 	for line := range bytes.Lines(d.text) {
-		if number--; number == 0 {
+		number--
+		if number == 0 {
 			return string(line)
 		}
 	}

@@ -101,7 +101,9 @@ func (d *Document) Locate(field string) Position {
 		if value == nil {
 			break
 		}
-		node, line, field = value, name.Line, strings.TrimPrefix(field[len(name.Value):], ".")
+		node = value
+		line = name.Line
+		field = strings.TrimPrefix(field[len(name.Value):], ".")
 	}
 	return d.position(line)
 }

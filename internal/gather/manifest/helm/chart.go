@@ -66,7 +66,8 @@ func (c *copier) chart(from, to string) error {
 		return err
 	}
 	wanted := slices.Concat(metadataIn(to, ChartFile).Dependencies, metadataIn(to, "requirements.yaml").Dependencies)
-	locked, done := metadataIn(to, "Chart.lock").Dependencies, map[Chart]bool{}
+	locked := metadataIn(to, "Chart.lock").Dependencies
+	done := map[Chart]bool{}
 	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such folder
 	for i, d := range wanted {
 		if done[d] || d.Repository == "" || slices.ContainsFunc(vendored, func(e os.DirEntry) bool {
@@ -104,7 +105,8 @@ func (c *copier) dependency(d Chart, from, to string) error {
 
 func (c *copier) copy(from, to string) error {
 	const perEntry = 8 << 10 // also ends a circle of links
-	switch c.bytes += perEntry; {
+	c.bytes += perEntry
+	switch {
 	case c.bytes > maxBytes:
 		return errTooLarge
 	case c.top == "" || !document.IsSafeToRead(c.top, from):
@@ -130,7 +132,8 @@ func (c *copier) file(from, to string) error {
 	if err != nil {
 		return err
 	}
-	if c.bytes += stat.Size(); c.bytes > maxBytes {
+	c.bytes += stat.Size()
+	if c.bytes > maxBytes {
 		return errTooLarge
 	}
 	content, err := os.ReadFile(from)

@@ -38,7 +38,8 @@ func newClient(ctx context.Context, hosts []string) *client {
 }
 
 func checkPublic(a netip.Addr) error {
-	if a = a.Unmap(); !a.IsGlobalUnicast() || a.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(a) {
+	a = a.Unmap()
+	if !a.IsGlobalUnicast() || a.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(a) {
 		return fmt.Errorf("%s is no public address; to allow it, name its host in --helm-download", a)
 	}
 	return nil

@@ -126,7 +126,11 @@ func (r *Renderer) run(input []byte, prepare func(home string) ([]string, error)
 		cmd.Env = append(cmd.Env, name+"="+filepath.Join(home, name))
 	}
 	out, log := &bounded{full: cancel}, &bounded{full: cancel}
-	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = home, bytes.NewReader(input), out, log, time.Second
+	cmd.Dir = home
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stdout = out
+	cmd.Stderr = log
+	cmd.WaitDelay = time.Second
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

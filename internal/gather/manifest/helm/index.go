@@ -33,7 +33,8 @@ func parseIndex(text []byte) (index, error) {
 	all := index{}
 	for charts := child(root.Content[0], "entries").Content; len(charts) > 1; charts = charts[2:] {
 		for _, e := range charts[1].Content {
-			if name, urls := charts[0].Value, child(e, "urls").Content; len(urls) > 0 {
+			name, urls := charts[0].Value, child(e, "urls").Content
+			if len(urls) > 0 {
 				all[name] = append(all[name], indexed{child(e, "version").Value, urls[0].Value})
 			}
 		}

@@ -36,7 +36,8 @@ func (c *client) pull(u *url.URL, version string, plainHTTP bool) ([]byte, error
 
 // pullFrom knows that a tag has "_" for the "+" of a version.
 func pullFrom(repository name.Repository, version string, options ...remote.Option) ([]byte, error) {
-	if version = strings.ReplaceAll(version, "_", "+"); !isExact(version) {
+	version = strings.ReplaceAll(version, "_", "+")
+	if !isExact(version) {
 		tags, err := remote.List(repository, options...)
 		if err != nil {
 			return nil, err

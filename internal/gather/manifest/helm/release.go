@@ -97,7 +97,8 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 		}
 		text, err := r.template(rel, values)
 		if r.rendered.Add(int64(len(text))) > maxRendered {
-			text, err = nil, fmt.Errorf("all charts together are larger than %d MiB", maxRendered>>20)
+			text = nil
+			err = fmt.Errorf("all charts together are larger than %d MiB", maxRendered>>20)
 		}
 		for _, d := range document.Split("", text) {
 			if !d.Mentions(definition) && d.IsObject() && lasts(d.Header()) {
@@ -139,7 +140,8 @@ func (rel Release) result(rendered []*document.Document) Result {
 	lacks := ""
 	if !result.Complete {
 		p := rel.problem("rendered without the values of " + strings.Join(rel.UnreadValues, ", "))
-		result.Problems, lacks = append(result.Problems, p), p.Reason
+		result.Problems = append(result.Problems, p)
+		lacks = p.Reason
 	}
 	file, run := rel.Source.Origin()
 	for _, d := range rendered {
@@ -156,10 +158,12 @@ func (rel Release) result(rendered []*document.Document) Result {
 				return document.Position{File: template}
 			}
 			at = cmp.Or(at, rel.Source.Locate(rel.SourceField))
-			at.Template, at.Text = template, ""
+			at.Template = template
+			at.Text = ""
 			return at
 		})
-		placed.Discovered, placed.Chart = true, &document.Chart{Downloaded: !own, MissingValuesNote: lacks}
+		placed.Discovered = true
+		placed.Chart = &document.Chart{Downloaded: !own, MissingValuesNote: lacks}
 		result.Documents = append(result.Documents, placed)
 	}
 	return result

@@ -114,7 +114,8 @@ func (s *store) fromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	at := repository.JoinPath("index.yaml")
 	all, err := s.indexes.do(at.String(), func() (index, error) {
 		text, err := s.get(at, nil)
-		if s.fetched.Add(int64(len(text))); err != nil {
+		s.fetched.Add(int64(len(text)))
+		if err != nil {
 			return nil, err
 		}
 		return parseIndex(text)

@@ -160,7 +160,8 @@ func (rel Release) hideValues(message string) string {
 			quoted := strconv.Quote(text)
 			secrets = append(secrets, text, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(text)))
 			for line := range strings.Lines(text) { // toYaml indents them
-				if line = strings.TrimSpace(line); len(line) > 3 {
+				line = strings.TrimSpace(line)
+				if len(line) > 3 {
 					secrets = append(secrets, line)
 				}
 			}

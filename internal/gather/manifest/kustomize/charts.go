@@ -23,7 +23,8 @@ func (c *cleaner) charts(k *Kustomization) (entries []string) {
 	for i, chart := range k.HelmCharts {
 		result := waits[i]()
 		c.Problems, entries = append(c.Problems, result.Problems...), append(entries, c.objects(result.Documents)...)
-		if c.partial = true; !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
+		c.partial = true
+		if !result.Complete { // even a complete one lacks most hooks and all CRDs, which a patch may name
 			entries = append(entries,
 				c.gap(UnrenderedSource{"the chart " + chart.Name, chart.Namespace, cmp.Or(chart.ReleaseName, chart.Name)}))
 		}
@@ -67,8 +68,10 @@ func (c *cleaner) release(k *Kustomization, index int) helm.Release {
 	if chart.ValuesFile != "" && (chart.ValuesMerge != "replace" || len(chart.ValuesInline) == 0) {
 		addFile(chart.ValuesFile)
 	}
-	if rel.AddValuesField(c.file, rel.SourceField+".valuesInline"); chart.ValuesMerge == "merge" {
-		if slices.Reverse(rel.Values); chart.ValuesFile == "" {
+	rel.AddValuesField(c.file, rel.SourceField+".valuesInline")
+	if chart.ValuesMerge == "merge" {
+		slices.Reverse(rel.Values)
+		if chart.ValuesFile == "" {
 			rel.UnreadValues = append(rel.UnreadValues, "the defaults that valuesMerge prefers")
 		}
 	}

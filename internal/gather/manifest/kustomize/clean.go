@@ -60,7 +60,8 @@ func (c *cleaner) clean(k *Kustomization) {
 	c.cleanPatches(k)
 	if path := k.OpenAPI["path"]; path != "" && c.keeps("openapi", &path) {
 		openapi.ResetOpenAPI() // the library parses only the first schema of a process
-		k.OpenAPI, c.ownSchema = map[string]string{"path": path}, true
+		k.OpenAPI = map[string]string{"path": path}
+		c.ownSchema = true
 	} else {
 		k.OpenAPI = nil
 	}
@@ -72,7 +73,10 @@ func (c *cleaner) clean(k *Kustomization) {
 	}
 	// The references to vars stay in the objects, where they count as unknown values.
 	k.CommonLabels, k.Vars = nil, nil
-	k.HelmCharts, k.HelmGlobals, k.Validators, k.SortOptions = nil, nil, nil, nil
+	k.HelmCharts = nil
+	k.HelmGlobals = nil
+	k.Validators = nil
+	k.SortOptions = nil
 }
 
 // local returns the path of an entry that is a file or folder of the repository. The path starts with a dot, so
@@ -147,7 +151,8 @@ func (c *cleaner) sources(field string, entries []string, k *Kustomization) (kep
 			kept = append(kept, entry)
 			continue
 		}
-		if gap := c.gap(UnrenderedSource{Source: "the base " + entryName(entry)}); field == "resources" {
+		gap := c.gap(UnrenderedSource{Source: "the base " + entryName(entry)})
+		if field == "resources" {
 			kept = append(kept, gap)
 		} else {
 			k.Resources = append(k.Resources, gap)
@@ -212,7 +217,8 @@ func (c *cleaner) configurations(entry string) (all []*document.Document) {
 	}
 	for _, file := range files {
 		if document.IsFile(file) && c.inside(file) {
-			all, c.Files = append(all, c.documentsOf(file)...), append(c.Files, file)
+			all = append(all, c.documentsOf(file)...)
+			c.Files = append(c.Files, file)
 		} else {
 			all = append(all, document.Split("", []byte(entry))...)
 		}
@@ -262,7 +268,8 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 		return err != nil
 	})
 	if c.forgiving && g.Behavior != "" { // the object to merge with may be in a Gap
-		g.Name, g.Behavior = fmt.Sprint(g.Name, "-", len(c.served)), ""
+		g.Name = fmt.Sprint(g.Name, "-", len(c.served))
+		g.Behavior = ""
 	}
 }
 

@@ -118,7 +118,8 @@ func (b *build) failure(err error) document.Diagnostic {
 	}
 
 	message := unescape(err.Error())
-	at, reason := b.locateFailure(message), b.causesIn(message)
+	at := b.locateFailure(message)
+	reason := b.causesIn(message)
 	if b.partial && !certain.MatchString(reason) {
 		return document.Diagnostic{Position: at, Warning: true,
 			Reason: "kustomize cannot render it without the parts that minato leaves out: " + reason}

@@ -68,7 +68,8 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		if list := foreignObjects(b.documentsOf(path)); list != nil {
 			return list, nil
 		}
-		if _, b.fault = written.JSON(); b.fault == nil {
+		_, b.fault = written.JSON()
+		if b.fault == nil {
 			b.fault = &document.Diagnostic{Position: written.Locate(""), Reason: "kustomize cannot read it: " + err.Error()}
 		}
 		return nil, err

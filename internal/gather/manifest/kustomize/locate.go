@@ -54,7 +54,8 @@ func (r *rendered) locate(field string) document.Position {
 		return own.Locate(field)
 	}
 	keys := slices.DeleteFunc(path, func(key string) bool { _, err := strconv.Atoi(key); return err == nil })
-	key, value := keys[len(keys)-1], strings.Trim(string(now), `"`)
+	key := keys[len(keys)-1]
+	value := strings.Trim(string(now), `"`)
 	parent := keys[max(0, len(keys)-2)]
 	if at, found := r.inPatch(head, parent, key, value); found {
 		return at

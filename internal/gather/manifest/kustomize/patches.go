@@ -39,9 +39,10 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 	}
 	if len(late) > 0 && len(k.Replacements) > 0 { // these come after them
 		config, _ := json.Marshal(k.Replacements) // they came from JSON
-		late, k.Replacements = append(late, c.virtual(fmt.Appendf(nil,
+		late = append(late, c.virtual(fmt.Appendf(nil,
 			`{"apiVersion": "builtin", "kind": "ReplacementTransformer", `+
-				`"metadata": {"name": "replacements"}, "replacements": %s}`, config))), nil
+				`"metadata": {"name": "replacements"}, "replacements": %s}`, config)))
+		k.Replacements = nil
 	}
 	k.Patches, k.PatchesStrategicMerge, k.PatchesJson6902, k.Transformers = all, nil, nil, append(late, k.Transformers...)
 }
@@ -72,7 +73,9 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 		}
 		written := patch{Document: d, target: p.Target}
 		if p.Path == "" {
-			written.inline, written.field, written.text = c.file, field, strings.TrimSpace(p.Patch)
+			written.inline = c.file
+			written.field = field
+			written.text = strings.TrimSpace(p.Patch)
 		}
 		c.patches = append(c.patches, written)
 		// A patch with a target may find nothing.

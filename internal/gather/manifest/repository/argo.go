@@ -90,12 +90,14 @@ func application(value []byte, at *place) (all []deployer) {
 		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
 		switch folder := at.find(s.Path, s.isAt); {
 		case s.Chart != "" || strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == ".":
-			d.chart, d.part = s.release(value, field, "", at), field
+			d.chart = s.release(value, field, "", at)
+			d.part = field
 		case folder != "" && (!helm.IsChart(folder) || hasKustomization(folder) &&
 			!bytes.Contains(written, []byte(`"helm":`))):
 			d.folder = folder
 		case folder != "" && s.Plugin == nil:
-			d.chart, d.part = s.release(value, field, folder, at), field
+			d.chart = s.release(value, field, folder, at)
+			d.part = field
 		}
 		all = append(all, d)
 	}
@@ -110,7 +112,8 @@ func (s argoSource) isAt(top string) bool {
 }
 
 func (s argoSource) chooser() func(path string, isFolder bool) bool {
-	include, exclude := glob(cmp.Or(s.Directory.Include, "*")), glob(s.Directory.Exclude)
+	include := glob(cmp.Or(s.Directory.Include, "*"))
+	exclude := glob(s.Directory.Exclude)
 	return func(path string, isFolder bool) bool {
 		if isFolder {
 			return s.Directory.Recurse
@@ -131,7 +134,8 @@ func glob(pattern string) *regexp.Regexp {
 
 func (s argoSource) edit(k *kustomize.Kustomization) {
 	own := s.Kustomize
-	k.Namespace, k.NamePrefix = cmp.Or(own.Namespace, k.Namespace), cmp.Or(own.NamePrefix, k.NamePrefix)
+	k.Namespace = cmp.Or(own.Namespace, k.Namespace)
+	k.NamePrefix = cmp.Or(own.NamePrefix, k.NamePrefix)
 	k.NameSuffix, k.Patches = cmp.Or(own.NameSuffix, k.NameSuffix), append(k.Patches, own.Patches...)
 	k.Components, k.CommonAnnotations = append(k.Components, own.Components...), merged(k.CommonAnnotations,
 		own.CommonAnnotations)

@@ -32,7 +32,9 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 		} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
 			rel.Chart.Name = ""
 		}
-		rel.Settings, rel.KubeVersion, rel.APIVersions = h.Parameters, h.KubeVersion, h.APIVersions
+		rel.Settings = h.Parameters
+		rel.KubeVersion = h.KubeVersion
+		rel.APIVersions = h.APIVersions
 		rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
 		for _, entry := range h.ValueFiles {
 			switch file := valuesFile(entry, folder, at); {

@@ -104,7 +104,8 @@ func (s argoSet) generate(written []byte, at *place) (all []parameters) {
 		}
 	case g.Git != nil && at != nil:
 		for _, top := range at.tops() {
-			if all = append(s.folders(top, g.Git.Directories), s.files(top, g.Git.Files, at)...); len(all) > 0 {
+			all = append(s.folders(top, g.Git.Directories), s.files(top, g.Git.Files, at)...)
+			if len(all) > 0 {
 				break
 			}
 		}
@@ -180,7 +181,8 @@ func foldersLike(top string, pattern []string) (all []string) {
 func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []parameters) {
 	for _, include := range patterns {
 		fixed, _, _ := strings.Cut(include.Path, "*")
-		start, pattern := filepath.Join(top, path.Dir(fixed+"x")), glob(path.Clean(include.Path))
+		start := filepath.Join(top, path.Dir(fixed+"x"))
+		pattern := glob(path.Clean(include.Path))
 		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) ||
 			start == top && top != document.GitRoot(at.file) {
 			continue

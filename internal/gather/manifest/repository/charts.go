@@ -30,7 +30,8 @@ func (d *deployment) renderCharts(depth int) {
 	for _, by := range waiting {
 		rel := helm.Release{Title: by.Name, Source: by.written, Name: by.Release,
 			Namespace: cmp.Or(by.Namespace, d.namespace)}
-		if by.chart.complete(&rel, d); rel.Chart.Dir != "" {
+		by.chart.complete(&rel, d)
+		if rel.Chart.Dir != "" {
 			rel.SetChartDir(by.chart.at.bound(), rel.Chart.Dir, d.name)
 			if file := filepath.Join(rel.Chart.Dir, helm.ChartFile); file != d.entry.files[0] {
 				d.take(file, by)
@@ -42,11 +43,13 @@ func (d *deployment) renderCharts(depth int) {
 		waits = append(waits, d.helm.Start(rel))
 	}
 	for i, by := range waiting {
-		result, root := waits[i](), d.root(by.cluster)
+		result := waits[i]()
+		root := d.root(by.cluster)
 		for _, patches := range by.chart.patches {
 			d.postRender(&result, by, patches)
 		}
-		if root.Problems = append(root.Problems, result.Problems...); !result.Complete {
+		root.Problems = append(root.Problems, result.Problems...)
+		if !result.Complete {
 			root.Unrendered = append(root.Unrendered, by.UnrenderedSource)
 		}
 		for i, one := range result.Documents {
@@ -69,7 +72,8 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 		DisplayName:  d.name,
 		Edit:         func(k *kustomize.Kustomization) { k.Patches = slices.Clone(patches) },
 	})
-	if result.Documents = patched.Documents; patched.Failed { // kustomize's message may quote a Secret
+	result.Documents = patched.Documents
+	if patched.Failed { // kustomize's message may quote a Secret
 		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{Position: at, Warning: true,
 			Reason: by.Name + ": its postRenderers do not apply to the output of its chart"})
 	}
@@ -86,7 +90,8 @@ func (d *deployment) addValues(rel *helm.Release, top, file string) bool {
 func (d *deployment) addChart(file string) {
 	for _, written := range d.documents(file) {
 		value, problem := written.JSON()
-		meta, folder := document.DecodeLenient[helm.Metadata](value), filepath.Dir(file)
+		meta := document.DecodeLenient[helm.Metadata](value)
+		folder := filepath.Dir(file)
 		if problem == nil && (meta.Name == "" || meta.Type == "library") {
 			continue
 		}
@@ -96,7 +101,8 @@ func (d *deployment) addChart(file string) {
 				for _, values := range d.namedValues() {
 					d.addValues(rel, "", values)
 				}
-				rel.Chart.Dir, rel.ValuesGuessed = folder, len(rel.Values) == 0
+				rel.Chart.Dir = folder
+				rel.ValuesGuessed = len(rel.Values) == 0
 			}}})
 	}
 }

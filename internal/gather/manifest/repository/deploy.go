@@ -205,7 +205,8 @@ func (d *deployment) add(documents []*document.Document, file string, by deploye
 				return
 			}
 			one, problems := by.variables.apply(one, d.settings)
-			switch root.Problems = append(root.Problems, problems...); {
+			root.Problems = append(root.Problems, problems...)
+			switch {
 			case follow(one):
 			case by.plain != nil && d.argoExcludes(one):
 				root.withhold(one)
@@ -223,7 +224,8 @@ func (d *deployment) follow(next deployer) {
 	if d.seen[key] || len(d.seen) > maxDeployers {
 		return
 	}
-	switch d.seen[key] = true; {
+	d.seen[key] = true
+	switch {
 	case len(d.seen) > maxDeployers:
 		root := d.root("")
 		root.Problems = append(root.Problems, document.Diagnostic{Position: next.written.Locate(""),
@@ -248,9 +250,11 @@ func (d *deployment) render(by deployer) (all []*document.Document) {
 		target.RootDir = (&place{d.survey, filepath.Join(by.folder, helm.ChartFile)}).bound()
 	}
 	if !hasKustomization(by.folder) {
-		if target.Resources = d.manifestsIn(by); by.plain != nil {
+		target.Resources = d.manifestsIn(by)
+		if by.plain != nil {
 			for _, file := range target.Resources {
-				if d.take(file, by); slices.ContainsFunc(d.documents(file),
+				d.take(file, by)
+				if slices.ContainsFunc(d.documents(file),
 					func(one *document.Document) bool { return one.Mentions(skipMark) }) {
 					root.Problems = append(root.Problems, document.Diagnostic{
 						Position: document.Position{File: d.name(file)},
@@ -315,7 +319,8 @@ func (d *deployment) take(file string, by deployer) {
 // takeAll is take for what a kustomization lists, which kustomize may not have got to.
 func (d *deployment) takeAll(folder string, by deployer) {
 	file := kustomize.FindFile(folder)
-	if d.take(cmp.Or(file, folder), by); file == "" || d.seen[file] {
+	d.take(cmp.Or(file, folder), by)
+	if file == "" || d.seen[file] {
 		return
 	}
 	d.seen[file] = true

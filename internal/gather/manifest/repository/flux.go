@@ -72,7 +72,8 @@ func fluxKustomization(d *document.Document, at *place) deployer {
 	return deployer{folder: folder, cluster: spec.cluster(), variables: spec.PostBuild,
 		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
 		edit: func(k *kustomize.Kustomization) {
-			k.Namespace, k.NamePrefix = cmp.Or(spec.TargetNamespace, k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix)
+			k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
+			k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
 			k.NameSuffix, k.Patches = cmp.Or(spec.NameSuffix, k.NameSuffix), append(k.Patches, spec.patches()...)
 			for _, component := range spec.Components {
 				if !spec.IgnoreMissingComponents || document.IsDir(filepath.Join(folder, component)) {

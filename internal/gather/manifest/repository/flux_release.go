@@ -52,7 +52,8 @@ func specOf[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d *doc
 // helmRelease also reads the HelmChart of k3s.
 func helmRelease(d *document.Document, at *place) deployer {
 	value, _ := d.JSON()
-	common, spec := specOf[fluxSpec](d), specOf[fluxRelease](d)
+	common := specOf[fluxSpec](d)
+	spec := specOf[fluxRelease](d)
 	chart := &release{at: at, complete: func(rel *helm.Release, all *deployment) {
 		if d.Header().Kind == "HelmChart" {
 			specOf[k3sChart](d).complete(rel)
@@ -141,8 +142,8 @@ func (d *deployment) source(ref named, namespace string) *document.Document {
 // addValues reads no Secret. A single value from one gets a stand-in, so that a chart that demands it can be rendered.
 func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
 	for _, from := range s.ValuesFrom {
-		source, field := all.deployedObjects.find(from.named, rel.Source.Namespace()),
-			"data."+cmp.Or(from.ValuesKey, "values.yaml")
+		source := all.deployedObjects.find(from.named, rel.Source.Namespace())
+		field := "data." + cmp.Or(from.ValuesKey, "values.yaml")
 		known := from.Kind == "ConfigMap" && source != nil && source.Field("sops") == nil && source.Field(field) != nil
 		switch {
 		case from.Kind == "ConfigMap" && source != nil && source.Field("data") != nil && source.Field(field) == nil:
@@ -183,8 +184,10 @@ type k3sChart struct {
 }
 
 func (s k3sChart) complete(rel *helm.Release) {
-	if rel.Chart = (helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version}); s.Repo == "" {
-		rel.Chart.Repository, rel.Chart.Name = s.Chart, ""
+	rel.Chart = (helm.Chart{Repository: s.Repo, Name: s.Chart, Version: s.Version})
+	if s.Repo == "" {
+		rel.Chart.Repository = s.Chart
+		rel.Chart.Name = ""
 	}
 	rel.AddValuesField(rel.Source, "spec.valuesContent")
 	rel.AddValuesField(rel.Source, "spec.values")

@@ -31,7 +31,8 @@ func (s settings) note(d *document.Document) {
 
 // find returns nil for an object that is not in the files. namespace is that of a reference that has none.
 func (s settings) find(ref named, namespace string) *document.Document {
-	namespace, ref.Namespace = cmp.Or(ref.Namespace, namespace), ""
+	namespace = cmp.Or(ref.Namespace, namespace)
+	ref.Namespace = ""
 	for _, d := range s[ref] {
 		if namespace == "" || cmp.Or(d.Namespace(), namespace) == namespace {
 			return d
@@ -51,7 +52,8 @@ type variables struct {
 // values returns the variables, and whether there are no others. Of a Secret it takes only the names, because the
 // values must not get into a log. Such a variable is nil.
 func (v *variables) values(s settings) (all map[string]*string, complete bool) {
-	all, complete = map[string]*string{}, true
+	all = map[string]*string{}
+	complete = true
 	for _, from := range v.SubstituteFrom {
 		d := s.find(from, v.namespace)
 		if d == nil {
@@ -63,7 +65,8 @@ func (v *variables) values(s settings) (all map[string]*string, complete bool) {
 		plain := from.Kind == "ConfigMap" && d.Field("sops") == nil
 		complete = complete && len(data) > 0 // something else may fill an empty one
 		for name, value := range data {
-			if all[name] = nil; plain {
+			all[name] = nil
+			if plain {
 				all[name] = &value
 			}
 		}

@@ -116,7 +116,8 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 				others = append(others, root)
 			}
 		}
-		placed, left = append(placed, members[:len(left)-len(others)]...), others
+		placed = append(placed, members[:len(left)-len(others)]...)
+		left = others
 		clusters = append(clusters, r.cluster(members...))
 	}
 	return clusters

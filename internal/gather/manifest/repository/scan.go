@@ -61,7 +61,8 @@ func newSurvey(in Input) (*survey, error) {
 		if kustomize.IsKustomizationFile(typed) {
 			typed = filepath.Dir(typed)
 		}
-		if all = append(all, kustomize.FindFile(typed)); all[len(all)-1] == "" {
+		all = append(all, kustomize.FindFile(typed))
+		if all[len(all)-1] == "" {
 			return nil, fmt.Errorf("-k needs a folder on this machine with a kustomization.yaml, and %q is none", typed)
 		}
 	}
@@ -117,7 +118,8 @@ func (s *survey) addStream(name string, r io.Reader) error {
 }
 
 func (s *survey) keep(file, name string, text []byte, err error) error {
-	if s.read[file] = nil; bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
+	s.read[file] = nil
+	if bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
 		s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: !s.named[file],
 			Reason: "git-crypt has encrypted it"})
 		return nil
@@ -188,11 +190,13 @@ func (s *survey) noteKustomization(file string) bool {
 
 // name returns a file as the user would write it.
 func (s *survey) name(file string) string {
-	nearest, fewest := file, 0
+	nearest := file
+	fewest := 0
 	for _, p := range s.paths {
 		relative, err := filepath.Rel(p.real, file)
 		if up := 1 + strings.Count(relative, ".."); p.real != "" && err == nil && (fewest == 0 || up < fewest) {
-			nearest, fewest = filepath.Join(p.typed, relative), up
+			nearest = filepath.Join(p.typed, relative)
+			fewest = up
 		}
 	}
 	if strings.HasPrefix(nearest, "..") && document.IsWithin(s.cwd, file) {
@@ -205,7 +209,8 @@ func (s *survey) name(file string) string {
 func (s *survey) documents(file string) []*document.Document {
 	if _, known := s.read[file]; !known {
 		name := s.name(file)
-		if s.read[file] = nil; !document.IsSafeToRead(document.GitRoot(file), file) {
+		s.read[file] = nil
+		if !document.IsSafeToRead(document.GitRoot(file), file) {
 			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: true,
 				Reason: "it leads out of the repository, so it is left out"})
 			return nil
@@ -248,7 +253,8 @@ func (s *survey) entries() (all []entry) {
 					all = append(all, entry{files: []string{file}, kustomization: true, path: i,
 						included: !p.only && included[f.path]})
 				} else if own := s.sourcesIn(file); len(own) > 0 {
-					if sources = append(sources, own...); !included[file] {
+					sources = append(sources, own...)
+					if !included[file] {
 						plain.files = append(plain.files, file)
 					}
 				}

@@ -59,7 +59,8 @@ func (r *Root) borrow(offers []offer) {
 	offers = slices.DeleteFunc(slices.Clone(offers), func(o offer) bool {
 		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
 	})
-	contents, disputed := map[string][]byte{}, map[string]bool{}
+	contents := map[string][]byte{}
+	disputed := map[string]bool{}
 	for _, o := range offers {
 		value := o.terms()
 		name := nameOf(o.Document)

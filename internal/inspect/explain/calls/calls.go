@@ -38,7 +38,8 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, r *check.Re
 	for _, caller := range w.Workloads.Callers(namespace) {
 		for _, o := range t.callsOf(caller) {
 			at := placeOf(o.Call)
-			if r.Calls, settings[at] = append(r.Calls, o.Call), append(settings[at], o); len(settings[at]) == 1 {
+			r.Calls, settings[at] = append(r.Calls, o.Call), append(settings[at], o)
+			if len(settings[at]) == 1 {
 				order = append(order, at)
 			}
 		}
@@ -81,7 +82,8 @@ func report(all []outcome, r *check.Report) {
 			Reason: fmt.Sprintf("%s%s names %s: %s", o.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", o.ConfigMap), o.To,
 				o.finding.Text)}
 		if shared {
-			f.Kind, f.Name = "ConfigMap", o.ConfigMap
+			f.Kind = "ConfigMap"
+			f.Name = o.ConfigMap
 			f.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(all), o.To, o.finding.Text)
 		}
 		if !o.alarms || works && f.Code == model.PolicyBlocks {

@@ -53,7 +53,8 @@ func (t tracer) callsOf(caller facts.Caller) (all []outcome) {
 		if (r.Code == model.PortMissing || r.Code == model.PortClosed) && c.PortSetting.Name != "" {
 			o.SettingRef = c.PortSetting
 		}
-		o.Setting, o.ConfigMap = o.SettingRef.Name, o.SettingRef.ConfigMap
+		o.Setting = o.SettingRef.Name
+		o.ConfigMap = o.SettingRef.ConfigMap
 		all = append(all, o)
 	}
 	return all
@@ -68,7 +69,8 @@ func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool)
 	if c.Scheme == "udp" {
 		to.Protocol = model.UDP
 	}
-	if to.Addr, _ = netip.ParseAddr(c.Host); !to.Addr.IsValid() {
+	to.Addr, _ = netip.ParseAddr(c.Host)
+	if !to.Addr.IsValid() {
 		to.Name = c.Host
 	} else if c.Port == 0 || c.Guessed || t.madeUp(to.Addr) {
 		return r, false
@@ -79,7 +81,8 @@ func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool)
 	r, err := t.Trace(from, to)
 	if s := t.Snapshot.Service(explain.ParseObjectName(r.Service)); c.Port == 0 && s != nil {
 		for _, p := range s.Ports[:min(len(s.Ports), maxPorts)] {
-			if to.Port = cmp.Or(p.Name, to.Port); r.Fails() && !s.Headless {
+			to.Port = cmp.Or(p.Name, to.Port)
+			if r.Fails() && !s.Headless {
 				r, err = t.Trace(from, to)
 			}
 		}
@@ -118,18 +121,21 @@ func (t tracer) judge(o *outcome, c facts.Call, r *explain.Result) {
 		model.SourceDenied, model.SettingIgnored:
 		o.alarms = true
 	case model.PolicyBlocks, model.PolicyBlocksDNS: // its own address and those outside are often only shown to users
-		if o.alarms = !own && !outside; !r.Fails() {
+		o.alarms = !own && !outside
+		if !r.Fails() {
 			return
 		}
 	case model.PortClosed, model.PortUndeclared: // pods need not declare the ports that their headless Service has
-		if o.alarms = s != nil || r.Fails(); s != nil && hasBackendAt(s, c.Port) {
+		o.alarms = s != nil || r.Fails()
+		if s != nil && hasBackendAt(s, c.Port) {
 			return
 		}
 	default:
 		return
 	}
 	o.finding = r.Diagnosis()
-	if o.advice = []string{r.Fix}; o.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
+	o.advice = []string{r.Fix}
+	if o.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		o.advice = append(o.advice, fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", o.Address,
 			strings.ToLower(o.Kind), o.Namespace, o.Name))
 	}

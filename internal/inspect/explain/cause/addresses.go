@@ -44,7 +44,8 @@ func (c *Cluster) index() *addresses {
 		}
 		for i, f := range s.Frontends {
 			key := frontendKey{f.Addr, f.Protocol}
-			if x.owners[f.Addr.Addr()] = cmp.Or(x.owners[f.Addr.Addr()], s); f.Kind == model.NodePort {
+			x.owners[f.Addr.Addr()] = cmp.Or(x.owners[f.Addr.Addr()], s)
+			if f.Kind == model.NodePort {
 				key = nodePortKey(f.Addr, f.Protocol)
 			}
 			x.frontends[key] = cmp.Or(x.frontends[key], frontend{s, &s.Frontends[i]})

@@ -15,7 +15,8 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 		return nil
 	}
 	add := func(o explain.Origin) {
-		if o.APIServer = true; !slices.Contains(all, o) {
+		o.APIServer = true
+		if !slices.Contains(all, o) {
 			all = append(all, o)
 		}
 	}

@@ -18,7 +18,8 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	if all != nil {
 		return all
 	}
-	if all = (Endpoints{}); c.Brief { // only the first question gets the notes
+	all = (Endpoints{})
+	if c.Brief { // only the first question gets the notes
 		c.endpoints[s] = all
 	}
 	for _, sl := range s.Slices {

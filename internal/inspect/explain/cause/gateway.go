@@ -208,7 +208,8 @@ func (a Gateways) ByHost(to explain.Destination, least int) []*model.Gateway {
 func (a Gateways) Hostnames(host string) (all, hints []string) {
 	for r := range a.All.Routes.Values() {
 		for _, h := range r.Hostnames {
-			if all = append(all, h); typo.IsSimilar(h, host) || h == "*."+host {
+			all = append(all, h)
+			if typo.IsSimilar(h, host) || h == "*."+host {
 				hints = append(hints, fmt.Sprintf("%s has the similar hostname %s", r.Ref, h))
 			}
 		}

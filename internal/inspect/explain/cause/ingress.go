@@ -121,7 +121,8 @@ func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port
 		if typo.IsSimilar(s.Name.Name, name.Name) {
 			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
 		} else if typo.ContainsWords(s.Name.Name, name.Name) || typo.ContainsWords(name.Name, s.Name.Name) {
-			if longer = append(longer, s.Name.Name); slices.ContainsFunc(s.Ports, isMeant) {
+			longer = append(longer, s.Name.Name)
+			if slices.ContainsFunc(s.Ports, isMeant) {
 				withPort = append(withPort, s.Name.Name)
 			}
 		}
@@ -249,11 +250,13 @@ func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *u
 	used := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)
 	if used == nil {
 		for _, h := range plan.Hosts() {
-			if hosts = append(hosts, h.Name); typo.IsSimilar(h.Name, name) {
+			hosts = append(hosts, h.Name)
+			if typo.IsSimilar(h.Name, name) {
 				return model.Finding{Fix: fmt.Sprintf("did you mean the host %s?", h.Name)}
 			}
 		}
-		if d.Fix = "add a rule for host " + name + " to an Ingress"; IsAddress(name) {
+		d.Fix = "add a rule for host " + name + " to an Ingress"
+		if IsAddress(name) {
 			d.Fix = "add a rule without a host to an Ingress"
 			d.Text = "the URL has an address, but the proxy chooses the rule and the certificate by the name of the host"
 		}

@@ -113,7 +113,8 @@ const usualLAN = 24
 
 func (lb LoadBalancers) unannounced(s *model.Service, a *announce.Announcement) (why string, advice []string,
 	certain bool) {
-	reasons, l := model.Strings(a.SkippedNodes()), lb.Snapshot.LoadBalancing
+	reasons := model.Strings(a.SkippedNodes())
+	l := lb.Snapshot.LoadBalancing
 	switch pool := l.PoolByAddr(a.Addr); {
 	case a.Reason == announce.NoAdvertisement && pool.IsBGPOnly():
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")

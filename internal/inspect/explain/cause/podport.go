@@ -59,7 +59,8 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 			return PortState{}
 		}
 		if declared.Name != "http-envoy-prom" && !strings.HasPrefix(declared.Name, "linkerd-") { // those of injected sidecars
-			own, l.ports = append(own, declared), append(l.ports, declared.Port)
+			own = append(own, declared)
+			l.ports = append(l.ports, declared.Port)
 		}
 	}
 	if len(own) > 0 {
@@ -82,7 +83,8 @@ func unprobed(s *model.Service, p *model.Pod, port uint16) (l PortState) {
 	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !slices.Contains(webPorts, port) {
 		return l
 	}
-	probed, main := p.Probes[0].Port, true
+	probed := p.Probes[0].Port
+	main := true
 	for _, probe := range p.Probes {
 		if probe.Port != probed {
 			return l
@@ -115,7 +117,8 @@ func among(sockets []model.Socket, at netip.AddrPort, protocol model.Protocol, o
 		}
 	}
 	l.RefusalReason = fmt.Sprintf("no program listens at port %d/%s", at.Port(), protocol)
-	if slices.Sort(others); len(others) > 0 {
+	slices.Sort(others)
+	if len(others) > 0 {
 		others = slices.Compact(others)
 		l.RefusalReason += ", only at " + strings.Join(others[:min(len(others), explain.MaxAddrs)], ", ")
 	}
@@ -143,12 +146,15 @@ func (l *PortCheck) Add(w *Cluster, p model.Pod, at netip.AddrPort) PortState {
 		stockPorts[p.StockImage] != at.Port() {
 		one = unprobed(l.Service, &p, at.Port())
 	}
-	if l.Pods++; !one.Listening && one.RefusalReason == "" {
+	l.Pods++
+	if !one.Listening && one.RefusalReason == "" {
 		l.UnverifiedPods++
 	}
 	if one.RefusalReason+one.doubt != "" {
-		if l.SuspectPods = append(l.SuspectPods, p); len(l.SuspectPods) == 1 {
-			l.FirstSuspect, l.Port = one, at.Port()
+		l.SuspectPods = append(l.SuspectPods, p)
+		if len(l.SuspectPods) == 1 {
+			l.FirstSuspect = one
+			l.Port = at.Port()
 			l.served = l.servedAlready(w, &p)
 		}
 	} else if p.Owner != "" && !slices.Contains(l.sound, p.Owner) {
@@ -160,7 +166,8 @@ func (l *PortCheck) Add(w *Cluster, p model.Pod, at netip.AddrPort) PortState {
 // servedAlready names the port of a Service that leads to the only port of a pod, if the failing one seems to be meant
 // for a further port: it does not translate its number, and the other has another number.
 func (l *PortCheck) servedAlready(w *Cluster, p *model.Pod) string {
-	ports, own := l.FirstSuspect.otherPorts(), portsTo(l.Service, l.Port)
+	ports := l.FirstSuspect.otherPorts()
+	own := portsTo(l.Service, l.Port)
 	if w.Brief || len(ports) != 1 || ports[0] == l.Port || len(own) == 0 || own[0].Port != l.Port {
 		return ""
 	}
@@ -194,8 +201,8 @@ func (l *PortCheck) Code() model.Code {
 
 // Problem words what is wrong with the pods.
 func (l *PortCheck) Problem() string {
-	who, why := "pod "+l.SuspectPods[0].Namespace+"/"+l.SuspectPods[0].Name,
-		cmp.Or(l.FirstSuspect.RefusalReason, l.FirstSuspect.doubt)
+	who := "pod " + l.SuspectPods[0].Namespace + "/" + l.SuspectPods[0].Name
+	why := cmp.Or(l.FirstSuspect.RefusalReason, l.FirstSuspect.doubt)
 	switch {
 	case len(l.SuspectPods) < l.Pods:
 		return fmt.Sprintf("in %d of %s, such as %s, %s", len(l.SuspectPods), plural.Count(l.Pods, "pod"),
@@ -257,7 +264,8 @@ func (l *PortCheck) Advice() string {
 // PodLookup returns a function that finds pods by "namespace/name". It asks for those of a Service at once; s may be
 // nil.
 func (c *Cluster) PodLookup(s *model.Service) func(name string) (model.Pod, bool) {
-	selected, asked := c.selection(s), 0
+	selected := c.selection(s)
+	asked := 0
 	return func(name string) (model.Pod, bool) {
 		if p := selected.byName[name]; p != nil {
 			return *p, true

@@ -21,7 +21,8 @@ type expectation struct {
 // p may be nil.
 func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16) (d model.Finding, certain bool) {
 	ports := portsTo(s, port)
-	all, usual := slices.Concat(ofProgram(p, port), declared(ports)), byConvention(ports, p, port)
+	all := slices.Concat(ofProgram(p, port), declared(ports))
+	usual := byConvention(ports, p, port)
 	if len(all) == 0 || all[0].wire != explain.H2C { // a number or a name does not tell HTTP from gRPC
 		all = append(all, usual...)
 	}

@@ -62,7 +62,8 @@ func (t Traefik) Candidates(u *url.URL) (all []TraefikCandidate) {
 			c.UnknownReason = "it may take the connection before HTTP"
 		}
 		if entry := atEntryPoint(r, u); entry < c.Matches {
-			c.Matches, c.UnknownReason = entry, "the ports of its entry points are not known"
+			c.Matches = entry
+			c.UnknownReason = "the ports of its entry points are not known"
 		}
 		if c.Matches != netpol.No {
 			all = append(all, c)
@@ -206,7 +207,8 @@ func (t Traefik) SimilarHost(host string) string {
 func (t Traefik) BackendPort(
 	r *facts.TraefikRoute, b facts.TraefikBackend,
 ) (port *model.Port, problem facts.ThirdPartyProblem) {
-	s, problem := t.Snapshot.Service(b.Service), facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
+	s := t.Snapshot.Service(b.Service)
+	problem = facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name"}
 	switch {
 	case !t.IsNamespaceVisible(b.Service.Namespace), s != nil && s.Type == model.TypeExternalName:
 		return nil, problem
@@ -220,7 +222,8 @@ func (t Traefik) BackendPort(
 	default:
 		for i, p := range s.Ports {
 			if p.Port == b.Port || b.PortName != "" && p.Name == b.PortName {
-				if port = &s.Ports[i]; p.Protocol == r.Protocol() {
+				port = &s.Ports[i]
+				if p.Protocol == r.Protocol() {
 					break
 				}
 			}

@@ -18,11 +18,13 @@ func (d diagnosis) troubles(pods []model.Pod) {
 		}
 		seen[p.NotReadyReason] = true
 		var symptoms []string
-		cause, cure := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason), ""
+		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
+		cure := ""
 		if !d.Brief && len(seen) == 2 {
 			symptoms = d.Workloads.Symptoms(&p)
 			if probe := d.probeMistake(&p); probe.Text != "" {
-				symptoms, cure = append([]string{probe.Text}, symptoms...), probe.Fix
+				symptoms = append([]string{probe.Text}, symptoms...)
+				cure = probe.Fix
 			}
 		}
 		switch {

@@ -32,13 +32,15 @@ func Run(w explain.World, namespace string) Report {
 	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Entry{}},
 		broken: map[model.ServiceName]string{},
 		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[facts.ThirdPartyProblem]bool{}}
-	if c.Brief = true; c.Pods != nil {
+	c.Brief = true
+	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
 		c.networkPolicies(namespace)
 		c.vendorPolicies(namespace)
 	}
 	c.skipCopiedAnnotations()
-	all, services := w.Snapshot.Services(), newServiceCheck(c)
+	all := w.Snapshot.Services()
+	services := newServiceCheck(c)
 	if namespace != "" {
 		all = w.Snapshot.ServicesInNamespace(namespace)
 	}

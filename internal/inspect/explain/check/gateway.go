@@ -58,8 +58,9 @@ func (c gatewayCheck) gateway(g *model.Gateway) {
 		return
 	}
 	if why, advice, certain := a.DiagnoseGatewayStatus(g); why != "" {
-		if c.found(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
-			advice...); certain {
+		c.found(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
+			advice...)
+		if certain {
 			return
 		}
 	} else if why, advice := a.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
@@ -116,7 +117,8 @@ func (c gatewayCheck) listeners(g *model.Gateway, all []*model.Listener) {
 }
 
 func (c gatewayCheck) route(r *model.Route) {
-	a, before := c.Conditions(), len(c.report.Findings)
+	a := c.Conditions()
+	before := len(c.report.Findings)
 	c.unchecked(c.Assumptions[r.Ref].Unchecked...)
 	if len(r.Parents) == 0 {
 		c.found(model.RouteDetached, Doubtful, r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs", cause.NoParentsReason,
@@ -160,7 +162,8 @@ func (c gatewayCheck) listenersElsewhere(r *model.Route) {
 
 func (c gatewayCheck) parent(r *model.Route, p model.RouteParent, field string) {
 	a := c.Conditions()
-	g, assumed := a.All.Gateway(p.Gateway), c.Assumptions[p.Ref.ObjectRef]
+	g := a.All.Gateway(p.Gateway)
+	assumed := c.Assumptions[p.Ref.ObjectRef]
 	why, advice := a.DiagnoseAttachment(r, p)
 	switch {
 	case cause.IsMeshParent(p):

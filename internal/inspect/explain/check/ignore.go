@@ -66,7 +66,8 @@ func (r *Report) ignore(accepted func(Entry) bool) {
 			if !accepted(f) {
 				return false
 			}
-			if r.Ignored = append(r.Ignored, f); f.Severity == Invalid {
+			r.Ignored = append(r.Ignored, f)
+			if f.Severity == Invalid {
 				r.Errors = slices.DeleteFunc(r.Errors, func(text string) bool { return text == f.String() })
 			}
 			return true

@@ -114,7 +114,8 @@ type Report struct {
 
 // AllErrors returns the Errors as findings. One that is not about a manifest has only a Reason.
 func (r Report) AllErrors() []Entry {
-	all, listed := slices.Clone(r.Invalid), map[string]bool{}
+	all := slices.Clone(r.Invalid)
+	listed := map[string]bool{}
 	for _, f := range all {
 		listed[f.String()] = true
 	}
@@ -140,10 +141,14 @@ func (r *Report) Merge(other Report, root string) {
 				return e.Position == f.Position && e.Code == f.Code && e.Field == f.Field && e.Severity == f.Severity &&
 					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || e.Call != nil && e.Call.To == f.Call.To)
 			})
-			if f.Roots = roots; i >= 0 {
+			f.Roots = roots
+			if i >= 0 {
 				(*all)[i].Roots = slices.Compact(slices.Concat((*all)[i].Roots, roots))
-			} else if *all = append(*all, f); all == &r.Invalid {
-				r.Errors = append(r.Errors, f.String())
+			} else {
+				*all = append(*all, f)
+				if all == &r.Invalid {
+					r.Errors = append(r.Errors, f.String())
+				}
 			}
 		}
 	}
@@ -164,9 +169,12 @@ func (r *Report) Merge(other Report, root string) {
 			r.NotChecked = append(r.NotChecked, text)
 		}
 	}
-	r.Services, r.Ingresses = r.Services+other.Services, r.Ingresses+other.Ingresses
-	r.Gateways, r.Routes = r.Gateways+other.Gateways, r.Routes+other.Routes
-	r.PartlyChecked, r.NotRendered = r.PartlyChecked+other.PartlyChecked, r.NotRendered+other.NotRendered
+	r.Services = r.Services + other.Services
+	r.Ingresses = r.Ingresses + other.Ingresses
+	r.Gateways = r.Gateways + other.Gateways
+	r.Routes = r.Routes + other.Routes
+	r.PartlyChecked = r.PartlyChecked + other.PartlyChecked
+	r.NotRendered = r.NotRendered + other.NotRendered
 }
 
 // ExitCode returns the exit code of `minato explain --all`. A setting may be unused, so the findings about calls count
@@ -188,7 +196,8 @@ func (r Report) Count(severity Severity) (n int) {
 	seen := map[[4]string]bool{}
 	for _, f := range r.Findings {
 		if key := [4]string{f.Kind, f.Namespace, f.Name, strings.Join(f.Roots[:min(1, len(f.Roots))], "")}; !seen[key] {
-			if seen[key] = true; f.Severity == severity {
+			seen[key] = true
+			if f.Severity == severity {
 				n++
 			}
 		}

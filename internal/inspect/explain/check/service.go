@@ -83,7 +83,8 @@ func (c *serviceCheck) externalName(s *model.Service) {
 func (c *serviceCheck) hasBackends(s *model.Service) bool {
 	some := false
 	for b := range s.AllBackends() {
-		if some = true; b.Ready || b.Serving && !s.Headless {
+		some = true
+		if b.Ready || b.Serving && !s.Headless {
 			return true
 		}
 	}

@@ -60,7 +60,8 @@ func (c *checker) problem(p facts.ThirdPartyProblem, s Severity) {
 	}
 	c.reported[p] = true
 	f := c.found(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
-	if f.Cause = p.Cause; p.Fix != "" {
+	f.Cause = p.Cause
+	if p.Fix != "" {
 		f.Advice = []string{p.Fix}
 	}
 }

@@ -39,7 +39,8 @@ func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr 
 // ResolvesInCluster reports whether a client gets an address for a name from its hosts file or from the cluster's DNS
 // itself.
 func ResolvesInCluster(c *cause.Cluster, from explain.Origin, name string) bool {
-	l, res := lookup{Cluster: c, from: from, r: new(explain.Result)}, resolverOf(c.World, from)
+	l := lookup{Cluster: c, from: from, r: new(explain.Result)}
+	res := resolverOf(c.World, from)
 	addrs, _ := hosts(c.World, from, name)
 	return len(addrs) > 0 || res.cluster && slices.ContainsFunc(res.searched(name), func(full string) bool {
 		a := l.query(full)
@@ -63,7 +64,8 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	if !res.cluster {
 		return l.elsewhere(res), nil
 	}
-	if found.Resolver = res.String(); l.noServer() {
+	found.Resolver = res.String()
+	if l.noServer() {
 		return addr, nil
 	}
 	if domain := l.Zone.MatchDomain(found.Name); domain != l.domain {
@@ -89,7 +91,8 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		if s != nil && a.CNAME != "" {
 			l.r.Service = s.Name.String()
 		}
-		if found.Addrs = a.Addrs; len(a.Addrs) > 0 {
+		found.Addrs = a.Addrs
+		if len(a.Addrs) > 0 {
 			found.Chosen = l.PickAddr(l.from, a.Addrs)
 			if a.NeedsUpstream && a.CNAME == "" && a.RewrittenName == "" && name != found.Name {
 				l.doubtSearchPath(name)
@@ -143,7 +146,8 @@ func (l *lookup) ask(name string) (addrs []netip.Addr, err error) {
 func (l *lookup) answer(name string, a dns.Resolution, err error) string {
 	alias := ""
 	if a.RewrittenName != "" {
-		alias, name = "rewritten to "+a.RewrittenName+", ", a.RewrittenName
+		alias = "rewritten to " + a.RewrittenName + ", "
+		name = a.RewrittenName
 	}
 	if a.CNAME != "" {
 		alias += "alias of " + a.CNAME + ", "
@@ -214,7 +218,8 @@ func (l *lookup) elsewhere(res resolver) netip.Addr {
 		if !strings.Contains(name, ".") || strings.HasSuffix("."+name, "."+l.Zone.Domain) || name == model.HostDNSName {
 			continue
 		}
-		if found.Addrs, _ = l.ask(name); len(found.Addrs) > 0 {
+		found.Addrs, _ = l.ask(name)
+		if len(found.Addrs) > 0 {
 			found.Steps = []explain.LookupStep{{Name: name, Answer: explain.SummarizeAddrs(found.Addrs)}}
 			found.Chosen = l.PickAddr(l.from, found.Addrs)
 			if name != found.Name {
@@ -230,7 +235,8 @@ func (l *lookup) elsewhere(res resolver) netip.Addr {
 		l.leave(found.Name, "the client's own DNS servers")
 		return netip.Addr{}
 	}
-	if l.notOurs(res); l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.r.Advice) == 0 {
+	l.notOurs(res)
+	if l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.r.Advice) == 0 {
 		l.noHost()
 	}
 	if len(l.r.Advice) == 0 {
@@ -257,7 +263,8 @@ func (l *lookup) notOurs(res resolver) {
 		l.r.FailLookup(model.DNSUnused, "the name %s exists only in the cluster, and %s does not ask the cluster's DNS",
 			l.r.Lookup.Name, who)
 	}
-	switch l.r.Advise("%s", res.advice); {
+	l.r.Advise("%s", res.advice)
+	switch {
 	case s != nil:
 		l.r.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there", s.Name.Namespace, s.Name.Name,
 			l.from.FlagValue())
@@ -300,7 +307,8 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 	if l.to.URL == nil {
 		return netip.Addr{}
 	}
-	to, url := l.to, *l.to.URL
+	to := l.to
+	url := *l.to.URL
 	url.Host, to.URL = host, &url
 	classes := l.Ingresses().ClassesServingHost(to)
 	if len(classes) == 0 {
@@ -337,7 +345,8 @@ func (l *lookup) noHost() {
 			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it",
 			l.to.Name)
 	}
-	if l.r.Advice = append(l.r.Advice, hints...); len(l.r.Advice) > 0 {
+	l.r.Advice = append(l.r.Advice, hints...)
+	if len(l.r.Advice) > 0 {
 		return
 	}
 	if len(hosts) > 0 {

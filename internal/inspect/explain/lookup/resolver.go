@@ -84,7 +84,8 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 func appendNew(have, more []string) []string {
 	have = slices.Clone(have)
 	for _, s := range more {
-		if s = strings.TrimSuffix(s, "."); !slices.Contains(have, s) {
+		s = strings.TrimSuffix(s, ".")
+		if !slices.Contains(have, s) {
 			have = append(have, s)
 		}
 	}

@@ -50,7 +50,8 @@ func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 		l.r.Code = model.NameMissing
 	}
 	l.r.Object, l.r.Advice = explain.ServiceRef(why.MissingService), append(l.r.Advice, why.Advice...)
-	if host, _, _ := strings.Cut(meant, "."); len(l.r.Advice) == 0 && l.Pods != nil {
+	host, _, _ := strings.Cut(meant, ".")
+	if len(l.r.Advice) == 0 && l.Pods != nil {
 		if p, ok := l.Pods.Pod(l.to.Namespace, host); ok {
 			l.r.Advise("%s is the name of a pod in namespace %s, and only Services have names in DNS", host, p.Namespace)
 			l.adviseServices(p)
@@ -103,7 +104,8 @@ func (l mistake) blameName(namespace, meant string) {
 		names = append(names, name)
 		hasPort := explain.ParsePort(l.to.Port) != 0 && l.fits(s)
 		if name != meant && (typo.ContainsWords(name, meant) || hasPort && typo.ContainsWords(meant, name)) {
-			if longer = append(longer, name); hasPort && l.r.Code == model.NameMissing {
+			longer = append(longer, name)
+			if hasPort && l.r.Code == model.NameMissing {
 				l.r.Code = model.NameMistaken
 			}
 		}
@@ -179,7 +181,8 @@ func (l mistake) isService(name string) bool {
 
 // misspelled explains a name that works after a usual correction. It returns false for other names.
 func (l mistake) misspelled() bool {
-	name, svc := l.r.Lookup.Name, ".svc."+l.domain
+	name := l.r.Lookup.Name
+	svc := ".svc." + l.domain
 	if p := l.from.Pod; p != nil && slices.Contains(p.Containers, name) &&
 		l.ServiceByFQDN(name+"."+p.Namespace+svc) == nil {
 		l.r.FailLookup(model.NameMistaken, "%s is a container of the client's own pod, and containers have no names in DNS",
@@ -197,11 +200,14 @@ func (l mistake) misspelled() bool {
 	}
 	var short, why string
 	if before, domain, ok := strings.Cut(name, ".svc."); ok && domain != l.domain {
-		short, why = before, fmt.Sprintf("the domain of this cluster is %s, not %s", l.domain, domain)
+		short = before
+		why = fmt.Sprintf("the domain of this cluster is %s, not %s", l.domain, domain)
 	} else if before, ok := strings.CutSuffix(name, ".pod."+l.domain); ok {
-		short, why = before, "the names below .pod are only addresses with dashes; other names are below .svc"
+		short = before
+		why = "the names below .pod are only addresses with dashes; other names are below .svc"
 	} else if before, ok := strings.CutSuffix(name, "."+l.domain); ok && !strings.HasSuffix(name, svc) {
-		short, why = before, "the name lacks .svc between the namespace and the cluster's domain"
+		short = before
+		why = "the name lacks .svc between the namespace and the cluster's domain"
 	} else {
 		return false
 	}
@@ -244,7 +250,8 @@ func (l mistake) podName(name string) bool {
 
 // nameOfPod says which name a pod has, if it is not the one below the Service that was asked for.
 func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
-	field, stateful := "the subdomain of the pod", strings.HasPrefix(p.Owner, "StatefulSet ")
+	field := "the subdomain of the pod"
+	stateful := strings.HasPrefix(p.Owner, "StatefulSet ")
 	if stateful {
 		field = "serviceName of " + p.Owner
 	}
@@ -291,7 +298,8 @@ func (l mistake) nameOfPod(p model.Pod, host string, below []string) bool {
 	if works {
 		l.r.Advise("ask for %s.%s", p.Hostname, l.ServiceFQDN(s.Name))
 	} else if len(below) == 0 {
-		if l.adviseServices(p); p.Subdomain == "" {
+		l.adviseServices(p)
+		if p.Subdomain == "" {
 			l.r.Advise("for the name HOSTNAME.SUBDOMAIN, set `hostname` and `subdomain` in the pod, and create a " +
 				"headless Service with the name of the subdomain")
 		}

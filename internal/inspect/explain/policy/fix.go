@@ -38,7 +38,9 @@ func (x *fix) add(w flow, j judgement) {
 		c := v.connection(w.protocol)
 		denied := netpol.Decide(j.policies, j.direction, c)
 		if pod, port := x.entrances().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol); pod != nil {
-			c.To, c.Port = netpol.Endpoint{Pod: pod}, port // unlike today's nodes, this outlasts `minato node add`
+			// unlike today's nodes, this outlasts `minato node add`
+			c.To = netpol.Endpoint{Pod: pod}
+			c.Port = port
 		}
 		others, labels := x.strangers(v, j, w.protocol)
 		switch twin := x.allowance.Add(j.direction, c, denied, labels...); {
@@ -91,7 +93,8 @@ func (x *fix) strangers(v view, j judgement, protocol model.Protocol) (names []s
 // masquerades.
 func (x *fix) sources(w flow, j judgement) []view {
 	const all = "no narrow rule exists: the pods see the address of a node, which stands for all clients"
-	views, outside := j.needed, w.from.Pod == nil && w.from.node == ""
+	views := j.needed
+	outside := w.from.Pod == nil && w.from.node == ""
 	replaced := j.from.isNode() && (!w.from.isNode() || j.from.node != w.from.node)
 	// The address of a load balancer may move away from the backend's node.
 	moves := outside && w.masqueraded && !w.nodePort && x.severalNodes()
@@ -99,7 +102,8 @@ func (x *fix) sources(w flow, j judgement) []view {
 	case w.routed, (replaced || moves) && outside && w.external != nil && len(w.external.Shares) > 0:
 		x.refuse("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", all)
 	case (replaced || moves) && outside && w.external != nil:
-		x.local, views = w.external.Name.String(), []view{{from: w.from, to: j.to, port: j.port}}
+		x.local = w.external.Name.String()
+		views = []view{{from: w.from, to: j.to, port: j.port}}
 	case replaced && !outside && w.external != nil:
 		x.refuse("%s that enter there; connect to the ClusterIP of the pods' own Service", all)
 	case replaced:
@@ -168,11 +172,13 @@ func isExternal(s *model.Service) bool {
 
 // write adds the fix to a report. It returns what the user has to do; empty if nothing was denied.
 func (x *fix) write(r *explain.PolicyReport) (advice string) {
-	if r.NoFixReason = x.none; x.none != "" {
+	r.NoFixReason = x.none
+	if x.none != "" {
 		return x.none
 	}
-	switch r.SuggestedYAML, r.SuggestedPolicies, r.NeedsLocalPolicy = x.allowance.YAML(),
-		x.allowance.Policies(), x.local; {
+	r.SuggestedYAML, r.SuggestedPolicies, r.NeedsLocalPolicy = x.allowance.YAML(),
+		x.allowance.Policies(), x.local
+	switch {
 	case r.NeedsLocalPolicy != "" && r.SuggestedYAML != "":
 		return keepAddresses(r.NeedsLocalPolicy) + ", and apply the YAML below"
 	case r.NeedsLocalPolicy != "":

@@ -35,15 +35,18 @@ func (p *policyCheck) flowTo(from party, r *explain.Result, b explain.Backend, p
 	if p.FromManifests && w.toAPI {
 		w.to = party{Endpoint: netpol.Endpoint{Addrs: anyAddr(b.Addr.Addr().Is6())}, name: "the API server"}
 	}
-	if w.to.Entities.APIServer = netpol.FromBool(w.toAPI); r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
+	w.to.Entities.APIServer = netpol.FromBool(w.toAPI)
+	if r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
 		w.to.Name = r.Lookup.Name
 	}
 	if r.Kind != "" && r.Kind != model.ClusterIP.String() {
 		w.external = p.Snapshot.Service(explain.ParseObjectName(r.Service))
 	}
 	if r.Node != "" && r.Addr != b.Addr {
-		if w.asked = r.Addr; !from.api { // its flows are judged from each of its places
-			w.via, w.masqueraded = r.Node, b.SourceReason != explain.SourceUnchanged
+		w.asked = r.Addr
+		if !from.api { // its flows are judged from each of its places
+			w.via = r.Node
+			w.masqueraded = b.SourceReason != explain.SourceUnchanged
 		}
 		if r.UsesDSR() {
 			w.via = b.Node
@@ -97,10 +100,13 @@ func (f *Evaluator) ingressViews(w flow) (views []view) {
 		if ok && f.world.FlannelVXLAN[from.node] {
 			tunnel.name += fmt.Sprintf(" (its tunnel, %s)", tunnel.Addrs.Addr())
 			add(tunnel, "")
-		} else if add(from, ""); ok {
-			add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as %s's %s", from.node,
-				network, tunnel.Addrs.Addr()))
-			views[1].tunnel = true
+		} else {
+			add(from, "")
+			if ok {
+				add(tunnel, fmt.Sprintf("%s sends through a tunnel with an address of its own, such as %s's %s", from.node,
+					network, tunnel.Addrs.Addr()))
+				views[1].tunnel = true
+			}
 		}
 	}
 	switch {
@@ -196,7 +202,8 @@ func (j judgement) peer(c *netpol.Connection) (party, *netpol.Endpoint) {
 func (j *judgement) doubtAddresses(protocol model.Protocol) {
 	c := j.connection(protocol)
 	peer, end := j.peer(&c)
-	end.Addrs, end.AssumedRange = netip.Prefix{}, netpol.Anywhere
+	end.Addrs = netip.Prefix{}
+	end.AssumedRange = netpol.Anywhere
 	switch {
 	case j.Allowed == netpol.No && j.direction == netpol.Egress && peer.isNode() && peer.node == j.from.node:
 		j.doubts = append(j.doubts, "some engines always let a pod reach its own node")
@@ -253,7 +260,8 @@ func (p *policyCheck) judge(step string, w flow) (d *denial) {
 			continue
 		}
 		hints, mistake := w.hints(j)
-		if c := j.connection(w.protocol); mistake.Text == "" {
+		c := j.connection(w.protocol)
+		if mistake.Text == "" {
 			subject, _ := j.direction.Endpoints(c)
 			mistake = p.unselected(j.direction, subject.Pod, func(one []model.NetworkPolicy) bool {
 				return netpol.Decide(one, j.direction, c).Allowed == netpol.Yes
@@ -273,7 +281,8 @@ func (p *policyCheck) doubtHostNetwork(w flow) {
 		if end.host == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.cilium() {
 			continue
 		}
-		d, v := netpol.Egress, view{from: *end.host, to: w.to, port: w.port}
+		d := netpol.Egress
+		v := view{from: *end.host, to: w.to, port: w.port}
 		if i == 1 {
 			d, v.from, v.to = netpol.Ingress, w.from, *end.host
 		}
@@ -303,7 +312,9 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 		return netpol.Decide(j.policies, j.direction,
 			netpol.Connection{From: from, To: to, Port: port, Protocol: w.protocol}).Allowed
 	}
-	from, to, asked := j.from.end(j.to), j.to.end(j.from), w.asked.Port()
+	from := j.from.end(j.to)
+	to := j.to.end(j.from)
+	asked := w.asked.Port()
 	if j.direction == netpol.Ingress && j.from.isNode() && (w.from.Pod != nil || j.from.node != w.from.node) {
 		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
 			"the client", j.from.name))
@@ -335,7 +346,8 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port)}
 	}
 	if found.Text != "" {
-		hints, found.Code = append(hints, found.Text), model.PolicyMismatch
+		hints = append(hints, found.Text)
+		found.Code = model.PolicyMismatch
 	}
 	return hints, cmp.Or(mistake, found, j.missingLabel(w.protocol), j.wrongKey(w.protocol), j.misspelledPeer(w.protocol))
 }
@@ -367,7 +379,8 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 // policyNames leaves out the kind of Kubernetes' own policies.
 func policyNames(policies []model.NetworkPolicy) (names []string) {
 	for _, p := range policies {
-		if names = append(names, p.Namespace+"/"+p.Name); p.Kind != "" {
+		names = append(names, p.Namespace+"/"+p.Name)
+		if p.Kind != "" {
 			names[len(names)-1] = p.Ref().String()
 		}
 	}

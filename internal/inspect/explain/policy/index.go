@@ -12,7 +12,8 @@ import (
 type policyIndex map[[2]string][]int
 
 func indexOf(all []model.NetworkPolicy) policyIndex {
-	uses, index := map[[2]string]int{}, policyIndex{}
+	uses := map[[2]string]int{}
+	index := policyIndex{}
 	for _, p := range all {
 		for _, label := range neededLabels(p.Pods) {
 			uses[label]++

@@ -115,7 +115,8 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 	if peer.Pod == nil {
 		return d
 	}
-	pod, has := *peer.Pod, peer.Pod.Labels.Known
+	pod := *peer.Pod
+	has := peer.Pod.Labels.Known
 	keys := slices.Sorted(maps.Keys(has))
 	for _, r := range netpol.PodRequirements(j.Policies, j.direction) {
 		i := slices.IndexFunc(keys, func(key string) bool {
@@ -125,7 +126,8 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 			continue
 		}
 		pod.Labels.Known, peer.Pod = maps.Clone(has), &pod
-		if pod.Labels.Known[r.Key] = has[keys[i]]; netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
+		pod.Labels.Known[r.Key] = has[keys[i]]
+		if netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
 			return model.Finding{Code: model.PolicyMismatch,
 				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i])}
 		}

@@ -57,7 +57,8 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 		all := slices.SortedFunc(slices.Values(w.Pods.NetworkPolicies(namespace)),
 			func(a, b model.NetworkPolicy) int { return cmp.Compare(a.Name, b.Name) })
 		for i, p := range all {
-			if all[i] = f.entrances().Expand(p); w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.Closed,
+			all[i] = f.entrances().Expand(p)
+			if w.PolicyEngine != nil && slices.Contains(w.PolicyEngine.Closed,
 				p.Namespace+"/"+p.Name) {
 				all[i] = netpol.FailClosed(p)
 			}
@@ -79,7 +80,8 @@ func NewEvaluator(w *cause.Cluster) *Evaluator {
 		return all
 	})
 	f.podsByName = remember(func(namespace string) map[string]*model.Pod {
-		pods, byName := f.podsIn(namespace), map[string]*model.Pod{}
+		pods := f.podsIn(namespace)
+		byName := map[string]*model.Pod{}
 		for i := range pods {
 			byName[pods[i].Name] = &pods[i]
 		}
@@ -261,7 +263,8 @@ func (f *Evaluator) server(b explain.Backend) party {
 		return f.ownDNS(a)
 	}
 	p := party{name: a.String()}
-	if n := f.world.Snapshot.NodeByAddr(a); b.Pod != "" {
+	n := f.world.Snapshot.NodeByAddr(a)
+	if b.Pod != "" {
 		p = f.podNamed(b.Pod, b.Node)
 	} else if n != nil {
 		p = f.nodeAt(n.Name, a)

@@ -46,11 +46,13 @@ func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*
 		all, _ := p.Denials()
 		return all
 	})
-	client, reached := p.client(r.From), r.Verdict == explain.Delivered || r.HTTP != nil
+	client := p.client(r.From)
+	reached := r.Verdict == explain.Delivered || r.HTTP != nil
 	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.ExternalName != "") && l.Resolver != "" {
 		p.queries(client)
 	}
-	if p.preload(services...); reached {
+	p.preload(services...)
+	if reached {
 		p.connection(client)
 		if r.HTTP != nil {
 			p.request(r.HTTP)
@@ -202,7 +204,8 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 		denials := judge(b)
 		passes := slices.Contains(denials, nil)
 		open = open || passes
-		if denials = slices.DeleteFunc(denials, func(d *denial) bool { return d == nil }); len(denials) == 0 {
+		denials = slices.DeleteFunc(denials, func(d *denial) bool { return d == nil })
+		if len(denials) == 0 {
 			continue
 		}
 		p.allow(denials)
@@ -224,7 +227,8 @@ func (p *policyCheck) backends(all []explain.Backend, failure explain.Verdict, p
 func (p *policyCheck) doubt(d *denial) bool {
 	first := p.PoliciesEnforced && p.r.Verdict == explain.Delivered && p.r.Doubt == ""
 	if first {
-		p.r.Doubt, p.r.Code = d.reason, model.PolicyBlocks
+		p.r.Doubt = d.reason
+		p.r.Code = model.PolicyBlocks
 		p.blame(d)
 	}
 	return first
@@ -260,7 +264,8 @@ func (p *policyCheck) hypothesis() string {
 	case p.supposed:
 		return "in such a cluster, "
 	}
-	if p.supposed = true; p.PolicyEngine != nil {
+	p.supposed = true
+	if p.PolicyEngine != nil {
 		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ",
 			p.PolicyEngine.Mode)
 	}

@@ -42,7 +42,8 @@ func (f *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 			return p
 		}
 		v := view{to: f.podNamed(b.Pod, b.NodeName), port: b.Addr.Port()}
-		if v.to.Addrs = single(b.Addr.Addr()); v.to.Pod == nil || len(p.admits(v, v.port).Policies) == 0 {
+		v.to.Addrs = single(b.Addr.Addr())
+		if v.to.Pod == nil || len(p.admits(v, v.port).Policies) == 0 {
 			return p
 		}
 		pods = append(pods, v)
@@ -59,7 +60,8 @@ func (p ServicePort) admits(v view, port uint16) netpol.Decision {
 func (p ServicePort) closed(decide func(view) netpol.Decision) (because string) {
 	var last netpol.Decision
 	for _, v := range p.pods {
-		if last = decide(v); last.Allowed != netpol.No {
+		last = decide(v)
+		if last.Allowed != netpol.No {
 			return ""
 		}
 	}
@@ -78,8 +80,9 @@ func (p ServicePort) decide(client party, v view) netpol.Decision {
 	views := p.ingressViews(flow{from: p.inFamily(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views { // an engine may see any of them
-		if d = netpol.Decide(p.policiesOf(v.to.Pod), netpol.Ingress,
-			v.connection(p.port.Protocol)); d.Allowed != netpol.No {
+		d = netpol.Decide(p.policiesOf(v.to.Pod), netpol.Ingress,
+			v.connection(p.port.Protocol))
+		if d.Allowed != netpol.No {
 			break
 		}
 	}
@@ -107,7 +110,8 @@ func (p ServicePort) DeniesAll() Outage {
 	if d := p.unselected(netpol.Ingress, p.pods[0].to.Pod, func(one []model.NetworkPolicy) bool {
 		return netpol.AdmitsAnyClient(one, p.pods[0].to.Pod, p.pods[0].port, p.port.Protocol).Allowed == netpol.Yes
 	}); d.Text != "" {
-		because, cure = because+"; "+d.Text, d.Fix
+		because = because + "; " + d.Text
+		cure = d.Fix
 	}
 	return outage(model.PolicyBlocks, false, fmt.Sprintf("port %d/%s: no client may connect to port %d of its pods%s",
 		p.port.Port, p.port.Protocol, p.target(), because), p.orWrongPort(cure))
@@ -209,7 +213,8 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if len(p.pods) == 0 || !routed && !isExternal(p.service) {
 		return Outage{}
 	}
-	masqueraded, cure := routed || p.service.ExternalTrafficPolicy != model.Local, "allow the clients with an ipBlock"
+	masqueraded := routed || p.service.ExternalTrafficPolicy != model.Local
+	cure := "allow the clients with an ipBlock"
 	if routed {
 		cure = "allow the nodes with an ipBlock, which admits every client; to admit only some, use a LoadBalancer " +
 			"Service with externalTrafficPolicy: Local"

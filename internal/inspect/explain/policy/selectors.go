@@ -104,7 +104,8 @@ func (f *Evaluator) unselected(d netpol.Direction, subject *netpol.Pod,
 	f.world.ChargeSearchBudget(len(all))
 	for _, p := range all {
 		selector := p.Pods
-		if p.Pods = nil; p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
+		p.Pods = nil
+		if p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
 			continue
 		}
 		has := misspelledFor(selector, subject.Labels.Known)

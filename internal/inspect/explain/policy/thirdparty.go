@@ -59,7 +59,8 @@ func (f *Evaluator) ofCilium(r *explain.Result) bool {
 // end returns a party with its entities, as the engine on the node of another party sees it.
 func (p party) end(other party) netpol.Endpoint {
 	const unknown = netpol.Unknown
-	end, e := p.Endpoint, netpol.Entities{Cluster: netpol.Yes}
+	end := p.Endpoint
+	e := netpol.Entities{Cluster: netpol.Yes}
 	api := max(p.Entities.APIServer, netpol.FromBool(p.api))
 	switch {
 	case p.anybody:
@@ -74,9 +75,16 @@ func (p party) end(other party) netpol.Endpoint {
 			netpol.FromBool(p.node != other.node)
 		e.APIServer = max(api, unknown) // a node of the control plane is that too
 	case p.isNode():
-		e.Node, e.Host, e.RemoteNode, e.APIServer = netpol.Yes, unknown, unknown, max(api, unknown)
+		e.Node = netpol.Yes
+		e.Host = unknown
+		e.RemoteNode = unknown
+		e.APIServer = max(api, unknown)
 	case api == netpol.Yes: // it may run on a node, or outside
-		e.World, e.Node, e.Host, e.RemoteNode, e.APIServer = unknown, unknown, unknown, unknown, netpol.Yes
+		e.World = unknown
+		e.Node = unknown
+		e.Host = unknown
+		e.RemoteNode = unknown
+		e.APIServer = netpol.Yes
 	default:
 		e = netpol.Entities{World: netpol.Yes}
 	}

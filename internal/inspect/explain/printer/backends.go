@@ -11,7 +11,8 @@ import (
 )
 
 func (p printer) backends(label string, all []explain.Backend, left []explain.ExcludedBackend) {
-	source, slice := oneSource(all), oneSlice(all, left)
+	source := oneSource(all)
+	slice := oneSlice(all, left)
 	if len(all)+len(left) > explain.MaxEndpoints {
 		p.lines(label, byNode(all))
 	} else {

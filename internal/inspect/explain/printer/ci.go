@@ -118,12 +118,16 @@ type (
 // WriteSARIF prints a report for code scanning. Ignored findings are left out, because not all readers know
 // suppressions.
 func WriteSARIF(w io.Writer, r check.Report, version string) error {
-	run, invocation := sarifRun{Results: []sarifResult{}}, sarifInvocation{ExecutionSuccessful: true}
+	run := sarifRun{Results: []sarifResult{}}
+	invocation := sarifInvocation{ExecutionSuccessful: true}
 	driver := &run.Tool.Driver
-	driver.Name, driver.Version, driver.Rules = "minato", version, []sarifRule{}
+	driver.Name = "minato"
+	driver.Version = version
+	driver.Rules = []sarifRule{}
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
 		result := newResult(level(f.Severity), message(f))
-		if result.RuleID = string(f.Code); f.Code == "" { // the check itself has failed
+		result.RuleID = string(f.Code)
+		if f.Code == "" { // the check itself has failed
 			invocation.ExecutionSuccessful, invocation.Notifications = false, append(invocation.Notifications, result)
 			continue
 		}
@@ -160,7 +164,8 @@ func newResult(level, text string) sarifResult {
 func uri(f check.Entry) string {
 	u := url.URL{Path: cmp.Or(f.File, strings.Trim(f.Kind+"/"+f.Namespace+"/"+f.Name, "/"), "stdin")}
 	if strings.HasPrefix(u.Path, "/") || strings.Index(u.Path, ":/") == 1 { // the second is for Windows
-		u.Scheme, u.Path = "file", "/"+strings.TrimPrefix(u.Path, "/")
+		u.Scheme = "file"
+		u.Path = "/" + strings.TrimPrefix(u.Path, "/")
 	}
 	return u.String()
 }

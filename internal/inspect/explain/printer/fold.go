@@ -30,7 +30,8 @@ func (f folder) steps() {
 		f.policy(r)
 	}
 	f.direct(r)
-	backends, left := r.Backends, r.Excluded
+	backends := r.Backends
+	left := r.Excluded
 	if proxied(r) {
 		if slices.ContainsFunc(backends, answers) && !r.UsesDSR() {
 			left = nil // the proxies of other nodes
@@ -40,11 +41,13 @@ func (f folder) steps() {
 	}
 	f.route()
 	if q := r.HTTP; q != nil {
-		backends, left = q.Backends, q.Excluded
+		backends = q.Backends
+		left = q.Excluded
 	}
 	f.endpoints("backends", backends, left)
 	if !failing(r) && oneSource(backends) {
-		why, source := "source IP "+backends[0].SourceReason, "the backend sees "+backends[0].Source
+		why := "source IP " + backends[0].SourceReason
+		source := "the backend sees " + backends[0].Source
 		f.AddFirstFit("client", why+": "+source, source)
 	}
 	f.policies()
@@ -74,7 +77,8 @@ func (f folder) name() {
 }
 
 func (f folder) service() {
-	r, to := f.r, ""
+	r := f.r
+	to := ""
 	if r.Addr.Port() != 0 {
 		to = fmt.Sprintf("%s/%s", r.Addr, r.Protocol)
 	}
@@ -104,7 +108,8 @@ func (f folder) routers() {
 
 // route prints the way through a Gateway or an Ingress.
 func (f folder) route() {
-	g, q := f.r.Gateway, f.r.HTTP
+	g := f.r.Gateway
+	q := f.r.HTTP
 	if g != nil && g.Name != "" {
 		f.AddFirstFit("gateway", g.Name+model.PrefixIfNotEmpty(", listener ", g.ListenerText),
 			g.Name+model.PrefixIfNotEmpty(", listener ", g.Listener))
@@ -138,7 +143,8 @@ func (f folder) endpoints(label string, all []explain.Backend, left []explain.Ex
 	groups := map[string][]explain.Backend{}
 	for _, c := range all {
 		outcome := f.outcome(c)
-		if groups[outcome] = append(groups[outcome], c); len(groups[outcome]) == 1 {
+		groups[outcome] = append(groups[outcome], c)
+		if len(groups[outcome]) == 1 {
 			outcomes = append(outcomes, outcome)
 		}
 	}
@@ -173,23 +179,27 @@ func (f folder) outcome(c explain.Backend) string {
 
 // summaries describes endpoints and their outcome in one line, each time more briefly.
 func summaries(all []explain.Backend, outcome string) []string {
-	if c := all[0]; len(all) == 1 && outcome != "" { // the name of a failing pod is worth a second line
+	c := all[0]
+	if len(all) == 1 && outcome != "" { // the name of a failing pod is worth a second line
 		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node) + outcome}
 	} else if len(all) == 1 {
 		return []string{explain.FormatAddrPort(c.Addr) + place(c.Pod, c.Node),
 			explain.FormatAddrPort(c.Addr) + place("", c.Node)}
 	}
 	var placed, names, nodes []string
-	noun, port := "pod", all[0].Addr.Port()
+	noun := "pod"
+	port := all[0].Addr.Port()
 	for _, c := range all {
 		name := explain.ParseObjectName(c.Pod).Name
 		if c.Pod == "" {
-			noun, name = "endpoint", c.Addr.Addr().String()
+			noun = "endpoint"
+			name = c.Addr.Addr().String()
 		}
 		if c.Addr.Port() != port {
 			port = 0
 		}
-		placed, names = append(placed, name+place("", c.Node)), append(names, name)
+		placed = append(placed, name+place("", c.Node))
+		names = append(names, name)
 		nodes = append(nodes, c.Node)
 	}
 	count := plural.Count(len(all), noun)
@@ -202,7 +212,8 @@ func summaries(all []explain.Backend, outcome string) []string {
 	}
 	texts := []string{count + ": " + strings.Join(placed, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
-	if nodes = slices.Compact(nodes); nodes[0] != "" {
+	nodes = slices.Compact(nodes)
+	if nodes[0] != "" {
 		texts = append(texts, count+", on "+strings.Join(nodes, ", "), count+", on "+plural.Count(len(nodes), "node"))
 	}
 	return append(texts, count)
@@ -224,7 +235,8 @@ func (f folder) policies() {
 		}
 	}
 	label := "netpol"
-	if slices.Sort(allowing); len(allowing) > 0 {
+	slices.Sort(allowing)
+	if len(allowing) > 0 {
 		allowing = slices.Compact(allowing)
 		f.AddFirstFit(label, strings.Join(allowing, "; "), plural.List(allowing, 1))
 		label = ""
@@ -247,17 +259,20 @@ func (f folder) attempt() {
 		if n < 0 {
 			n = len(rest)
 		}
-		line, what := stepText(s), s.Step
+		line := stepText(s)
+		what := s.Step
 		if n > 1 {
 			what = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
 			line = what + ": " + outcomeText(s)
 		}
-		if outcome := what + " " + s.Outcome; s.Status == 0 {
+		outcome := what + " " + s.Outcome
+		if s.Status == 0 {
 			outcomes = append(outcomes, outcome)
 		} else {
 			outcomes = append(outcomes, fmt.Sprintf("%s %d", outcome, s.Status))
 		}
-		lines, rest = append(lines, line), rest[n:]
+		lines = append(lines, line)
+		rest = rest[n:]
 	}
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
 	if failing(f.r) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {

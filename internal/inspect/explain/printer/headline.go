@@ -57,7 +57,8 @@ func (h *head) separateCause(r explain.Result) {
 	before, last := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
 	case r.Doubt != "" && strings.HasPrefix(h.cause, r.Doubt):
-		if r.Doubt = "connections may fail"; r.Probe != nil {
+		r.Doubt = "connections may fail"
+		if r.Probe != nil {
 			r.Doubt = "something seems wrong"
 		}
 		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !answers(c) }) {
@@ -151,7 +152,8 @@ func wordsOf(text string) (words []string) {
 			continue
 		}
 		for word := range strings.FieldsSeq(part) {
-			if word = strings.TrimFunc(word, unicode.IsPunct); word != "" {
+			word = strings.TrimFunc(word, unicode.IsPunct)
+			if word != "" {
 				words = append(words, strings.TrimSuffix(word, "s"))
 			}
 		}

@@ -25,7 +25,8 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	}
 	remarks := r.NotChecked
 	if !l.Verbose {
-		failures, remarks = plural.CollapseSimilar(failures), plural.CollapseSimilar(remarks)
+		failures = plural.CollapseSimilar(failures)
+		remarks = plural.CollapseSimilar(remarks)
 		if len(remarks) > maxRemarks+1 {
 			remarks = append(remarks[:maxRemarks], fmt.Sprint("and ", len(remarks)-maxRemarks, " more; -v lists them"))
 		}

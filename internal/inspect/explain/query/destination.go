@@ -101,7 +101,8 @@ func readURL(d *explain.Destination, s string) (string, error) {
 	// A client escapes spaces too. In a message, a raw one would end the URL before the rest of a token.
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
 	d.ProtocolGuessed = false
-	switch u.Scheme = strings.ToLower(u.Scheme); u.Scheme {
+	u.Scheme = strings.ToLower(u.Scheme)
+	switch u.Scheme {
 	case "http", "https", "ws", "wss":
 		d.URL = u
 	}
@@ -130,12 +131,15 @@ func readService(d *explain.Destination, s, namespace string) error {
 
 // readPod takes the address of a pod. Without a number, the port is one that the pod declares.
 func readPod(d *explain.Destination, p model.Pod, port string) error {
-	if d.Addr, d.Port = p.Addr, port; explain.ParsePort(port) != 0 {
+	d.Addr = p.Addr
+	d.Port = port
+	if explain.ParsePort(port) != 0 {
 		return nil
 	}
 	for _, c := range p.Ports {
 		if port == "" || port == c.Name {
-			if d.Port = strconv.Itoa(int(c.Port)); d.ProtocolGuessed {
+			d.Port = strconv.Itoa(int(c.Port))
+			if d.ProtocolGuessed {
 				d.Protocol = c.Protocol
 			}
 			return nil

@@ -30,7 +30,8 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	if kind != model.KindGateway {
 		name, index, hasIndex := strings.Cut(rest, ":")
 		ref := model.ObjectRef{Kind: kind, ObjectName: inNamespace(name, q.Namespace)}
-		if r = a.All.Route(ref); r == nil {
+		r = a.All.Route(ref)
+		if r == nil {
 			return d, w.missing(kind, ref.ObjectName, "there is no %s%s", ref,
 				w.lookWith("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 		}
@@ -42,7 +43,8 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			}
 			example = ruleExample(w.Snapshot, r, rule)
 		}
-		if _, rest = kindOf(example); !strings.HasPrefix(example, "gateway/") {
+		_, rest = kindOf(example)
+		if !strings.HasPrefix(example, "gateway/") {
 			for _, p := range r.Parents {
 				if g := a.All.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
 					return d, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
@@ -69,7 +71,8 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 			return (port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port) &&
 				(q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
 		})
-		if to = anyHost + ":" + cmp.Or(port, "80"); i >= 0 {
+		to = anyHost + ":" + cmp.Or(port, "80")
+		if i >= 0 {
 			to = w.listenerExample(g, g.AllListeners()[i])
 		} else if port != "" && explain.ParsePort(port) == 0 {
 			return d, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
@@ -77,7 +80,9 @@ func (w reader) namedGateway(q explain.Query, kind, rest string) (d explain.Dest
 	}
 	q.To = to
 	d, err = w.destination(q)
-	if d.Gateway, d.Route = g, r; d.Name == anyHost {
+	d.Gateway = g
+	d.Route = r
+	if d.Name == anyHost {
 		d.Name = ""
 	}
 	return d, err
@@ -124,7 +129,8 @@ func examplePath(r *model.Route, rule int) string {
 	if rule >= len(r.Rules) || len(r.Rules[rule].Matches) == 0 {
 		return "/"
 	}
-	m, query := r.Rules[rule].Matches[0], url.Values{}
+	m := r.Rules[rule].Matches[0]
+	query := url.Values{}
 	if m.Regexp != nil {
 		m.Path = literalStart(m.Path)
 	}

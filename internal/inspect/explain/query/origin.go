@@ -59,7 +59,8 @@ func (w reader) pod(n model.ObjectName) (explain.Origin, error) {
 		return explain.PodOrigin(p), err
 	}
 	if b := w.FindBackend(func(b *model.Backend) bool { return b.Pod == o.Name }); b != nil {
-		o.Addr, o.Node = b.Addr.Addr(), b.NodeName
+		o.Addr = b.Addr.Addr()
+		o.Node = b.NodeName
 		return o, nil
 	}
 	return o, explain.InvalidQueryf(
@@ -80,7 +81,9 @@ func (w reader) at(a netip.Addr) explain.Origin {
 	o := explain.Origin{Kind: explain.FromLAN, Addr: a}
 	for n := range w.Snapshot.Nodes() {
 		if n.IsLocal(a) && !a.IsLoopback() {
-			o.Kind, o.Node, o.Namespace = explain.FromPod, n.Name, "default"
+			o.Kind = explain.FromPod
+			o.Node = n.Name
+			o.Namespace = "default"
 		}
 	}
 	if o.Kind != explain.FromPod {
@@ -88,7 +91,9 @@ func (w reader) at(a netip.Addr) explain.Origin {
 	}
 	if w.Pods != nil {
 		if p, ok := w.Pods.PodByIP(a); ok {
-			o.Name, o.Namespace, o.Pod = p.Namespace+"/"+p.Name, p.Namespace, &p
+			o.Name = p.Namespace + "/" + p.Name
+			o.Namespace = p.Namespace
+			o.Pod = &p
 			return o
 		}
 	}

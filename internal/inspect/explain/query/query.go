@@ -91,7 +91,8 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.NotReadyReason != "" }
 		for _, other := range w.Pods.PodsInNamespace(n.Namespace) {
 			if ownedBy(other, kind, n.Name) && (!found || unfit(p) && !unfit(other)) {
-				p, found = other, true
+				p = other
+				found = true
 			}
 		}
 	}
@@ -135,7 +136,8 @@ func (w reader) urlOf(n model.IngressName) (string, error) {
 		u.Scheme = "https"
 	}
 	if len(i.Rules) > 0 {
-		if u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1); len(i.Rules[0].Paths) > 0 {
+		u.Host = strings.Replace(i.Rules[0].Host, "*", "any", 1)
+		if len(i.Rules[0].Paths) > 0 {
 			u.Path = ExamplePath(i, i.Rules[0].Paths[0].Path)
 		}
 	}

@@ -35,7 +35,8 @@ func (t *trace) sourcesAtProxy() (all []source) {
 	one := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	ipv6 := cmp.Or(t.r.Addr.Addr(), t.from.Addr).Is6()
 	own := source{one(t.from.own(ipv6)), explain.SourceUnchanged}
-	if n := t.Snapshot.NodeByName(t.from.Node); t.FromManifests && t.from.Kind != explain.FromLAN {
+	n := t.Snapshot.NodeByName(t.from.Node)
+	if t.FromManifests && t.from.Kind != explain.FromLAN {
 		return []source{{}}
 	} else if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
 		for _, cidr := range n.PodCIDRs {
@@ -64,7 +65,8 @@ func (t *trace) sourcesAtProxy() (all []source) {
 
 // admitted applies the address lists of a rule to the client, as the proxies see it, and notes the other conditions.
 func (t *trace) admitted(rule *table.Rule) {
-	a, r := rule.Policy.Access, t.r
+	a := rule.Policy.Access
+	r := t.r
 	if a == nil || r.Fails() {
 		return
 	}
@@ -103,7 +105,8 @@ func (t *trace) admitted(rule *table.Rule) {
 	}
 	edge := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies
 	// Behind a load balancer that explain does not see, the proxy may get another address.
-	if t.forbidden = d; len(denied) < len(sources) || edge.ProxyProtocol ||
+	t.forbidden = d
+	if len(denied) < len(sources) || edge.ProxyProtocol ||
 		t.APIOnly && denied[0].why != explain.SourceUnchanged && (edge.UseRealIP || t.front != nil &&
 			len(t.front.LoadBalancerHosts) > 0) {
 		r.AddDoubt(d)

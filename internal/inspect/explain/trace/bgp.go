@@ -17,8 +17,10 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, r)
 	t.r.Advice = append(t.r.Advice, advice...)
 	usable := r.UsableEntries()
-	if r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0; r.OnLAN {
-		if n = t.announcer(s, f, a); why != "" {
+	r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0
+	if r.OnLAN {
+		n = t.announcer(s, f, a)
+		if why != "" {
 			t.r.AddDoubtWithoutAdvice(model.AddressUnreachable.Finding("only clients on the nodes' LAN get there: "+why,
 				cmp.Or(advice...)))
 		}
@@ -51,7 +53,8 @@ func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart
 // entryRank is lowest for the entries to which a router most likely sends connections.
 func (t *trace) entryRank(e explain.EntryNode) (rank int) {
 	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
-		if rank *= 2; worse {
+		rank *= 2
+		if worse {
 			rank++
 		}
 	}

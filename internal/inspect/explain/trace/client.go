@@ -48,7 +48,8 @@ func (c client) own(ipv6 bool) netip.Addr {
 // source returns the client address that a backend sees, and the reason if it differs from the client's own. It follows
 // kube-proxy's masquerade rules, and the masquerading of connections that leave the cluster.
 func (c client) source(s *model.Service, f model.Frontend, n *model.Node, backend netip.Addr) (addr, why string) {
-	own, local := c.own(backend.Is6()), c.startsOn(n)
+	own := c.own(backend.Is6())
+	local := c.startsOn(n)
 	switch {
 	case slices.Contains(n.Addrs, backend): // replies pass through the node anyway
 		return c.address(backend.Is6()), explain.SourceUnchanged

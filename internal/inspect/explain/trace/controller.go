@@ -80,7 +80,8 @@ func (t *trace) controller(r *table.Rule) bool {
 			front = s
 		}
 	}
-	if t.doubtAddress(i, front); front != nil && !t.proxies(front) {
+	t.doubtAddress(i, front)
+	if front != nil && !t.proxies(front) {
 		return false
 	}
 	if t.r.Addr.Port() == 0 {

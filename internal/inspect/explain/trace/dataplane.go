@@ -29,7 +29,8 @@ func (t *trace) forward(s *model.Service, f model.Frontend) {
 		return
 	}
 	if t.LocalDNS && s.Name == t.DNSService && (t.from.Node != "" || t.from.enters != nil) {
-		if t.r.Node = t.from.Node; t.r.Node == "" {
+		t.r.Node = t.from.Node
+		if t.r.Node == "" {
 			t.r.Node = t.from.enters.Name
 		}
 		t.r.Deliver("%s itself answers at this address, nothing is translated", t.r.Node)
@@ -85,7 +86,8 @@ func (t *trace) choose(s *model.Service, f model.Frontend, n *model.Node, scope 
 	sel := model.Select(s, f, n, scope)
 	t.r.Policy = sel.Policy.String()
 	if t.Brief {
-		sel.Backends, sel.Excluded = sample(sel.Backends), nil
+		sel.Backends = sample(sel.Backends)
+		sel.Excluded = nil
 	}
 	for _, b := range sel.Backends {
 		c := t.endpoints.DescribeBackend(b.Addr, b)
@@ -192,12 +194,14 @@ func (t *trace) allowed(s *model.Service, f model.Frontend) bool {
 // follows the connection further, since another Service may answer there.
 func (t *trace) direct(a netip.AddrPort, b *model.Backend) {
 	c := t.endpoints.DescribeBackend(a, b)
-	c.Source, c.SourceReason = t.from.address(a.Addr().Is6()), explain.SourceUnchanged
+	c.Source = t.from.address(a.Addr().Is6())
+	c.SourceReason = explain.SourceUnchanged
 	if !t.InPodRange(a.Addr()) && a.Port() != 0 && t.hops == 0 {
 		seen, _ := t.Nodes.CanReadSockets()
 		if r, err := t.next(client{Origin: t.from.Origin, world: t.Cluster}, a, t.to.Protocol); err == nil &&
 			(b.Pod == "" || r.Service != "" || seen) { // else only a guess about a pod in its node's network
-			c.Verdict, c.OnwardPath = r.Verdict, r.Reason
+			c.Verdict = r.Verdict
+			c.OnwardPath = r.Reason
 			if r.Service == "" && c.Verdict == explain.Delivered && (b.Pod != "" || t.IsOutsideCluster(a.Addr())) {
 				c.OnwardPath = ""
 			}
@@ -254,7 +258,9 @@ func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
 
 // concludeShares weighs the backends of such a port, and gives the verdict.
 func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node) {
-	r, failed, first := t.r, 0.0, ""
+	r := t.r
+	failed := 0.0
+	first := ""
 	probability := map[string]float64{}
 	var root model.Finding
 	for _, share := range model.SelectShares(s, f, n) {
@@ -283,7 +289,8 @@ func (t *trace) concludeShares(s *model.Service, f model.Frontend, n *model.Node
 		r.Drop(model.NoEndpoints, "%s", why)
 	default:
 		r.Verdict = explain.Delivered
-		if r.FailIfNoBackendAnswers(); failed > 0 {
+		r.FailIfNoBackendAnswers()
+		if failed > 0 {
 			r.Doubt = fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failed), first)
 			root.Code = cmp.Or(root.Code, model.BackendInvalid)
 		}

@@ -39,10 +39,14 @@ func (t *trace) askDirect(s *model.Service, f model.Frontend, n *model.Node) {
 // spread follows the connection to each node with a share, which treats it as with plain Local.
 func (t *trace) spread(s *model.Service, f model.Frontend) {
 	r := t.r
-	r.Policy, r.Verdict, r.Counters, t.kernelAsked = model.Local.String(), explain.Delivered, &explain.Counters{}, true
+	r.Policy = model.Local.String()
+	r.Verdict = explain.Delivered
+	r.Counters = &explain.Counters{}
+	t.kernelAsked = true
 	var failed *explain.Result
 	for i, share := range r.DSR.Shares {
-		n, second := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node}), *t
+		n := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
+		second := *t
 		second.r = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
 		second.choose(s, f, n, model.Outside)
 		if i < explain.MaxLines { // on a cluster, each node costs a request
@@ -74,7 +78,8 @@ func addShare(r, node *explain.Result, fraction float64) {
 	for _, c := range node.Backends {
 		c.Probability *= fraction
 		if node.Fails() && c.Verdict == explain.Delivered {
-			c.Verdict, c.OnwardPath = node.Verdict, node.Reason
+			c.Verdict = node.Verdict
+			c.OnwardPath = node.Reason
 		}
 		r.Backends = append(r.Backends, c)
 	}
@@ -126,10 +131,12 @@ func (t *trace) offerDirect() {
 		!slices.ContainsFunc(nodesOf(model.Select(s, f, nil, model.Outside).Excluded), a.CanForward) {
 		return
 	}
-	idle, how := "pods", "annotate Service "+s.Name.String()+" with "+model.DSRAnnotation+"=true"
+	idle := "pods"
+	how := "annotate Service " + s.Name.String() + " with " + model.DSRAnnotation + "=true"
 	switch {
 	case s.GatewayUID != "":
-		idle, how = "proxies", "add "+model.DSRAnnotation+`: "true" to the Gateway's spec.infrastructure.annotations`
+		idle = "proxies"
+		how = "add " + model.DSRAnnotation + `: "true" to the Gateway's spec.infrastructure.annotations`
 	case t.through == s && strings.HasPrefix(s.Name.Name, model.IngressService.Name): // also of a further class
 		idle = "proxies"
 		if t.APIOnly {

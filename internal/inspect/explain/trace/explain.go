@@ -59,7 +59,8 @@ func run(w explain.World, q explain.Query) (*trace, error) {
 	c = cause.New(w)
 	t := &trace{Cluster: c, from: client{Origin: from, world: c}, to: to, r: &r, followed: map[hop]outcome{}}
 	for _, stage := range stages {
-		if stage(t); t.err != nil {
+		stage(t)
+		if t.err != nil {
 			return nil, t.err
 		}
 	}

@@ -65,7 +65,8 @@ func (t *trace) outerPort(s *model.Service, number uint16) (found model.Port, ok
 		case p.Protocol == t.to.Protocol:
 			return p, true
 		case t.to.ProtocolGuessed:
-			found, ok = p, true
+			found = p
+			ok = true
 		}
 	}
 	return found, ok
@@ -79,7 +80,8 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 		why, advice := t.LoadBalancers().DiagnosePending(s)
 		t.r.Advice = nil
 		t.r.Drop(model.AddressMissing, "Service %s has no load balancer address: %s", s.Name, why)
-		if t.r.Advice = advice; len(advice) == 0 {
+		t.r.Advice = advice
+		if len(advice) == 0 {
 			t.r.Advise("fix that in the Service, or in the settings of the load balancer")
 		}
 		adviseOutside(t.r, s)
@@ -89,7 +91,8 @@ func (t *trace) passesBalancer(s *model.Service, p model.Port) bool {
 	if p.NodePort != 0 {
 		return true
 	}
-	t.endpoints, t.translating = t.ServiceEndpoints(s, t.r), s
+	t.endpoints = t.ServiceEndpoints(s, t.r)
+	t.translating = s
 	for b := range s.Backends(p.Name, p.Protocol) {
 		if b.Ready {
 			t.direct(b.Addr, b)
@@ -118,7 +121,8 @@ func (t *trace) nodeWithBackend(s *model.Service) *model.Node {
 // returns nil, the explanation has ended.
 func (t *trace) arrival(s *model.Service, f model.Frontend) *model.Node {
 	a := f.Addr.Addr()
-	if of := t.AnnouncePlan().Lookup(a); t.r.BGP != nil {
+	of := t.AnnouncePlan().Lookup(a)
+	if t.r.BGP != nil {
 		if n, known := t.routed(s, f, of); known {
 			return n
 		}

@@ -14,9 +14,12 @@ const recentFailure = 6 * time.Minute
 
 // reportedFailures doubts a delivery if a proxy has lately got no response from one of its backends.
 func (t *trace) reportedFailures() {
-	r, source, backends := t.r, model.ObjectRef{}, t.r.Backends
+	r := t.r
+	source := model.ObjectRef{}
+	backends := t.r.Backends
 	if r.HTTP != nil {
-		source, backends = ingress.Ref(r.HTTP.Ingress), r.HTTP.Backends
+		source = ingress.Ref(r.HTTP.Ingress)
+		backends = r.HTTP.Backends
 	}
 	if r.Gateway != nil {
 		source = r.Gateway.Source

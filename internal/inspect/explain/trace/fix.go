@@ -14,8 +14,11 @@ func checkFix(w explain.World, q explain.Query, fix *explain.PolicyReport) {
 	if fix == nil || fix.SuggestedYAML+fix.NeedsLocalPolicy == "" {
 		return
 	}
-	w.Pods, w.PoliciesEnforced, w.Denials = withPolicies{w.Pods, fix.SuggestedPolicies}, true, nil
-	w.Nodes, w.Workloads = unprogrammed{cause.New(w).Nodes}, nil
+	w.Pods = withPolicies{w.Pods, fix.SuggestedPolicies}
+	w.PoliciesEnforced = true
+	w.Denials = nil
+	w.Nodes = unprogrammed{cause.New(w).Nodes}
+	w.Workloads = nil
 	if s := w.Snapshot.Service(explain.ParseObjectName(fix.NeedsLocalPolicy)); s != nil {
 		local := *s
 		local.ExternalTrafficPolicy = model.Local

@@ -78,7 +78,8 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	if e.Rule != nil {
 		p.routeReported(p.api.All.Route(e.Rule.Source))
 	}
-	if t.location = e.Location; e.Rule != nil && t.to.URL != nil {
+	t.location = e.Location
+	if e.Rule != nil && t.to.URL != nil {
 		t.hop.Object = e.Rule.Source.String()
 		t.literalPatterns(e.Rules, e.Rule.Rule)
 	} else if t.to.URL != nil && e.Status == 404 {
@@ -210,8 +211,11 @@ func (p passage) answer(e route.GatewayExplanation, node string) {
 
 // divide adds the backends of all shares. A proxy connects to them directly, not through the Services' addresses.
 func (p passage) divide(e route.GatewayExplanation, node string) {
-	r, q := p.r, p.r.HTTP
-	failed, status, elsewhere := 0.0, 503, ""
+	r := p.r
+	q := p.r.HTTP
+	failed := 0.0
+	status := 503
+	elsewhere := ""
 	var first string
 	var root model.Finding
 	for _, s := range e.Shares {
@@ -221,8 +225,10 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 			elsewhere = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
 		} else if problem, d := p.addBackends(e.Rule.Source, s, node); problem != "" {
-			share.Problem, root = problem, cmp.Or(root, d)
-			if failed += s.Fraction; first == "" && s.Pool == nil {
+			share.Problem = problem
+			root = cmp.Or(root, d)
+			failed += s.Fraction
+			if first == "" && s.Pool == nil {
 				status = 500
 			}
 			first = cmp.Or(first, share.Problem)
@@ -273,9 +279,11 @@ func (p passage) addBackends(
 	for _, b := range s.Pool.Backends {
 		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = s.Fraction / float64(len(s.Pool.Backends))
-		c.Source, c.SourceReason = "an address of the Gateway", "replaced"
+		c.Source = "an address of the Gateway"
+		c.SourceReason = "replaced"
 		if proxy := p.Snapshot.NodeByName(node); proxy != nil && !p.APIOnly {
-			c.Source, c.SourceReason = proxy.Addr(b.Addr.Addr().Is6()).String(), "replaced by the proxy of "+proxy.Name
+			c.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
+			c.SourceReason = "replaced by the proxy of " + proxy.Name
 		}
 		q.Backends = append(q.Backends, c)
 	}
@@ -326,7 +334,8 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 		if s.Pool == nil {
 			var advice []string
 			share.Problem, advice = p.api.DiagnoseBackend(e.Rule.Source, s.RouteBackend)
-			if p.r.Advice = append(p.r.Advice, advice...); p.r.Fails() {
+			p.r.Advice = append(p.r.Advice, advice...)
+			if p.r.Fails() {
 				p.r.SetRootCause(invalidBackend(e.Rule.Source, s.RouteBackend, share.Problem, advice))
 			}
 		}

@@ -32,7 +32,8 @@ func (t *trace) toGateway() (done bool, err error) {
 	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.ofServiceOnly() {
 		least = cause.MatchAnyHost
 	}
-	meant, resolved := a.ByHost(t.to, least), a.ByAddress(t.to.Host())
+	meant := a.ByHost(t.to, least)
+	resolved := a.ByAddress(t.to.Host())
 	if len(resolved) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(meant) > 0 {
 		addrs, _ := t.ResolveUpstream(t.to.Host()) // leadsToGateway reports a name without an address
 		for _, addr := range addrs {
@@ -77,13 +78,16 @@ func (t *trace) nameToGateway() error {
 	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.ofServiceOnly() {
 		least = cause.MatchAnyHost
 	}
-	meant, before := t.Gateways().ByHost(t.to, least), *t.r
+	meant := t.Gateways().ByHost(t.to, least)
+	before := *t.r
 	if t.needsClusterDNS(meant) {
 		t.r.Advise("to give %s this name, create an ExternalName Service for %s", meant[0].Ref,
 			t.ServiceFQDN(model.GatewayService(meant[0].Ref.ObjectName)))
 		return nil
 	}
-	t.r.Verdict, t.r.Reason, t.r.Advice = "", "", nil
+	t.r.Verdict = ""
+	t.r.Reason = ""
+	t.r.Advice = nil
 	t.r.SetDiagnosis(model.Finding{})
 	if len(meant) > 0 && meant[0].Served {
 		return t.enterGateway(meant[0])
@@ -101,7 +105,8 @@ func (t *trace) nameToGateway() error {
 
 // enterGateway follows a connection that is taken to arrive at a Gateway.
 func (t *trace) enterGateway(g *model.Gateway) error {
-	a, port := t.Gateways(), explain.ParsePort(t.to.Port)
+	a := t.Gateways()
+	port := explain.ParsePort(t.to.Port)
 	t.to.Gateway = g
 	if t.to.ProtocolGuessed && len(cause.ListenersOnPort(g, port, model.TCP)) == 0 &&
 		len(cause.ListenersOnPort(g, port, model.UDP)) > 0 {
@@ -152,10 +157,12 @@ func (t *trace) toPlannedGateway(s *model.Service, f model.Frontend) {
 
 // leadsToGateway checks the way to a Gateway that the connection was not followed to. front may be nil.
 func (t *trace) leadsToGateway(g *model.Gateway, front *model.Service) {
-	a, host := t.Gateways(), t.to.Host()
+	a := t.Gateways()
+	host := t.to.Host()
 	addresses := a.Addresses(g)
 	if why, advice := a.DiagnoseMissingAddress(g); why != "" {
-		if t.r.AddDoubt(model.AddressMissing.Findingf("%s has no address: %s", g.Ref, why), advice...); !t.APIOnly {
+		t.r.AddDoubt(model.AddressMissing.Findingf("%s has no address: %s", g.Ref, why), advice...)
+		if !t.APIOnly {
 			t.r.Drop(model.AddressMissing, "%s has no address: %s", g.Ref, why)
 			t.r.SetRootCause(model.Finding{Fix: cmp.Or(advice...)})
 			return
@@ -197,7 +204,8 @@ func (t *trace) throughGateway(s *model.Service, f model.Frontend) bool {
 		return false
 	}
 	port := s.Ports[i].Port
-	if target := explain.ParsePort(s.Ports[i].TargetPort); !a.IsManaged(g) &&
+	target := explain.ParsePort(s.Ports[i].TargetPort)
+	if !a.IsManaged(g) &&
 		len(cause.ListenersOnPort(g, port, f.Protocol)) == 0 {
 		// The listeners of some implementations have the ports of their pods, which the Service may give by name.
 		for b := range s.Backends(f.PortName, f.Protocol) {
@@ -222,8 +230,10 @@ func (t *trace) chooseGateway(all []*model.Gateway, to explain.Destination) *mod
 
 // besideService explains an address of a Gateway at which no Service has the port.
 func (t *trace) besideService() (done bool) {
-	a, at := t.Gateways(), t.r.Addr
-	all, s := a.ByAddress(at.Addr().String()), t.ServiceByAddr(at.Addr())
+	a := t.Gateways()
+	at := t.r.Addr
+	all := a.ByAddress(at.Addr().String())
+	s := t.ServiceByAddr(at.Addr())
 	if s != nil {
 		all = a.ByProxyService(s)
 	}
@@ -246,10 +256,14 @@ func (t *trace) besideService() (done bool) {
 		return true
 	}
 	asked := *t.r
-	t.r.Verdict, t.r.Advice = explain.Delivered, nil
+	t.r.Verdict = explain.Delivered
+	t.r.Advice = nil
 	t.r.SetDiagnosis(model.Finding{})
-	if t.followGateway(g, at.Port()); t.r.Gateway.HasListener {
-		t.r.Reason, t.r.Advice, t.r.HTTP = asked.Reason, asked.Advice, nil
+	t.followGateway(g, at.Port())
+	if t.r.Gateway.HasListener {
+		t.r.Reason = asked.Reason
+		t.r.Advice = asked.Advice
+		t.r.HTTP = nil
 		t.r.SetDiagnosis(asked.Diagnosis())
 	}
 	t.r.Verdict = asked.Verdict // no program gets the connection, so none can refuse it

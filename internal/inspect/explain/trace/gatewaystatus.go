@@ -26,7 +26,8 @@ func (p passage) accepted() bool {
 		p.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.g.Ref.String())})
 		return false
 	}
-	if p.r.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...); why != "" {
+	p.r.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...)
+	if why != "" {
 		p.r.Fix = cmp.Or(p.r.Fix, readController)
 	}
 	if p.l == nil || !p.api.UsesReportedStatus(p.g) {
@@ -73,7 +74,9 @@ func (p passage) routeReported(r *model.Route) {
 		case certain:
 			p.r.Refuse(model.RouteDetached, "%s: %s", r.Ref, why)
 			p.r.SetRootCause(model.Finding{Fix: "correct " + r.Ref.String()})
-			p.r.HTTP.Backends, p.r.HTTP.Excluded, p.parts = nil, nil, nil
+			p.r.HTTP.Backends = nil
+			p.r.HTTP.Excluded = nil
+			p.parts = nil
 		case why != "":
 			p.r.AddDoubtWithoutAdvice(model.RouteDetached.Finding(r.Ref.String()+": "+why, readController))
 		}
@@ -91,7 +94,8 @@ func (p passage) backendPolicies(b model.RouteBackend) {
 		if why == "" || !p.api.PolicyTargetsBackend(policy, b) {
 			continue
 		}
-		if why = policy.Ref.String() + " " + why; b.Upstream.Trust == nil {
+		why = policy.Ref.String() + " " + why
+		if b.Upstream.Trust == nil {
 			why = fmt.Sprintf("%s gets the traffic without TLS, because %s", route.BackendName(b), why)
 		}
 		p.r.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice,
@@ -111,7 +115,11 @@ func (p passage) endDisplaced() bool {
 		return false
 	}
 	p.r.Refuse(model.PathTaken, "%s %s", p.to.Route.Ref, why)
-	p.r.Backends, p.r.Excluded, p.r.Doubt, p.r.Advice = nil, nil, "", []string{advice} // those were of the older route
+	// those were of the older route
+	p.r.Backends = nil
+	p.r.Excluded = nil
+	p.r.Doubt = ""
+	p.r.Advice = []string{advice}
 	return true
 }
 
@@ -134,7 +142,8 @@ func (p passage) notAttached() {
 		}
 	}
 	if p.path.HasListener && p.path.Route == "" && p.r.Verdict != explain.Delivered && len(p.r.Advice) == 0 {
-		if _, p.r.Advice = p.api.Hostnames(host); len(p.r.Advice) == 0 {
+		_, p.r.Advice = p.api.Hostnames(host)
+		if len(p.r.Advice) == 0 {
 			p.r.Advise("%s", p.KubectlAdvice("`kubectl get %s -A` lists all routes for such a listener",
 				resourcesFor(p.l.Protocol)))
 		}
@@ -155,7 +164,8 @@ func (p passage) attachedElsewhere(r *model.Route) {
 	}
 	if len(others) > 0 && len(p.r.Advice) < explain.MaxAdvice {
 		cause := fmt.Sprintf("%s is attached only to the listener %s", r.Ref, strings.Join(others, " and "))
-		if p.r.Advise("%s", cause); p.r.Fails() {
+		p.r.Advise("%s", cause)
+		if p.r.Fails() {
 			p.r.SetRootCause(model.RouteDetached.Finding(cause, "connect to that listener, or add this one to the parentRefs"))
 		}
 	}

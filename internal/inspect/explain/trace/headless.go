@@ -25,7 +25,8 @@ func (t *trace) headless(s *model.Service) {
 		t.r.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` with the same selector")
 		return
 	}
-	port, named := explain.ParsePort(t.to.Port), t.to.Port
+	port := explain.ParsePort(t.to.Port)
+	named := t.to.Port
 	ready := map[netip.Addr]*model.Backend{}
 	all := 0
 	unheard := s.DeadNodeFilter(nil, s.AllBackends())

@@ -49,7 +49,8 @@ func (t *trace) arePods(all []explain.Backend, s *model.Service, portOfService b
 	pods := t.PodLookup(s)
 	return !slices.ContainsFunc(all, func(c explain.Backend) bool {
 		p, ok := pods(c.Pod)
-		a, selected := c.Addr.Addr(), portOfService && s != nil && s.Selector != "" && p.Matches(s.Selector)
+		a := c.Addr.Addr()
+		selected := portOfService && s != nil && s.Selector != "" && p.Matches(s.Selector)
 		return !ok || p.AddrOfFamily(a.Is6()) != a || p.HostNetwork && !selected
 	})
 }

@@ -16,19 +16,23 @@ import (
 // compareKernel reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
 // kernel, because the packets do too.
 func (t *trace) compareKernel(s *model.Service, f model.Frontend, n *model.Node, scope model.Scope) {
-	client, nodePort := t.from.own(t.r.Addr.Addr().Is6()), f.Kind == model.NodePort
-	held, err := explain.KernelState{}, explain.ErrNotVisible
+	client := t.from.own(t.r.Addr.Addr().Is6())
+	nodePort := f.Kind == model.NodePort
+	held := explain.KernelState{}
+	err := explain.ErrNotVisible
 	if !t.from.indirect {
 		at := explain.Frontend{Service: s.Name, Scope: scope, Addr: t.r.Addr, Protocol: f.Protocol, NodePort: nodePort}
 		held, err = t.Nodes.KernelState(n.Name, at, client)
 	}
-	if t.kernelAsked = !errors.Is(err, explain.ErrNotVisible); t.kernelAsked && err != nil {
+	t.kernelAsked = !errors.Is(err, explain.ErrNotVisible)
+	if t.kernelAsked && err != nil {
 		t.r.Uncheckedf("the rules in the kernel of %s: %v", n.Name, err)
 		return
 	}
 	if t.kernelAsked {
 		key := nftables.Key{Scope: scope, Addr: t.r.Addr.Addr(), Protocol: f.Protocol, Port: t.r.Addr.Port()}
-		if n = cmp.Or(held.Node, n); nodePort && n.Proxy != nil {
+		n = cmp.Or(held.Node, n)
+		if nodePort && n.Proxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}
 		if held.Found {

@@ -15,7 +15,8 @@ const maxHops = 4
 // onward follows a connection after node n has translated it to endpoint a. The kernel translates a connection only
 // once, so the other Services of n no longer apply. kept says that the endpoint sees the client's own address.
 func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Verdict, why string) {
-	a, to := b.Addr, b.Addr.Addr()
+	a := b.Addr
+	to := b.Addr.Addr()
 	// Many pod networks ignore the ranges of the Node objects.
 	local := n.IsLocal(to) || t.APIOnly && b.NodeName == n.Name && b.Pod != ""
 	if kept && !local && (!t.APIOnly || b.NodeName == n.Name) && !t.from.startsOn(n) {

@@ -87,8 +87,8 @@ func (t *trace) hostPort(n *model.Node) bool {
 				Addr: a, NodeName: n.Name, Pod: p.Namespace + "/" + p.Name, Ready: true, Serving: true,
 			})
 			if c := &t.r.Backends[0]; c.Addr.Addr() == t.from.own(a.Addr().Is6()) {
-				c.Source, c.SourceReason = n.Addr(a.Addr().Is6()).String(),
-					"masqueraded because the pod reaches itself through a port of its node"
+				c.Source = n.Addr(a.Addr().Is6()).String()
+				c.SourceReason = "masqueraded because the pod reaches itself through a port of its node"
 			}
 			t.r.EqualizeProbabilities()
 			t.r.Deliver("pod %s/%s has port %d of %s, by its hostPort", p.Namespace, p.Name, h.Port, n.Name)
@@ -148,7 +148,8 @@ func (t *trace) atLoopback() {
 
 // ownPort ends at a program in the client's own pod. It returns false if there seems to be none.
 func (t *trace) ownPort() bool {
-	p, a := t.from.Pod, t.r.Addr
+	p := t.from.Pod
+	a := t.r.Addr
 	if p == nil {
 		return false
 	}
@@ -170,7 +171,8 @@ func (t *trace) ownPort() bool {
 // classTarget explains a connection to the port at which the proxy of a node listens for a class. It returns false for
 // other ports.
 func (t *trace) classTarget(n *model.Node) bool {
-	plan, port := t.RoutePlan(""), t.r.Addr.Port()
+	plan := t.RoutePlan("")
+	port := t.r.Addr.Port()
 	for _, class := range plan.Classes() {
 		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || port != at.HTTP && port != at.HTTPS {
 			continue

@@ -31,7 +31,8 @@ func (t *trace) unserved() {
 	}
 	if t.InServiceRange(a.Addr()) {
 		t.r.Drop(model.AddressUnused, "no Service has the address %s", a.Addr())
-		if t.madeUpAddress(); t.from.unrouted() {
+		t.madeUpAddress()
+		if t.from.unrouted() {
 			t.endUnrouted("in the range of ClusterIPs, though no Service has it")
 		}
 		t.r.Advise("%sa Service that was created again has a new address but the same name",
@@ -191,14 +192,16 @@ func (t *trace) podBehindNothing(a netip.AddrPort, node *model.Node) *model.Back
 	if !ok && node != nil { // the API finds pods only by their first address
 		for _, other := range t.Pods.PodsOnNode(node.Name) {
 			if other.SecondaryAddr == a.Addr() {
-				p, ok = other, true
+				p = other
+				ok = true
 			}
 		}
 	}
 	if !ok {
 		return nil
 	}
-	b.NodeName, b.Pod = p.Node, p.Namespace+"/"+p.Name
+	b.NodeName = p.Node
+	b.Pod = p.Namespace + "/" + p.Name
 	return b
 }
 

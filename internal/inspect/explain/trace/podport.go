@@ -29,7 +29,8 @@ type programs struct {
 
 // checkPrograms follows the connection into the pods that it is delivered to.
 func (t *trace) checkPrograms() {
-	all, parts := t.r.Backends, t.parts
+	all := t.r.Backends
+	parts := t.parts
 	if t.r.HTTP != nil {
 		all = t.r.HTTP.Backends
 	}
@@ -50,10 +51,12 @@ func (t *trace) checkPrograms() {
 
 // checkPart checks those of all backends whose port a Service has chosen. The Service is nil if the client has.
 func (ps *programs) checkPart(of part, all []explain.Backend) {
-	service, backends := of.service, all[of.from:of.to]
+	service := of.service
+	backends := all[of.from:of.to]
 	l := cause.PortCheck{Service: service, RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
 		Protocol: ps.protocol}
-	pods, machines := ps.PodLookup(cmp.Or(service, l.RequestedService)), 0
+	pods := ps.PodLookup(cmp.Or(service, l.RequestedService))
+	machines := 0
 	seen, _ := ps.Nodes.CanReadSockets()
 	var owners, releases []string
 	var label, declaring, portless string // the last two are workloads
@@ -69,10 +72,12 @@ func (ps *programs) checkPart(of part, all []explain.Backend) {
 				owners = append(owners, p.Owner)
 			}
 			if release := p.Labels[releaseLabel(p)]; release != "" && !slices.Contains(releases, release) {
-				releases, label = append(releases, release), releaseLabel(p)
+				releases = append(releases, release)
+				label = releaseLabel(p)
 			}
 			if one := l.Add(ps.Cluster, p, c.Addr); one.RefusalReason != "" {
-				c.Verdict, c.OnwardPath = explain.Refused, one.RefusalReason
+				c.Verdict = explain.Refused
+				c.OnwardPath = one.RefusalReason
 			} else if slices.ContainsFunc(p.Ports, func(port model.Port) bool { return port.Port == c.Addr.Port() }) {
 				declaring = p.Owner
 			} else if !one.Listening && len(p.Ports) == 0 && !p.HasProbeOnPort(c.Addr.Port()) {
@@ -135,7 +140,8 @@ func (ps *programs) concludeListening(l *cause.PortCheck, backends []explain.Bac
 	if s := l.Service; s != nil && s.Selector != "" && len(l.SuspectPods) == l.Pods && !l.FirstSuspect.LoopbackOnly {
 		ps.unselected(s, l.Port)
 	}
-	if ps.r.Advise("%s", l.Advice()); l.UsesOtherObjects() {
+	ps.r.Advise("%s", l.Advice())
+	if l.UsesOtherObjects() {
 		ps.r.AdviceFromOtherPods = append(ps.r.AdviceFromOtherPods, l.Advice())
 	}
 	if l.Service != nil {
@@ -173,7 +179,8 @@ func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explai
 		}
 		ps.h2c = ps.h2c || h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port())
 		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
-		first, whole = cmp.Or(first, d), whole && certain
+		first = cmp.Or(first, d)
+		whole = whole && certain
 	}
 	if first.Text != "" && whole {
 		ps.r.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)

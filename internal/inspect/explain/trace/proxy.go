@@ -17,7 +17,8 @@ import (
 // followRequest follows an HTTP request from the Ingress proxy that the connection has reached. The verdict is then
 // that of the request, not of the connection.
 func (t *trace) followRequest() {
-	to, r := t.to, t.r
+	to := t.to
+	r := t.r
 	if r.Verdict != explain.Delivered {
 		return
 	}
@@ -29,7 +30,9 @@ func (t *trace) followRequest() {
 	if !t.fitsProxy() || t.followTraefik() {
 		return
 	}
-	node, host, path := t.proxyNode(), to.URL.Hostname(), to.URL.EscapedPath()
+	node := t.proxyNode()
+	host := to.URL.Hostname()
+	path := to.URL.EscapedPath()
 	plan := t.RoutePlan(node).ClassView(t.class())
 	e := plan.Explain(host, path, to.UsesTLS())
 	t.noteOtherClasses(t.class(), e.Host != "")
@@ -50,7 +53,8 @@ func (t *trace) followRequest() {
 		if pool.Host != "" {
 			q.Service = ""
 		}
-		if t.rivals(e.Rule); t.APIOnly && !t.controller(e.Rule) {
+		t.rivals(e.Rule)
+		if t.APIOnly && !t.controller(e.Rule) {
 			return
 		}
 	}
@@ -98,7 +102,8 @@ func (t *trace) followRequest() {
 	switch {
 	case len(q.Backends) > 0 && service != nil:
 		t.notePrefix(e.Rule)
-		if t.signInLoop = cause.DiagnoseSignInLoop(plan, e.Rule, to.URL); t.signInLoop.Text != "" {
+		t.signInLoop = cause.DiagnoseSignInLoop(plan, e.Rule, to.URL)
+		if t.signInLoop.Text != "" {
 			r.AddDoubt(t.signInLoop)
 		}
 	case verdict == explain.Refused && e.Rule != nil && service == nil && !e.Rule.FailsClosed():
@@ -125,7 +130,8 @@ func (t *trace) followRequest() {
 	case service != nil:
 		r.SetRootCause(t.DiagnoseNoBackends(service, e.Pool.Frontend(service), endpoints, r))
 	}
-	if t.literalIngressPaths(plan, e); e.Rule != nil && !e.RedirectsToHTTPS && !e.DirectResponse && !e.Rule.Passthrough {
+	t.literalIngressPaths(plan, e)
+	if e.Rule != nil && !e.RedirectsToHTTPS && !e.DirectResponse && !e.Rule.Passthrough {
 		t.admitted(e.Rule)
 	}
 }
@@ -134,7 +140,8 @@ func (t *trace) followRequest() {
 func (t *trace) ruleFault(e route.Explanation, service *model.Service) model.Finding {
 	d := model.Closed.Finding(e.Advice[0], "correct the Ingress; `minato explain --all` lists its faults")
 	if e.Pool != nil && e.Pool.Problem != nil {
-		d.Code, d.Cause = e.Pool.Problem.Code, e.Pool.Problem.Cause
+		d.Code = e.Pool.Problem.Code
+		d.Cause = e.Pool.Problem.Cause
 	}
 	if e.Rule == nil {
 		return d
@@ -177,7 +184,8 @@ func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
 // describeHop records what the stages above TCP need: the certificate, the redirect, and the protocol for the backends.
 func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 	var i *model.Ingress
-	if t.location = e.Location; e.Rule != nil {
+	t.location = e.Location
+	if e.Rule != nil {
 		i = t.Snapshot.Ingress(e.Rule.Source.ObjectName)
 	}
 	switch {
@@ -195,7 +203,8 @@ func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 	default:
 		t.hop.Object = e.Rule.Source.String()
 	}
-	if host := t.to.Host(); t.to.UsesTLS() && !t.APIOnly {
+	host := t.to.Host()
+	if t.to.UsesTLS() && !t.APIOnly {
 		t.certificate = t.Ingresses().DiagnoseCertificate(host, e.TLS, plan.DefaultCertificate(host), i)
 	}
 }
@@ -220,14 +229,16 @@ func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
 
 // addPool adds the backends of a route. The proxy connects to them directly, not through the Service's address.
 func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints, proxy *model.Node) {
-	pool, forwarded := e.Pool, "passes the client's address on in X-Forwarded-For"
+	pool := e.Pool
+	forwarded := "passes the client's address on in X-Forwarded-For"
 	if e.Rule.Passthrough {
 		forwarded = "cannot pass the client's address on, because the backend ends TLS"
 	}
 	for _, b := range pool.Backends {
 		c := endpoints.DescribeBackend(b.Addr, b)
 		c.Probability = 1 / float64(len(pool.Backends))
-		c.Source, c.SourceReason = "the address of the Ingress controller", "replaced"
+		c.Source = "the address of the Ingress controller"
+		c.SourceReason = "replaced"
 		if proxy != nil {
 			c.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
 			c.SourceReason = fmt.Sprintf("replaced by the Ingress proxy of %s, which %s", proxy.Name, forwarded)
@@ -240,7 +251,8 @@ func addPool(q *explain.Request, e route.Explanation, endpoints cause.Endpoints,
 }
 
 func certificate(e route.Explanation, byDefault *model.Certificate) string {
-	c, other := e.TLS, "the default certificate, which clients do not trust"
+	c := e.TLS
+	other := "the default certificate, which clients do not trust"
 	if byDefault != nil {
 		other = "the default certificate, for " + strings.Join(byDefault.Names, ", ")
 	}

@@ -61,17 +61,23 @@ func (t *trace) literalPatterns(rules []*table.Rule, used *table.Rule) {
 // detour says so if the client's environment sends the request to a proxy. Not all programs read these variables, so
 // it is no verdict.
 func (t *trace) detour() {
-	r, u, p := t.r, t.to.URL, t.from.Pod
+	r := t.r
+	u := t.to.URL
+	p := t.from.Pod
 	if u == nil || r.Verdict != explain.Delivered {
 		return
 	}
-	where, proxy := "the pod", (*url.URL)(nil)
+	where := "the pod"
+	proxy := (*url.URL)(nil)
 	if p != nil {
 		settings := httpproxy.Config{HTTPProxy: p.HTTPProxy, HTTPSProxy: p.HTTPSProxy, NoProxy: p.NoProxy}
 		proxy, _ = settings.ProxyFunc()(u) // nil also for a value that is no URL
-	} else if where = "this shell"; t.FromManifests || t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode ||
-		!t.LANClient.UsesHTTPProxy(u) {
-		return
+	} else {
+		where = "this shell"
+		if t.FromManifests || t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode ||
+			!t.LANClient.UsesHTTPProxy(u) {
+			return
+		}
 	}
 	inside := r.Kind == model.ClusterIP.String() || r.Kind == "" && r.HTTP == nil &&
 		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" })
@@ -88,13 +94,15 @@ func (t *trace) detour() {
 
 // followRedirects follows the proxy's own redirects while they stay in the cluster.
 func (t *trace) followRedirects(w explain.World, q explain.Query) {
-	r, last := t.r, t
+	r := t.r
+	last := t
 	if r.Target.RedirectURL == nil {
 		return
 	}
 	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
 	for last.r.Verdict == explain.Delivered && last.r.Target.RedirectURL != nil {
-		to, asked := last.r.Target.RedirectURL, last.r.Target
+		to := last.r.Target.RedirectURL
+		asked := last.r.Target
 		loops := slices.Contains(chain, to.String())
 		chain = append(chain, to.String())
 		r.Redirects = redact.Texts(chain[1:])
@@ -112,7 +120,8 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			r.Uncheckedf("the redirect to %s: %v", to, err)
 			return
 		}
-		if last = next; last.r.Target.RedirectURL == nil || last.certificate.Text != "" {
+		last = next
+		if last.r.Target.RedirectURL == nil || last.certificate.Text != "" {
 			last.conclude()
 		}
 	}
@@ -175,7 +184,8 @@ func (t *trace) hasRoute(host string) bool {
 // conclude judges the certificate, and completes the diagnosis. A failure behind the certificate comes first, because
 // it also hits the clients that do not verify.
 func (t *trace) conclude() {
-	r, d := t.r, t.certificate
+	r := t.r
+	d := t.certificate
 	switch {
 	case d.Text == "":
 	case r.Fails():

@@ -105,7 +105,8 @@ func (t *trace) service() error {
 		return explain.HiddenNamespaceError(t.to.Service.Namespace)
 	case s == nil:
 		t.r.FailLookup(model.NameMissing, "there is no Service %s", t.to.Service)
-		if t.r.Object, t.r.Advice = explain.ServiceRef(t.to.Service), why.Advice; len(t.r.Advice) > 0 {
+		t.r.Object, t.r.Advice = explain.ServiceRef(t.to.Service), why.Advice
+		if len(t.r.Advice) > 0 {
 			t.r.Code = model.NameMistaken
 		} else {
 			t.r.Advise("%s", t.KubectlAdvice("`kubectl get services -A` lists all Services"))

@@ -45,7 +45,8 @@ func (t *trace) followTraefik() bool {
 		return false
 	}
 	r, u, host := t.r, t.to.URL, t.to.Host()
-	all, named := t.Traefik().Candidates(u), t.Traefik().RoutesByHost(host)
+	all := t.Traefik().Candidates(u)
+	named := t.Traefik().RoutesByHost(host)
 	rival := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
 	served := rival.Rule != nil || t.hasRoute(host)
 	if !slices.ContainsFunc(all, func(c cause.TraefikCandidate) bool { return c.Matches == netpol.Yes }) && served ||
@@ -134,11 +135,13 @@ func (t *trace) unrouted404(named []*facts.TraefikRoute, skipped model.Finding) 
 
 // forwardBy adds the backends of a route. Traefik connects to them directly, not through the Services' addresses.
 func (t *trace) forwardBy(route *facts.TraefikRoute) {
-	r, q := t.r, t.r.HTTP
+	r := t.r
+	q := t.r.HTTP
 	q.Route, q.Source, q.Field = fmt.Sprintf("%s: %s", route, route.Rule), route.Ref, route.Field()
 	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
 	r.RecordUnknown(cmp.Or(route.Caveats...))
-	elsewhere, failed := route.Provider, 0.0
+	elsewhere := route.Provider
+	failed := 0.0
 	var root model.Finding
 	for _, b := range route.Backends {
 		port, _ := t.Traefik().BackendPort(route, b)
@@ -148,14 +151,16 @@ func (t *trace) forwardBy(route *facts.TraefikRoute) {
 			elsewhere = "Service " + b.Service.String()
 			r.RecordUnknown(facts.TraefikCaveatf("this account may not read %s", elsewhere))
 		case port == nil:
-			if elsewhere = s.ExternalName; !b.FollowsExternalName {
+			elsewhere = s.ExternalName
+			if !b.FollowsExternalName {
 				r.RecordUnknown(facts.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
 					"allowExternalNameServices", s.Name))
 			}
 			r.Uncheckedf("whether %s answers", elsewhere)
 		default:
 			if d := t.addTraefikBackends(s, port, b.Share); d.Code != "" {
-				failed, root = failed+b.Share, cmp.Or(root, d)
+				failed = failed + b.Share
+				root = cmp.Or(root, d)
 			}
 		}
 	}
@@ -192,7 +197,9 @@ func (t *trace) addTraefikBackends(s *model.Service, port *model.Port, share flo
 	t.parts = append(t.parts, part{service: s, from: len(q.Backends), to: len(q.Backends) + len(serving)})
 	for _, b := range serving {
 		c := endpoints.DescribeBackend(b.Addr, b)
-		c.Probability, c.Source, c.SourceReason = share/float64(len(serving)), "the address of Traefik", "replaced"
+		c.Probability = share / float64(len(serving))
+		c.Source = "the address of Traefik"
+		c.SourceReason = "replaced"
 		q.Backends = append(q.Backends, c)
 	}
 	return d

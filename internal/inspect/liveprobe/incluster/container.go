@@ -69,10 +69,12 @@ func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 		},
 	}
 	if p.from.Kind == "node" {
-		pod.Spec.HostNetwork, pod.Spec.DNSPolicy = true, corev1.DNSDefault
+		pod.Spec.HostNetwork = true
+		pod.Spec.DNSPolicy = corev1.DNSDefault
 	}
 	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 { // an account that sees no node has only a placeholder
-		pod.Spec.NodeName, pod.Spec.Tolerations = "", nil
+		pod.Spec.NodeName = ""
+		pod.Spec.Tolerations = nil
 		pod.Spec.NodeSelector = map[string]string{corev1.LabelOSStable: "linux"}
 	}
 	return pod
@@ -83,7 +85,8 @@ func (p *prober) inTemporary(ctx context.Context, pod *corev1.Pod, purpose strin
 	if err := p.allowed(ctx, pod, "create pods", "get pods", "get pods/log", "delete pods"); err != nil {
 		return "", err
 	}
-	where, pods := "on ", p.api.CoreV1().Pods(pod.Namespace)
+	where := "on "
+	pods := p.api.CoreV1().Pods(pod.Namespace)
 	if pod.Spec.HostNetwork {
 		where = "in the network of "
 	}
@@ -161,7 +164,8 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, runLimit)
 	defer cancel()
-	pods, state := p.api.CoreV1().Pods(pod.Namespace), "its node has not started it"
+	pods := p.api.CoreV1().Pods(pod.Namespace)
+	state := "its node has not started it"
 	for hint := time.Now().Add(requestLimit); ; {
 		if !hint.IsZero() && time.Now().After(hint) {
 			p.Notify("waiting for container " + container + ": " + state)
@@ -193,7 +197,9 @@ func (p *prober) output(ctx context.Context, pod *corev1.Pod, container string) 
 // progress reports whether a container has ended well, or why waiting is useless. It describes other states in state.
 func progress(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
 	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
-		switch t, w := c.State.Terminated, c.State.Waiting; {
+		t := c.State.Terminated
+		w := c.State.Waiting
+		switch {
 		case c.Name != container:
 		case t != nil && t.ExitCode == 0:
 			return true, nil

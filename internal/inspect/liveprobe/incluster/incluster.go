@@ -79,9 +79,11 @@ func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observat
 }
 
 func (p *prober) run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
-	command, parse := command, parse
+	command := command
+	parse := parse
 	if p.AgentImage != "" {
-		command, parse = ownCommand, parseReply
+		command = ownCommand
+		parse = parseReply
 	}
 	var output, from, sidecar string
 	var err error
@@ -147,7 +149,8 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	p.Notify(fmt.Sprintf("will run cat for %s in pod %s, to see where it listens", strings.Join(files, " and "), name))
 	for _, file := range files {
 		table, err := p.exec(ctx, pod, "cat", file)
-		if tables += table + "\n"; table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
+		tables += table + "\n"
+		if table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
 			tables = ""
 			break
 		}

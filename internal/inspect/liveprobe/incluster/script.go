@@ -22,7 +22,8 @@ func command(s liveprobe.Steps, delay time.Duration) []string {
 		addr = s.Addr.String()
 	}
 	if s.URL != nil {
-		if request = s.HTTPRequest(); s.UsesTLS() {
+		request = s.HTTPRequest()
+		if s.UsesTLS() {
 			sni = s.URL.Hostname()
 		}
 	}
@@ -64,11 +65,13 @@ func parse(s liveprobe.Steps, output string) (seen liveprobe.Observations, err e
 			o, e := connection(s.Protocol, text)
 			for i, b := range s.Backends { // two EndpointSlices may have the same address
 				if b == s.Backends[backend] {
-					seen.Backends[i], err = o, e
+					seen.Backends[i] = o
+					err = e
 				}
 			}
 		case label == "http":
-			if seen.Status, seen.HTTP = liveprobe.ParseStatus(text); text == "" && s.UsesTLS() {
+			seen.Status, seen.HTTP = liveprobe.ParseStatus(text)
+			if text == "" && s.UsesTLS() {
 				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox supports only some kinds of TLS"}
 			} else if seen.Status == 0 && s.H2C {
 				seen.HTTP = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "busybox does not speak HTTP/2"}

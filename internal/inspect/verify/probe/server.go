@@ -54,7 +54,8 @@ func Serve(ctx context.Context, pod string, ports []string) error {
 			return fmt.Errorf("%q is not a port such as 8080/tcp or 8080/udp", p)
 		})
 	}
-	if err := g.Wait(); ctx.Err() == nil {
+	err := g.Wait()
+	if ctx.Err() == nil {
 		return err
 	}
 	return nil

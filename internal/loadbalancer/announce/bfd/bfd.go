@@ -73,7 +73,8 @@ func (s *Session) run() {
 	defer s.release()
 	m := newMachine(s.cfg.Profile, rand.Uint32()|1)
 	// The peer may still have a session that was paused, and the first packet would end it. So the peer speaks first.
-	transmit, detect := time.NewTimer(max(listenTime, 2*s.cfg.Profile.Receive)), time.NewTimer(0)
+	transmit := time.NewTimer(max(listenTime, 2*s.cfg.Profile.Receive))
+	detect := time.NewTimer(0)
 	defer transmit.Stop()
 	defer detect.Stop()
 	detect.Stop()
@@ -99,7 +100,8 @@ func (s *Session) run() {
 		case <-detect.C:
 			failure = m.expire()
 		case p := <-s.in:
-			if m.resume(p); !m.accepts(p) {
+			m.resume(p)
+			if !m.accepts(p) {
 				continue
 			}
 			failure = m.receive(p)

@@ -111,7 +111,8 @@ func (p *Listeners) remove(at place, s *Session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l := p.open[at]
-	if delete(l.sessions, s.cfg.Remote); len(l.sessions) == 0 {
+	delete(l.sessions, s.cfg.Remote)
+	if len(l.sessions) == 0 {
 		l.conn.Close()
 		delete(p.open, at)
 	}
@@ -150,9 +151,13 @@ func (p *Listeners) listen(at place) (conn *net.UDPConn, err error) {
 // network control. device may be empty, and more may be nil.
 func SocketControl(device string, ipv6 bool, more func(fd int) error) func(_, _ string, c syscall.RawConn) error {
 	const networkControl = 0xc0
-	level, ttl, class := unix.IPPROTO_IP, unix.IP_TTL, unix.IP_TOS
+	level := unix.IPPROTO_IP
+	ttl := unix.IP_TTL
+	class := unix.IP_TOS
 	if ipv6 {
-		level, ttl, class = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS, unix.IPV6_TCLASS
+		level = unix.IPPROTO_IPV6
+		ttl = unix.IPV6_UNICAST_HOPS
+		class = unix.IPV6_TCLASS
 	}
 	set := func(fd int) error {
 		if device != "" {

@@ -71,16 +71,20 @@ func (m *machine) packet(final bool) packet.BFDHeader {
 // resume takes over the session that the peer still has with an earlier process, if p belongs to one.
 func (m *machine) resume(p packet.BFDHeader) {
 	if !m.spoken && p.State == packet.StateUp && p.YourDiscriminator != 0 {
-		m.discriminator, m.state = p.YourDiscriminator, packet.StateInit
+		m.discriminator = p.YourDiscriminator
+		m.state = packet.StateInit
 	}
 }
 
 // stop sets the state for the last packets.
 func (m *machine) stop(pause bool) {
 	if pause && m.state == packet.StateUp {
-		m.profile.Transmit, m.polling = max(m.profile.Transmit, pauseInterval), true
+		m.profile.Transmit = max(m.profile.Transmit, pauseInterval)
+		m.polling = true
 	} else {
-		m.state, m.diagnostic, m.polling = packet.StateAdminDown, packet.DiagnosticAdministrativelyDown, false
+		m.state = packet.StateAdminDown
+		m.diagnostic = packet.DiagnosticAdministrativelyDown
+		m.polling = false
 	}
 }
 
@@ -93,7 +97,8 @@ func (m *machine) accepts(p packet.BFDHeader) bool {
 
 // receive follows a packet of the peer. It returns an error if the session has failed.
 func (m *machine) receive(p packet.BFDHeader) (failure error) {
-	m.remote, m.polling = p, m.polling && !p.Final
+	m.remote = p
+	m.polling = m.polling && !p.Final
 	switch {
 	case p.State == packet.StateAdminDown:
 		if m.state != packet.StateDown {
@@ -106,7 +111,8 @@ func (m *machine) receive(p packet.BFDHeader) (failure error) {
 		return errors.New("BFD: the peer reports that the path has failed")
 	case p.State == packet.StateInit && m.state != packet.StateUp,
 		p.State == packet.StateUp && m.state == packet.StateInit:
-		m.state, m.diagnostic = packet.StateUp, packet.DiagnosticNoDiagnostic
+		m.state = packet.StateUp
+		m.diagnostic = packet.DiagnosticNoDiagnostic
 		m.polling = true
 	}
 	return nil
@@ -125,5 +131,7 @@ func (m *machine) expire() (failure error) {
 }
 
 func (m *machine) down(why packet.DiagnosticType) {
-	m.state, m.diagnostic, m.polling = packet.StateDown, why, false
+	m.state = packet.StateDown
+	m.diagnostic = why
+	m.polling = false
 }

@@ -33,7 +33,8 @@ type detector struct {
 func (d *detector) setProfile(p *model.BFDProfile) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.profile = p; p == nil {
+	d.profile = p
+	if p == nil {
 		d.reconcile(bfd.StopAdminDown)
 	} else {
 		d.reconcile(bfd.StopForHandover)
@@ -75,7 +76,9 @@ func (d *detector) reconcile(how bfd.StopMode) {
 	if d.session != nil {
 		d.session.Stop(how)
 	}
-	d.running, d.session, d.err = wanted, nil, nil
+	d.running = wanted
+	d.session = nil
+	d.err = nil
 	if wanted.Remote.IsValid() {
 		d.start()
 	}
@@ -83,7 +86,8 @@ func (d *detector) reconcile(how bfd.StopMode) {
 
 // start tries until the port is free. The BFD daemon of the last speaker may have it a little longer.
 func (d *detector) start() {
-	if d.session, d.err = d.ports.StartSession(d.running, d.failed); d.err == nil {
+	d.session, d.err = d.ports.StartSession(d.running, d.failed)
+	if d.err == nil {
 		d.started = time.Now()
 		return
 	}

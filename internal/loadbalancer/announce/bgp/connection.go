@@ -99,12 +99,14 @@ func handshake(w *wire, s *model.BGPSession, p path, restarted bool) (*terms, er
 // reports whether the peer watches the node with BFD.
 func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 	defer c.table.disconnect()
-	c.sent, c.unsent = map[netip.Prefix]bool{}, map[netip.Prefix]bool{}
+	c.sent = map[netip.Prefix]bool{}
+	c.unsent = map[netip.Prefix]bool{}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	// A peer that reads nothing must not delay the end.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(drainTime+closeTime, func() { c.Close() }) })()
-	refresh, closed := wake.New(), make(chan struct{})
+	refresh := wake.New()
+	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		fail(c.receive(refresh))
@@ -119,7 +121,8 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 	err := c.send(true, false)
 	for err == nil {
 		before := c.keepalive
-		if c.setKeepalive(c.wantedKeepalive()); c.keepalive != before {
+		c.setKeepalive(c.wantedKeepalive())
+		if c.keepalive != before {
 			ticker.Reset(c.keepalive)
 			_ = c.write(packet.NewBGPKeepAliveMessage()) // the reader reports a failed connection
 		}
@@ -188,7 +191,8 @@ type group struct {
 // send sends the changes of the table, or all of it. With drain, all routes say that they will be withdrawn.
 func (c *connection) send(all, drain bool) error {
 	changes, complete := c.table.take(all)
-	groups, gone := map[group][]netip.Prefix{}, map[bool][]netip.Prefix{}
+	groups := map[group][]netip.Prefix{}
+	gone := map[bool][]netip.Prefix{}
 	remove := func(p netip.Prefix) {
 		if c.sent[p] {
 			delete(c.sent, p)
@@ -196,7 +200,8 @@ func (c *connection) send(all, drain bool) error {
 		}
 	}
 	for p, a := range changes {
-		if delete(c.unsent, p); a == (interned{}) {
+		delete(c.unsent, p)
+		if a == (interned{}) {
 			remove(p)
 		} else {
 			g := group{a, p.Addr().Is6()}

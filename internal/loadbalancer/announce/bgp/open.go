@@ -104,7 +104,8 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 
 // setKeepalive shortens a keepalive time that fits the node's hold time, but not the peer's. 0 is the default.
 func (t *terms) setKeepalive(wanted time.Duration) {
-	if t.keepalive = t.hold / 3; wanted > 0 {
+	t.keepalive = t.hold / 3
+	if wanted > 0 {
 		t.keepalive = min(wanted, t.keepalive)
 	}
 }

@@ -19,7 +19,8 @@ func parseOpen(b []byte) (*packet.BGPOpen, error) {
 	if err := m.DecodeFromBytes(append(b[:fixed:fixed], 0)); err != nil {
 		return nil, err
 	}
-	rest, value := cryptobyte.String(b[fixed:]), (*cryptobyte.String).ReadUint8LengthPrefixed
+	rest := cryptobyte.String(b[fixed:])
+	value := (*cryptobyte.String).ReadUint8LengthPrefixed
 	if len(rest) > 1 && rest[0] != 0 && rest[1] == extended {
 		rest, value = rest[2:], (*cryptobyte.String).ReadUint16LengthPrefixed
 	}
@@ -45,7 +46,8 @@ func parseOpen(b []byte) (*packet.BGPOpen, error) {
 	return m, nil
 }
 
-var errCutOff = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil, "a parameter of its OPEN is cut off")
+var errCutOff = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, 0, nil,
+	"a parameter of its OPEN is cut off")
 
 func parseCapabilities(rest cryptobyte.String) (used []packet.ParameterCapabilityInterface, err error) {
 	for !rest.Empty() {

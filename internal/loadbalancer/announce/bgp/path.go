@@ -91,7 +91,8 @@ func (p path) followHops(ctx context.Context, cfg *Config, changed chan<- path) 
 		}
 		next := p
 		next.hop4, next.hop6 = netip.Addr{}, netip.Addr{}
-		if next.readAddrs(addrs, cfg.Addrs); next == p {
+		next.readAddrs(addrs, cfg.Addrs)
+		if next == p {
 			continue
 		}
 		select {
@@ -139,7 +140,8 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 			use(addrOf(a), slices.Contains(own, addrOf(a)))
 		}
 	}
-	if use(p.local, true); p.local.Is4() {
+	use(p.local, true)
+	if p.local.Is4() {
 		p.hop4 = p.local // also at the loopback
 	}
 }
@@ -174,8 +176,10 @@ func sign(fd int, peer netip.Addr, password model.Password) error {
 	signature := unix.TCPMD5Sig{Keylen: uint16(len(password))}
 	copy(signature.Key[:], password)
 	offset := 2 // of the address in a sockaddr, after the family
-	if signature.Addr.Family = unix.AF_INET; peer.Is6() {
-		signature.Addr.Family, offset = unix.AF_INET6, 6
+	signature.Addr.Family = unix.AF_INET
+	if peer.Is6() {
+		signature.Addr.Family = unix.AF_INET6
+		offset = 6
 	}
 	copy(signature.Addr.Data[offset:], peer.AsSlice())
 	if err := unix.SetsockoptTCPMD5Sig(fd, unix.IPPROTO_TCP, unix.TCP_MD5SIG, &signature); err != nil {

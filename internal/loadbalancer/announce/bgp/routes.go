@@ -57,7 +57,8 @@ func (t *routes) set(addr netip.Addr, next []announce.Route, drains func(announc
 			t.draining[addr] = append(t.draining[addr], drainingRoute{r, time.Now().Add(drainTime)})
 		}
 	}
-	if t.planned[addr] = next; len(next) == 0 {
+	t.planned[addr] = next
+	if len(next) == 0 {
 		delete(t.planned, addr)
 	}
 	return began

@@ -109,7 +109,9 @@ func (s *session) run(before []*session) {
 		case <-s.ctx.Done():
 		}
 	}
-	restarted, pause, began := true, retryMin, time.Now()
+	restarted := true
+	pause := retryMin
+	began := time.Now()
 	var refusal error // the last NOTIFICATION since the session was up
 	for s.ctx.Err() == nil {
 		established, err := s.connect(restarted)
@@ -117,7 +119,9 @@ func (s *session) run(before []*session) {
 			break
 		}
 		if !established.IsZero() {
-			if restarted, refusal = false, nil; time.Since(established) > stableTime {
+			restarted = false
+			refusal = nil
+			if time.Since(established) > stableTime {
 				pause = retryMin
 			}
 		}
@@ -162,7 +166,8 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	w := newWire(conn)
 	opened := context.AfterFunc(s.ctx, func() { conn.Close() })
 	agreed, err := handshake(w, &s.settings, p, restarted)
-	if opened(); err != nil {
+	opened()
+	if err != nil {
 		w.notify(err)
 		return established, err
 	}
@@ -180,7 +185,8 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 			if unsent != nil {
 				problem = unsent.Error()
 			}
-			if s.keepsRoutes.Store(agreed.gracefulRestart); s.settings.GracefulRestart && !agreed.gracefulRestart {
+			s.keepsRoutes.Store(agreed.gracefulRestart)
+			if s.settings.GracefulRestart && !agreed.gracefulRestart {
 				problem = joinReasons(problem, "the peer does not offer graceful restart")
 			}
 			s.record(status.BGPSession{
@@ -221,7 +227,10 @@ func (s *session) record(now status.BGPSession, report bool) {
 	if now.Up != s.status.Up {
 		s.status.Since = time.Now()
 	}
-	s.status.Up, s.status.Routes, s.status.Reason, s.status.LacksFamily = now.Up, now.Routes, now.Reason, now.LacksFamily
+	s.status.Up = now.Up
+	s.status.Routes = now.Routes
+	s.status.Reason = now.Reason
+	s.status.LacksFamily = now.LacksFamily
 	s.mu.Unlock()
 	if report {
 		s.report()
@@ -233,7 +242,8 @@ func (s *session) report() {
 	s.reporting.Lock()
 	defer s.reporting.Unlock()
 	peer, _ := s.newest()
-	state, text := s.state(), "a BGP session is down"
+	state := s.state()
+	text := "a BGP session is down"
 	if state.Up {
 		text = "a BGP session is up"
 	}

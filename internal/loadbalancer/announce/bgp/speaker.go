@@ -146,7 +146,8 @@ func (s *Speaker) follow(next *model.Snapshot) {
 		drains := func(r announce.Route) bool { return a != nil && a.CanDrainRoute(s.cfg.Node, r.Prefix) }
 		kept := s.routes.advertised(addr, planned)
 		draining = s.routes.set(addr, kept, drains) || draining
-		if delete(s.waiting, addr); len(kept) < len(planned) {
+		delete(s.waiting, addr)
+		if len(kept) < len(planned) {
 			s.waiting[addr] = true
 		}
 	})
@@ -185,7 +186,8 @@ func (s *Speaker) stopSessions(myTurn bool) {
 		case slices.ContainsFunc(s.peers, succeeds) && (session.keepsRoutes.Load() || i < 0):
 			s.retire(session, restarting)
 		case i >= 0 && !myTurn && s.cfg.AcquireResetLock != nil && session.state().Up:
-			if session.update(s.peers[i]); !s.queued {
+			session.update(s.peers[i])
+			if !s.queued {
 				s.queued = true
 				go takeTurn(s)
 			}
@@ -227,7 +229,8 @@ func (s *Speaker) retire(session *session, how ending) {
 // suspend sets or clears one of the reasons for having no sessions, and waits for the end of those that it stops.
 func (s *Speaker) suspend(reason *bool, set bool, how ending) {
 	s.mu.Lock()
-	if *reason = set; !set {
+	*reason = set
+	if !set {
 		s.startSessions()
 		s.mu.Unlock()
 		return

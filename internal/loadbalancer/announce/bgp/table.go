@@ -57,12 +57,15 @@ func (t *table) count(r announce.Route, n int) {
 		return c.advertisement == r.Advertisement && c.draining == r.Draining
 	})
 	if i < 0 {
-		i, all = len(all), append(all, claim{r.Advertisement, r.Draining, 0})
+		i = len(all)
+		all = append(all, claim{r.Advertisement, r.Draining, 0})
 	}
-	if all[i].addresses += n; all[i].addresses <= 0 {
+	all[i].addresses += n
+	if all[i].addresses <= 0 {
 		all = slices.Delete(all, i, i+1)
 	}
-	if t.claims[r.Prefix] = all; len(all) == 0 {
+	t.claims[r.Prefix] = all
+	if len(all) == 0 {
 		delete(t.claims, r.Prefix)
 	}
 	t.touched = append(t.touched, r.Prefix)
@@ -77,7 +80,8 @@ func (t *table) commit(complete bool) {
 		if next == t.routes[prefix] {
 			continue
 		}
-		if t.routes[prefix] = next; next == (interned{}) {
+		t.routes[prefix] = next
+		if next == (interned{}) {
 			delete(t.routes, prefix)
 		}
 		if t.changed != nil {
@@ -87,14 +91,16 @@ func (t *table) commit(complete bool) {
 	if len(t.changed) > 0 || complete != t.complete {
 		t.wake.Notify()
 	}
-	t.touched, t.complete = nil, complete
+	t.touched = nil
+	t.complete = complete
 }
 
 // take returns the routes that have changed since the last call. With all, it also returns the others.
 func (t *table) take(all bool) (changes map[netip.Prefix]interned, complete bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changes, t.changed = t.changed, map[netip.Prefix]interned{}
+	changes = t.changed
+	t.changed = map[netip.Prefix]interned{}
 	if changes == nil {
 		changes = make(map[netip.Prefix]interned, len(t.routes))
 	}
@@ -120,8 +126,10 @@ func merge(claims []claim) interned {
 	var communities []uint32
 	var large [][3]uint32
 	for _, c := range claims {
-		if ad := c.advertisement; c.draining == a.draining {
-			a.localPref, a.prepend = max(a.localPref, ad.LocalPref), max(a.prepend, ad.Prepend)
+		ad := c.advertisement
+		if c.draining == a.draining {
+			a.localPref = max(a.localPref, ad.LocalPref)
+			a.prepend = max(a.prepend, ad.Prepend)
 			communities, large = append(communities, ad.Communities...), append(large, ad.LargeCommunities...)
 		}
 	}

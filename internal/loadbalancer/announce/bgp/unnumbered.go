@@ -41,8 +41,8 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 	const onLink = 255
 	err = errors.Join(conn.SetICMPFilter(&filter), conn.SetMulticastHopLimit(onLink), conn.SetMulticastLoopback(false),
 		conn.SetControlMessage(ipv6.FlagHopLimit, true))
-	advertisement, solicitation := [16]byte{byte(ipv6.ICMPTypeRouterAdvertisement)},
-		[8]byte{byte(ipv6.ICMPTypeRouterSolicitation)}
+	advertisement := [16]byte{byte(ipv6.ICMPTypeRouterAdvertisement)}
+	solicitation := [8]byte{byte(ipv6.ICMPTypeRouterSolicitation)}
 	const pause = 4 * time.Second // between solicitations (RFC 4861, 10)
 	for i := time.Duration(0); err == nil && i < routerSearch; i += pause {
 		if _, err = raw.WriteTo(advertisement[:], &net.IPAddr{IP: net.IPv6linklocalallnodes}); err == nil {

@@ -100,7 +100,8 @@ func (t *terms) advertise(prefixes []netip.Prefix, a attributes) ([]*packet.BGPM
 	if err != nil {
 		return nil, err
 	}
-	common, size := t.pathAttributes(a), 0
+	common := t.pathAttributes(a)
+	size := 0
 	for _, attribute := range common {
 		size += attribute.Len()
 	}

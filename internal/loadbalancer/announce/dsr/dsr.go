@@ -95,7 +95,8 @@ func New(cfg Config) (*Applier, error) {
 		a.unable = errors.New("it sends no heartbeats")
 	}
 	if cfg.Commit == nil {
-		a.unable, cfg.Commit = errors.New("its agent does not run the component proxy"), conn.Commit
+		a.unable = errors.New("its agent does not run the component proxy")
+		cfg.Commit = conn.Commit
 	}
 	for _, id := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		if own := cfg.Node.Addr(id == nfnl.IPv6); own.IsValid() {
@@ -126,9 +127,13 @@ func (a *Applier) Close() error { return a.conn.Close() }
 func (a *Applier) Reset() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.seen, a.plan, a.asking, a.addresses = nil, nil, map[model.ServiceName]bool{}, map[netip.Addr]address{}
+	a.seen = nil
+	a.plan = nil
+	a.asking = map[model.ServiceName]bool{}
+	a.addresses = map[netip.Addr]address{}
 	for _, f := range a.families {
-		f.have, f.changes = nil, ports{}
+		f.have = nil
+		f.changes = ports{}
 	}
 }
 
@@ -200,7 +205,8 @@ func (a *Applier) follow(next *model.Snapshot) {
 		return
 	}
 	a.readLinks()
-	old, known := cmp.Or(a.plan, &announce.Plan{}), map[string]*hops{}
+	old := cmp.Or(a.plan, &announce.Plan{})
+	known := map[string]*hops{}
 	a.plan = old.Next(next)
 	changed := map[netip.Addr]bool{}
 	a.plan.Diff(old, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })

@@ -53,10 +53,17 @@ type kind struct {
 // kinds are TCP, and ICMP's errors about a reply of TCP, such as "packet too big".
 func (r rules) kinds() []kind {
 	const quoted = 8 // where an error has the headers of the reply
-	h, reg := r.family.Header(), nfnl.R(0)
-	icmp, tooBig, protocol, ports := uint8(unix.IPPROTO_ICMP), byte(3), uint32(quoted+9), uint32(quoted+20)
+	h := r.family.Header()
+	reg := nfnl.R(0)
+	icmp := uint8(unix.IPPROTO_ICMP)
+	tooBig := byte(3)
+	protocol := uint32(quoted + 9)
+	ports := uint32(quoted + 20)
 	if r.family == nfnl.IPv6 {
-		icmp, tooBig, protocol, ports = unix.IPPROTO_ICMPV6, 2, quoted+6, quoted+40
+		icmp = unix.IPPROTO_ICMPV6
+		tooBig = 2
+		protocol = quoted + 6
+		ports = quoted + 40
 	}
 	return []kind{
 		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
@@ -93,10 +100,13 @@ func decide(code nfnl.VerdictCode) []nfnl.Expr {
 
 // all returns the rules. A packet that they accept is translated as for policy Local.
 func (r rules) all() (all []nfnl.Rule) {
-	h, reg := r.family.Header(), nfnl.R(0)
+	h := r.family.Header()
+	reg := nfnl.R(0)
 	state := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
-	ttl, mark := pass.TTL{Header: h}, pass.DSRMark()
-	fromClient, syn := ttl.MatchWithoutMark(mark), nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
+	ttl := pass.TTL{Header: h}
+	mark := pass.DSRMark()
+	fromClient := ttl.MatchWithoutMark(mark)
+	syn := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
 	doubt := ttl.SetBits(doubted, doubted)
 	for _, k := range r.kinds() {
 		chain := "prerouting"
@@ -150,8 +160,9 @@ func (r rules) install(b *nfnl.Batch) {
 	set := nfnl.Set{Family: f, Table: tableName, Name: setPorts, KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
 		KeyLen: h.AddrLen + 4}
 	b.AddSet(set)
-	set.Name, set.Flags, set.DefaultTimeoutMS = setUnsettled, nfnl.Timeout,
-		uint64(announce.ConvergencePeriod.Milliseconds())
+	set.Name = setUnsettled
+	set.Flags = nfnl.Timeout
+	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())
 	b.AddSet(set)
 	for _, name := range hopSets {
 		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: name, Flags: nfnl.Map, KeyLen: h.AddrLen + 8,
@@ -170,7 +181,8 @@ func (r rules) install(b *nfnl.Batch) {
 
 // CheckKernelSupport returns an error if a kernel cannot run the rules of an IP family.
 func CheckKernelSupport(kernel *nfnl.Conn, f nfnl.Family) error {
-	h, reg := f.Header(), nfnl.R(0)
+	h := f.Header()
+	reg := nfnl.R(0)
 	for _, needed := range []struct {
 		name string
 		expr nfnl.Expr

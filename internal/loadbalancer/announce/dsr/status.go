@@ -90,7 +90,8 @@ func (a *Applier) Diff() (lines []string, err error) {
 			return nil, err
 		}
 		differs := func(at netip.AddrPort, how string) {
-			lines, f.have = append(lines, fmt.Sprintf("direct server return for %s: %s", at, how)), nil
+			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", at, how))
+			f.have = nil
 		}
 		for at, want := range a.ports(id) {
 			if have[at] == nil {

@@ -63,7 +63,10 @@ func (h *hearing) resume(now time.Time) {
 	h.renew(now)
 }
 
-func (h *hearing) renew(now time.Time) { h.renewed, h.fit = now, now.Add(hold) }
+func (h *hearing) renew(now time.Time) {
+	h.renewed = now
+	h.fit = now.Add(hold)
+}
 
 // together reports whether an agent became new at the same time as this one: the machine under them has stood still, or
 // the network between them. They must also cease to be new at the same time. Otherwise, the first one takes over all
@@ -96,7 +99,10 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	}
 	h.excuse(now.Sub(h.judged) - interval)
 	h.judged = now
-	loud, silent, late := 1, 0, 0 // itself is loud
+	// itself is loud
+	loud := 1
+	silent := 0
+	late := 0
 	with := h.witness == ""
 	states := map[string]model.PeerState{}
 	for name, l := range h.last {

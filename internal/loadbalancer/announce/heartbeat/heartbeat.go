@@ -274,7 +274,8 @@ func (h *Heartbeat) send(conn sender, to netip.Addr, echo uint64, links bool) {
 		m.links = h.sentLinks.text
 	}
 	h.mu.Unlock()
-	packet, at := m.seal(h.signer), netip.AddrPortFrom(to, Port)
+	packet := m.seal(h.signer)
+	at := netip.AddrPortFrom(to, Port)
 	if _, err := conn.WriteToUDPAddrPort(packet, at); err != nil { // maybe about an earlier packet to another agent
 		_, _ = conn.WriteToUDPAddrPort(packet, at)
 	}
@@ -316,7 +317,8 @@ func (h *Heartbeat) receive(conn sender, packet []byte, from netip.AddrPort) (re
 		return "signature"
 	}
 	h.mu.Lock()
-	paused, known := h.paused, m.echo == h.session
+	paused := h.paused
+	known := m.echo == h.session
 	heard := !paused && known && h.guard(m.name).accept(m)
 	if heard {
 		h.hearing.hear(m.name, m.state, h.now())

@@ -47,7 +47,8 @@ func encodeLinks(links model.LANInterfaces) string {
 // update returns the report with the text of a message. The same text keeps its pointer, and so changes no snapshot.
 func (r linkReport) update(text string) linkReport {
 	if text != r.text {
-		if r = (linkReport{text: text}); json.Unmarshal([]byte(text), &r.links) != nil {
+		r = (linkReport{text: text})
+		if json.Unmarshal([]byte(text), &r.links) != nil {
 			r.links = nil
 		}
 	}
@@ -77,7 +78,8 @@ func (o *ownLinks) set(links model.LANInterfaces, now time.Time) {
 			o.returned[l.Name] = returnedLink{l, now.Add(hold)}
 		}
 	}
-	o.links, o.outdated = links, true
+	o.links = links
+	o.outdated = true
 }
 
 func (o *ownLinks) at(now time.Time) linkReport {
@@ -90,7 +92,8 @@ func (o *ownLinks) at(now time.Time) linkReport {
 				links[i] = r.down
 			}
 		}
-		o.report, o.outdated = o.report.update(encodeLinks(links)), false
+		o.report = o.report.update(encodeLinks(links))
+		o.outdated = false
 	}
 	return o.report
 }
@@ -105,19 +108,23 @@ func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 // addLinks adds the links to the peers. This agent reports its own only if it hears others, and all of them read
 // links: an older agent would not take over its share of the addresses. The mutex is held.
 func (h *Heartbeat) addLinks(peers []model.Peer) {
-	heard, readers, self := 0, 0, 0
+	heard := 0
+	readers := 0
+	self := 0
 	for i, p := range peers {
 		switch {
 		case p.NodeName == h.cfg.Self.Name:
 			self = i
 		case p.State < model.PeerDead:
 			peers[i].Interfaces = h.heardLinks[p.NodeName].links
-			if heard++; readsLinks(h.guard(p.NodeName).number) {
+			heard++
+			if readsLinks(h.guard(p.NodeName).number) {
 				readers++
 			}
 		}
 	}
-	if h.sentLinks = (linkReport{}); heard > 0 && readers == heard {
+	h.sentLinks = (linkReport{})
+	if heard > 0 && readers == heard {
 		h.sentLinks = h.links.at(h.now())
 	}
 	peers[self].Interfaces = h.sentLinks.links

@@ -66,7 +66,8 @@ func parse(b []byte) (m message, ok bool) {
 		number:  binary.BigEndian.Uint64(numbers[16:]),
 		name:    string(b[header : len(b)-sha256.Size]),
 	}
-	if ok = b[len(magic)] == version; b[len(magic)] == withLinks {
+	ok = b[len(magic)] == version
+	if b[len(magic)] == withLinks {
 		m.name, m.links, ok = strings.Cut(m.name, "\x00")
 	}
 	return m, ok && len(m.name) <= maxName && m.state <= model.PeerPartitioned

@@ -47,7 +47,9 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 	}
 	r.last = now
 	if now.Sub(r.defended) >= defendInterval {
-		r.defended, t.next = now, now.Add(quickPause) // announces the address, and probes for the other machine
+		// announces the address, and probes for the other machine
+		r.defended = now
+		t.next = now.Add(quickPause)
 		if t.next.Before(s.nextDue) {
 			s.nextDue = t.next
 		}

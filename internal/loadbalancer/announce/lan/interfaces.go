@@ -68,7 +68,8 @@ func (s *Speaker) answersAt(p *port, m Message) bool {
 // place returns the links on which an address is announced, and reports once if it has none, or is in the network of
 // none. The caller holds the mutex.
 func (s *Speaker) place(a netip.Addr, t *announced) []*port {
-	homes, planned := s.homes(a), s.plan.Lookup(a)
+	homes := s.homes(a)
+	planned := s.plan.Lookup(a)
 	if planned == nil || len(s.ports) == 0 {
 		return homes
 	}

@@ -167,7 +167,9 @@ func (s *Speaker) follow(next *model.Snapshot) {
 		case t == nil || !t.until.IsZero():
 			s.waiting[a] = true
 		case last != nil && !slices.Equal(last.Interfaces, planned.Interfaces):
-			t.times, t.next, s.nextDue = 0, time.Time{}, time.Time{}
+			t.times = 0
+			t.next = time.Time{}
+			s.nextDue = time.Time{}
 		}
 	})
 	s.plan = plan // last, so that the next call repeats the work after a panic
@@ -236,7 +238,8 @@ func (s *Speaker) take(next *model.Snapshot, held func(model.ServiceName) bool) 
 func (s *Speaker) IsAnnounced(a netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t, now := s.addrs[a], time.Now()
+	t := s.addrs[a]
+	now := time.Now()
 	return t != nil && !t.misplaced && (t.until.IsZero() || now.Before(t.until)) && !t.rival.isNew(now) &&
 		!s.outdated()
 }
@@ -258,7 +261,8 @@ func (s *Speaker) outdated() bool {
 func (s *Speaker) SetMuted(muted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.muted = muted; muted {
+	s.muted = muted
+	if muted {
 		s.plan = &announce.Plan{} // so that every address is new to the next Publish
 		clear(s.addrs)
 		clear(s.waiting)
@@ -268,7 +272,8 @@ func (s *Speaker) SetMuted(muted bool) {
 // reannounce makes every address due, as if it were new. The caller holds the mutex.
 func (s *Speaker) reannounce() {
 	for _, t := range s.addrs {
-		t.times, t.next = 0, time.Time{}
+		t.times = 0
+		t.next = time.Time{}
 	}
 	s.nextDue = time.Time{}
 }
@@ -305,7 +310,8 @@ func (s *Speaker) announceDue() (next time.Duration, err error) {
 		if failure != nil {
 			link.fail(failure)
 		}
-		sent, err = sent || failure == nil, errors.Join(err, failure)
+		sent = sent || failure == nil
+		err = errors.Join(err, failure)
 	}
 	if sent {
 		return next, nil
@@ -324,7 +330,8 @@ func (s *Speaker) due(now time.Time) (due map[*openLink][]netip.Addr, next time.
 		return nil, retryMin
 	}
 
-	due, s.nextDue = map[*openLink][]netip.Addr{}, now.Add(slowPause)
+	due = map[*openLink][]netip.Addr{}
+	s.nextDue = now.Add(slowPause)
 	for a, t := range s.addrs {
 		if !t.until.IsZero() {
 			if !now.Before(t.until) {

@@ -75,7 +75,8 @@ func WatchLinks(ctx context.Context, ns netns.NS, own []netip.Addr, found func([
 		if first || !reflect.DeepEqual(links, last) {
 			found(links)
 		}
-		first, last = false, links
+		first = false
+		last = links
 		return nil
 	})
 }
@@ -111,7 +112,8 @@ func listLinks(ns netns.NS, own []netip.Addr, last []Link) (usable []Link, err e
 			if a.MasterIndex != 0 || a.RawFlags&unix.IFF_NOARP != 0 || guestLinks.MatchString(a.Name) {
 				continue
 			}
-			if l.Down = a.Flags&net.FlagRunning == 0; l.Down && before >= 0 && len(last[before].Addrs) > 0 {
+			l.Down = a.Flags&net.FlagRunning == 0
+			if l.Down && before >= 0 && len(last[before].Addrs) > 0 {
 				l.Addrs = last[before].Addrs // NetworkManager and systemd-networkd remove them
 			}
 		}

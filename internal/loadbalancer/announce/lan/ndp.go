@@ -158,7 +158,8 @@ func parseNDP(b []byte) (m Message, ok bool) {
 	if !advertised && b[40] != solicitation || b[41] != 0 || checksum(b) != 0 {
 		return m, false
 	}
-	m.From, m.Addr = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[48:64]))
+	m.From = netip.AddrFrom16([16]byte(b[8:24]))
+	m.Addr = netip.AddrFrom16([16]byte(b[48:64]))
 	for options := b[solicitLen:]; len(options) > 0; {
 		if len(options) < 2 || options[1] == 0 || len(options) < 8*int(options[1]) {
 			return m, false
@@ -170,7 +171,8 @@ func parseNDP(b []byte) (m Message, ok bool) {
 		options = options[8*int(options[1]):]
 	}
 	if advertised {
-		if m.From = m.Addr; m.MAC == (MAC{}) {
+		m.From = m.Addr
+		if m.MAC == (MAC{}) {
 			return m, false
 		}
 	}

@@ -113,7 +113,9 @@ func (s *Speaker) serve(ctx context.Context, p *port, l Link) error {
 func (s *Speaker) setOpen(p *port, open *openLink, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.open, p.broken = open, err; open != nil {
+	p.open = open
+	p.broken = err
+	if open != nil {
 		s.reannounce()
 		s.wake.Notify()
 	}

@@ -82,9 +82,11 @@ func (p *Path) ensureProbeTable(f nfnl.Family) error {
 		b.AddElements(f, tableName, setAccepted, nfnl.Element{Key: acceptedKey(), HasCounter: true})
 
 		chain := nfnl.Chain{Family: f, Table: tableName, Type: "filter", Hook: nfnl.Output}
-		chain.Name, chain.Priority = "first", nfnl.PriorityRaw-1
+		chain.Name = "first"
+		chain.Priority = nfnl.PriorityRaw - 1
 		b.AddChain(chain)
-		chain.Name, chain.Priority = "last", math.MaxInt32-1
+		chain.Name = "last"
+		chain.Priority = math.MaxInt32 - 1
 		b.AddChain(chain)
 	})
 }

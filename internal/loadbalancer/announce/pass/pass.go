@@ -157,9 +157,11 @@ func (p *Path) Run(ctx context.Context) error {
 		case <-needed:
 		}
 
-		tick, needed = nil, p.needed
+		tick = nil
+		needed = p.needed
 		if p.Check() {
-			tick, needed = time.After(checkInterval), nil
+			tick = time.After(checkInterval)
+			needed = nil
 		}
 	}
 }

@@ -141,7 +141,8 @@ func (r *Relay) follow(next *model.Snapshot) {
 		r.inherit(next)
 	}
 
-	plan, obstacles := r.plan.Next(next), r.cfg.Path.Obstacles()
+	plan := r.plan.Next(next)
+	obstacles := r.cfg.Path.Obstacles()
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, now *announce.Announcement) {
 		if r.moved[addr] == nil && old != nil && now != nil && old.Node != "" && old.Node != now.Node {
@@ -167,7 +168,9 @@ func (r *Relay) follow(next *model.Snapshot) {
 	for addr := range changed {
 		r.update(next, addr, plan.Lookup(addr), gone)
 	}
-	r.plan, r.inherited = plan, false // last, so that the next call repeats the work after a panic
+	// last, so that the next call repeats the work after a panic
+	r.plan = plan
+	r.inherited = false
 }
 
 // guessLastAnnouncer is for an address that this node announces from its start. While it was down, or not yet in the

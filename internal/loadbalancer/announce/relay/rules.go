@@ -50,10 +50,13 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 	for _, name := range allSets() {
 		set := nfnl.Set{Family: f, Table: tableName, Name: name, KeyType: h.AddrType, KeyLen: h.AddrLen}
 		if hasNumber(name) {
-			set.KeyType, set.KeyLen = nfnl.Concat(h.AddrType, nfnl.TypePort), h.AddrLen+4
+			set.KeyType = nfnl.Concat(h.AddrType, nfnl.TypePort)
+			set.KeyLen = h.AddrLen + 4
 		}
 		if hasNode(name) {
-			set.Flags, set.DataType, set.DataLen = nfnl.Map, h.AddrType, h.AddrLen
+			set.Flags = nfnl.Map
+			set.DataType = h.AddrType
+			set.DataLen = h.AddrLen
 		}
 		if expires(name) {
 			set.Flags |= nfnl.Timeout
@@ -66,7 +69,8 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 		{Name: "segments"},
 		{Name: "datagrams"},
 	} {
-		c.Family, c.Table = f, tableName
+		c.Family = f
+		c.Table = tableName
 		b.AddChain(c)
 		b.FlushChain(f, tableName, c.Name)
 	}
@@ -77,7 +81,8 @@ func install(b *nfnl.Batch, f nfnl.Family, link string) {
 
 // rules returns the rules of a family. A packet that they accept is translated like a new connection.
 func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
-	h, ttl := f.Header(), pass.TTL{Header: f.Header()}
+	h := f.Header()
+	ttl := pass.TTL{Header: f.Header()}
 	key, node := nfnl.R(0), nfnl.R(10)
 	add := func(chain, comment string, parts ...[]nfnl.Expr) {
 		all = append(all, nfnl.Rule{Family: f, Table: tableName, Chain: chain, Comment: comment,
@@ -111,7 +116,8 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 
 	fromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|entering))
 	mayWalk := ttl.Compare(walking, nfnl.NotEqual, 0)
-	doubt, inDoubt := ttl.SetBits(doubted, doubted), ttl.Compare(doubted, nfnl.NotEqual, 0)
+	doubt := ttl.SetBits(doubted, doubted)
+	inDoubt := ttl.Compare(doubted, nfnl.NotEqual, 0)
 
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, usedUp), drop)
 	add("segments", "from the client", fromClient)

@@ -47,7 +47,9 @@ func newTables(conn *nfnl.Conn) *tables {
 
 // read replaces have by the kernel's elements.
 func (t *tables) read() {
-	t.have, t.count, t.links = map[netip.Addr][]element{}, map[nfnl.Family]int{}, map[nfnl.Family]string{}
+	t.have = map[netip.Addr][]element{}
+	t.count = map[nfnl.Family]int{}
+	t.links = map[nfnl.Family]string{}
 	for _, f := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		size := f.Header().AddrLen
 		for _, set := range allSets() {

@@ -127,7 +127,8 @@ func (s *Server) keep(ctx context.Context, addrs []netip.Addr, port uint16, h ht
 	if len(addrs) == 0 {
 		addrs = []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	}
-	pause, warn := 10*time.Second, time.Now()
+	pause := 10 * time.Second
+	warn := time.Now()
 	if s.cfg.Sockets.HasPredecessor() { // the last process may have the port at other addresses, and frees it soon
 		pause, warn = 20*time.Millisecond, warn.Add(pause)
 	}
@@ -188,12 +189,14 @@ func (s *Server) answerNode(w http.ResponseWriter, withNode bool) {
 		h.NodeEligible = &eligible
 		ok = ok && eligible
 	}
-	status, answers := http.StatusServiceUnavailable, s.figures.livez
+	status := http.StatusServiceUnavailable
+	answers := s.figures.livez
 	if withNode {
 		answers = s.figures.healthz
 	}
 	if ok {
-		status, h.LastUpdated = http.StatusOK, now
+		status = http.StatusOK
+		h.LastUpdated = now
 	}
 	answers.WithLabelValues(strconv.Itoa(status)).Inc()
 	body, err := json.Marshal(h)

@@ -202,7 +202,8 @@ func (s *Server) add(name model.ServiceName, number uint16) *port {
 	p := &port{number: number}
 	p.check.Store(new(health.Check))
 	p.http = newHTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, p.check.Load()) }))
-	if s.open(p); s.awaits(p.taken) {
+	s.open(p)
+	if s.awaits(p.taken) {
 		s.serves.Go(func() {
 			for s.vacancies.await(context.Background()); s.reopen(name, p); {
 				s.vacancies.await(context.Background())
@@ -227,7 +228,8 @@ func (s *Server) reopen(name model.ServiceName, p *port) (again bool) {
 	if s.ports[name] != p {
 		return false
 	}
-	if s.open(p); p.taken == nil {
+	s.open(p)
+	if p.taken == nil {
 		s.vacancies.wakeAll()
 	}
 	return p.taken != nil

@@ -195,7 +195,8 @@ func Diff(before, after string) string {
 	}
 	var diff strings.Builder
 	for _, l := range strings.Split(before, "\n") {
-		if count[l]--; count[l] < 0 {
+		count[l]--
+		if count[l] < 0 {
 			fmt.Fprintf(&diff, "-%s\n", l)
 		}
 	}

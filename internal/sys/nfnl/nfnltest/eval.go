@@ -76,7 +76,8 @@ func (k *Kernel) Run(f nfnl.Family, name, chainName string, p Packet) Result {
 // chain evaluates the rules of a chain and returns the chain in which to continue.
 func (m *machine) chain(c *chain) (next string) {
 	for _, r := range c.rules {
-		m.set, m.goTo = [16]bool{}, ""
+		m.set = [16]bool{}
+		m.goTo = ""
 		for _, e := range r.Exprs {
 			if !m.step(e) {
 				break
@@ -178,7 +179,9 @@ func (m *machine) random(n uint32) uint32 {
 }
 
 func (m *machine) payload(base, offset, length uint32) []byte {
-	src, dst, at := m.p.Src.Addr().AsSlice(), m.p.Dst.Addr().AsSlice(), uint32(12)
+	src := m.p.Src.Addr().AsSlice()
+	dst := m.p.Dst.Addr().AsSlice()
+	at := uint32(12)
 	if m.f == nfnl.IPv6 {
 		at = 8
 	}
@@ -282,7 +285,8 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 			continue
 		}
 		if c := bytes.Compare(e.Key, best.Key); !ok || c > 0 || c == 0 && best.IntervalEnd {
-			best, ok = e, true
+			best = e
+			ok = true
 		}
 	}
 	if ok && !best.IntervalEnd {
@@ -299,7 +303,8 @@ func (s *set) catchAll() (nfnl.Element, bool) {
 // findRanges looks up a key in a set whose elements have a range for each field.
 func (s *set) findRanges(key []byte) (nfnl.Element, bool) {
 	for _, e := range s.elements {
-		at, in := uint32(0), true
+		at := uint32(0)
+		in := true
 		for _, n := range s.FieldLens {
 			f := key[at : at+n]
 			in = in && bytes.Compare(e.Key[at:at+n], f) <= 0 && bytes.Compare(f, e.KeyEnd[at:at+n]) <= 0
@@ -340,7 +345,8 @@ func (m *machine) nat(a func(uint16) []byte) {
 		length = 16
 	}
 	addr, _ := netip.AddrFromSlice(m.value(a(unix.NFTA_NAT_REG_ADDR_MIN), length))
-	m.out.Action, m.out.To = "snat", netip.AddrPortFrom(addr, 0)
+	m.out.Action = "snat"
+	m.out.To = netip.AddrPortFrom(addr, 0)
 	if nfnl.DecodeU32(a(unix.NFTA_NAT_TYPE)) == unix.NFT_NAT_DNAT {
 		m.out.Action = "dnat"
 		port := m.p.Dst.Port()

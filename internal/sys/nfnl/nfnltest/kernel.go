@@ -105,7 +105,8 @@ func (k *Kernel) apply(b *nfnl.Batch, fault Fault) error {
 		return &nfnl.Error{Errno: nfnl.ErrGenerationMismatch, Index: -1, Message: "commit"}
 	}
 	before := k.copyTables()
-	k.changed, k.flushed = false, map[*set]bool{}
+	k.changed = false
+	k.flushed = map[*set]bool{}
 	i := 0
 	for m := range b.Messages() {
 		if errno := k.message(m); errno != 0 {
@@ -301,6 +302,8 @@ func (t *table) dump(b *strings.Builder) {
 }
 
 func clone(e nfnl.Element) nfnl.Element {
-	e.Key, e.KeyEnd, e.Data = bytes.Clone(e.Key), bytes.Clone(e.KeyEnd), bytes.Clone(e.Data)
+	e.Key = bytes.Clone(e.Key)
+	e.KeyEnd = bytes.Clone(e.KeyEnd)
+	e.Data = bytes.Clone(e.Data)
 	return e
 }

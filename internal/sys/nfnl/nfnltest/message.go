@@ -214,7 +214,8 @@ func (s *set) overlaps(e nfnl.Element) bool {
 		return false
 	}
 	for _, other := range s.elements {
-		at, common := uint32(0), true
+		at := uint32(0)
+		common := true
 		for _, n := range s.FieldLens {
 			common = common && bytes.Compare(other.Key[at:at+n], e.KeyEnd[at:at+n]) <= 0 &&
 				bytes.Compare(e.Key[at:at+n], other.KeyEnd[at:at+n]) <= 0
