@@ -69,7 +69,7 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	used, isPod := flagsOfPods[cfg.Workload.Name]
 	var metrics []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
-		if len(used) > 0 && !slices.Contains(used, f.Name) || !isPod && slices.Contains(onlyPods, f.Name) {
+		if (len(used) > 0 && !slices.Contains(used, f.Name)) || (!isPod && slices.Contains(onlyPods, f.Name)) {
 			cfg.Log.Warn("this setting has no effect in this workload", "setting", f.Name,
 				"workload", cmp.Or(cfg.Workload.Name, "agent"))
 		}

@@ -46,7 +46,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			}
 		case <-retry.C:
 		case <-observe.C:
-			if l.cfg.Paused != nil && l.cfg.Paused() || !l.observe(ctx) {
+			if (l.cfg.Paused != nil && l.cfg.Paused()) || !l.observe(ctx) {
 				continue
 			}
 		}

@@ -256,7 +256,7 @@ func (f *upFlags) config(c *cobra.Command, inst instance.Instance) (instance.Con
 	}
 	var routers []netip.Addr
 	if want.HostIsNode {
-		if given("node-cidr") || given("nodes") && f.numNodes != 1 {
+		if given("node-cidr") || (given("nodes") && f.numNodes != 1) {
 			return want, client.UsageError(
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
 

@@ -73,7 +73,7 @@ func (a *address) hasHostname(target []byte) bool {
 func (a *address) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []byte, answer Answer) {
 	question := len(msg)
 	for i, n := range a.names {
-		if i > 0 && a.names[0].cluster || a.repeats(i) {
+		if (i > 0 && a.names[0].cluster) || a.repeats(i) {
 			continue
 		}
 		target := make([]byte, 0, maxName)

@@ -130,7 +130,7 @@ func (v View) implied(n *Name, front int) bool {
 		return true
 	}
 	suffix := string(n.from(n.labels - 2))
-	return suffix == inAddrArpa && n.labels < 4+2 && numeric(n) || suffix == ip6Arpa && n.labels < 32+2 && numeric(n)
+	return (suffix == inAddrArpa && n.labels < 4+2 && numeric(n)) || (suffix == ip6Arpa && n.labels < 32+2 && numeric(n))
 }
 
 // numeric reports whether every label of a reverse name could be one of an address.
@@ -218,7 +218,7 @@ func undash(l []byte) (netip.Addr, bool) {
 }
 
 func (v View) appendPod(msg []byte, a netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
-	if a.Is4() && qtype == TypeA || a.Is6() && qtype == TypeAAAA {
+	if (a.Is4() && qtype == TypeA) || (a.Is6() && qtype == TypeAAAA) {
 		return appendAddr(msg, questionPtr, v.tree.zone.ttl, a), Answer{Answers: 1}
 	}
 	return v.appendEmpty(msg, apex)

@@ -119,7 +119,7 @@ func (n *Name) reversed(ipv4 bool, bits int) (_ netip.Addr, front int, ok bool) 
 
 // octet reads "0" to "255", without leading zeros.
 func octet(l []byte) (byte, bool) {
-	if len(l) == 0 || len(l) > 3 || len(l) > 1 && l[0] == '0' {
+	if len(l) == 0 || len(l) > 3 || (len(l) > 1 && l[0] == '0') {
 		return 0, false
 	}
 	v := 0

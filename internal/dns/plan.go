@@ -222,7 +222,7 @@ func (g *gathering) endpoint(b *model.Backend) (name string, dashed bool) {
 // distance orders answers by trafficDistribution: near endpoints first, none left out, which the specification allows.
 func distance(s *model.Service, b *model.Backend, n *model.Node) uint8 {
 	switch {
-	case n == nil || n.Name == "" || !s.PreferSameNode && !s.PreferSameZone:
+	case n == nil || n.Name == "" || (!s.PreferSameNode && !s.PreferSameZone):
 		return 0
 	case s.PreferSameNode && b.NodeName == n.Name:
 		return 0

@@ -44,7 +44,7 @@ func (v View) Resolve(name string) (r Resolution) {
 		var n Name
 		n.Parse(q[headerLen:])
 		msg, a := v.AppendAnswer(q, &n, qtype, maxMessage, 0)
-		r.Exists = r.Exists || !a.NeedsUpstream && a.Rcode == RcodeSuccess
+		r.Exists = r.Exists || (!a.NeedsUpstream && a.Rcode == RcodeSuccess)
 		r.NeedsUpstream = r.NeedsUpstream || a.NeedsUpstream || a.CNAMETarget != ""
 		for _, rr := range unpack(msg[:len(q)], a.Answers, msg[len(q):]) {
 			r.AddRecord(rr)

@@ -336,7 +336,7 @@ func existence(yes bool) int {
 func (t *Table) refer(e edit, namespace string, delta int) {
 	for _, kind := range []string{"svc", "pod"} {
 		name := t.zone.under(namespace, kind)
-		hidden := !t.zone.options.exposed(namespace) || kind == "pod" && t.zone.options.Pods == PodsDisabled
+		hidden := !t.zone.options.exposed(namespace) || (kind == "pod" && t.zone.options.Pods == PodsDisabled)
 		if name == "" || delta == 0 || hidden {
 			continue
 		}

@@ -25,7 +25,7 @@ func (r AddressRule) String() string {
 // DeniesAddress reports whether rules keep a client out. An address that is not valid passes no "deny".
 func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 	for _, r := range rules {
-		if !r.Range.IsValid() || r.Range.Contains(client) || !client.IsValid() && !r.Allow {
+		if !r.Range.IsValid() || r.Range.Contains(client) || (!client.IsValid() && !r.Allow) {
 			return !r.Allow
 		}
 	}
@@ -35,7 +35,7 @@ func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 // WithAddressRules returns a copy of a, which may be nil, with rules behind its own lists. As in nginx, they have no
 // effect behind a list of allowed addresses.
 func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
-	if len(rules) == 0 || a != nil && len(a.Allow) > 0 {
+	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
 		return a
 	}
 	var out AccessControl

@@ -103,7 +103,7 @@ func (l *LoadBalancing) BGPNotes() (all []string) {
 	for _, kind := range []string{"BGPPeer", "BGPAdvertisement", "BFDProfile", "Community", "ConfigMap"} {
 		for _, n := range l.Notes {
 			// An error in the ConfigMap that is no Problem of the pools is in its settings for BGP.
-			if n.Object.Kind == kind && (kind != "ConfigMap" || n.Reason == InvalidConfig && l.Problem == "") {
+			if n.Object.Kind == kind && (kind != "ConfigMap" || (n.Reason == InvalidConfig && l.Problem == "")) {
 				all = append(all, n.String())
 			}
 		}

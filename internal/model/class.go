@@ -22,7 +22,7 @@ const (
 
 // IsServedAt reports whether the class is served at the own address of a class, or at the shared one if that is empty.
 func (c *ProxyConfig) IsServedAt(class string) bool {
-	return c.Class == class || class == "" && c.Placement != AtDedicatedAddress
+	return c.Class == class || (class == "" && c.Placement != AtDedicatedAddress)
 }
 
 // ClientTimeouts has the settings of a class for the connections of clients. A zero time stands for the proxy's

@@ -56,7 +56,7 @@ func (e ScheduledClose) IsDue(now time.Time) bool { return e.Reason != "" && e.A
 
 // Earlier returns whichever of e and o comes first.
 func (e ScheduledClose) Earlier(o ScheduledClose) ScheduledClose {
-	if e.Reason == "" || o.Reason != "" && o.At.Before(e.At) {
+	if e.Reason == "" || (o.Reason != "" && o.At.Before(e.At)) {
 		return o
 	}
 	return e

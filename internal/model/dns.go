@@ -31,8 +31,8 @@ func (p DNSProblem) String() string { return strings.TrimSuffix(p.Text+"; "+p.Ad
 
 // Equal reports whether both have the same content; either may be nil.
 func (c *DNSConfig) Equal(o *DNSConfig) bool {
-	return c == o || c != nil && o != nil && c.Corefile == o.Corefile && maps.Equal(c.Custom, o.Custom) &&
-		maps.Equal(c.ConfigMaps, o.ConfigMaps)
+	return c == o || (c != nil && o != nil && c.Corefile == o.Corefile && maps.Equal(c.Custom, o.Custom) &&
+		maps.Equal(c.ConfigMaps, o.ConfigMaps))
 }
 
 func (c *DNSConfig) writeText(w io.Writer) {

@@ -315,7 +315,7 @@ func HostnamesIntersect(a, b string) bool { return HostnameCovers(a, b) || Hostn
 // HostnameCovers reports whether a hostname of the Gateway API matches all names that another one does.
 func HostnameCovers(outer, inner string) bool {
 	suffix, wildcard := strings.CutPrefix(outer, "*")
-	return outer == "" || outer == inner || wildcard && len(inner) > len(suffix) && strings.HasSuffix(inner, suffix)
+	return outer == "" || outer == inner || (wildcard && len(inner) > len(suffix) && strings.HasSuffix(inner, suffix))
 }
 
 // SplitHost divides the value of a Host header. An IPv6 address keeps its brackets.

@@ -174,7 +174,7 @@ func (i *Ingress) TakesPrecedence(o *Ingress) bool {
 // RestrictsAccess reports whether the Ingress asks to keep some requests out, with or without success.
 func (i *Ingress) RestrictsAccess() bool {
 	return i.Protection().IsRequested() || i.Policy().RestrictsAccess() || i.Policy().TLS.HasClientAuth() ||
-		i.Policy().Snippet.MayReject() || i.Policy().StaticResponse != nil && i.Policy().StaticResponse.Status >= 400
+		i.Policy().Snippet.MayReject() || (i.Policy().StaticResponse != nil && i.Policy().StaticResponse.Status >= 400)
 }
 
 // HTTPSRedirect says when a request over plain HTTP is redirected to HTTPS.
@@ -283,7 +283,7 @@ func (c *Certificate) Covers(host string) bool {
 		n = strings.ToLower(n)
 		if suffix, ok := strings.CutPrefix(n, "*"); ok {
 			_, rest, _ := strings.Cut(host, ".")
-			return n == host || !strings.HasPrefix(host, "*") && suffix == "."+rest
+			return n == host || (!strings.HasPrefix(host, "*") && suffix == "."+rest)
 		}
 		return n == host
 	})

@@ -164,7 +164,7 @@ func (m OrderedMap[K, V]) Values() iter.Seq[V] {
 }
 
 func (n *treapNode[K, V]) walk(yield func(K, V) bool) bool {
-	return n == nil || n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield)
+	return n == nil || (n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield))
 }
 
 // walkFrom is like walk, but starts at the key first.

@@ -112,7 +112,7 @@ type Socket struct {
 func (s Socket) Accepts(to netip.AddrPort, p Protocol) bool {
 	bound := s.Addr.Addr()
 	return s.Protocol == p && s.Addr.Port() == to.Port() &&
-		(bound == to.Addr() || bound.IsUnspecified() && (bound.Is6() || to.Addr().Is4()))
+		(bound == to.Addr() || (bound.IsUnspecified() && (bound.Is6() || to.Addr().Is4())))
 }
 
 // Sandbox is the network of a pod on a node of `minato up`.

@@ -152,7 +152,7 @@ func Select(s *Service, f Frontend, n *Node, scope Scope) Selection {
 	switch {
 	case len(sel.Backends) > 0:
 		sel.Verdict = Forward
-	case slices.ContainsFunc(all, func(b *Backend) bool { return b.Ready || b.Serving && b.Terminating }):
+	case slices.ContainsFunc(all, func(b *Backend) bool { return b.Ready || (b.Serving && b.Terminating) }):
 		sel.Verdict = Drop
 	default:
 		sel.Verdict = Reject

@@ -94,7 +94,7 @@ func joinShares(shares []ShareSelection, p Protocol) Selection {
 	ready := false
 	for _, share := range shares {
 		sel.Backends = append(sel.Backends, share.Backends...)
-		ready = ready || share.Verdict == Forward && !share.Fallback
+		ready = ready || (share.Verdict == Forward && !share.Fallback)
 	}
 	listed := map[*Backend]bool{} // several shares may name the same Service
 	for _, b := range sel.Backends {

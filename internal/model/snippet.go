@@ -173,7 +173,7 @@ func (s *Snippet) DependsOnRequest() bool {
 // MayReject reports whether steps or locations may keep requests from the backends.
 func (s *Snippet) MayReject() bool {
 	refuses := func(p SnippetStep) bool {
-		return p.Return != nil || p.Rewrite != nil && !p.Rewrite.Break || p.If != nil && p.If.Then.MayReject()
+		return p.Return != nil || (p.Rewrite != nil && !p.Rewrite.Break) || (p.If != nil && p.If.Then.MayReject())
 	}
 	return s != nil && (s.FailClosedReason != "" || s.ProxyPass != nil || len(s.Locations) > 0 ||
 		slices.ContainsFunc(s.Steps, refuses))

@@ -22,7 +22,7 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		if p.Bits() == 0 {
 			return nil
 		}
-		self = self || n != nil && slices.ContainsFunc(n.Addrs, p.Contains)
+		self = self || (n != nil && slices.ContainsFunc(n.Addrs, p.Contains))
 		out = append(out, p.Masked())
 	}
 	if self {

@@ -42,7 +42,7 @@ func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 // ValidateTakeOver returns an error if a setting is for a class that is not taken over. It begins with the flag.
 func (p IngressPolicy) ValidateTakeOver() (err error) {
 	check := func(flag, value, class string) {
-		if err == nil && (len(p.TakenOverClasses()) == 0 || class != "" && !p.TakesOver(class)) {
+		if err == nil && (len(p.TakenOverClasses()) == 0 || (class != "" && !p.TakesOver(class))) {
 			err = fmt.Errorf("--%s %s needs --take-over-class %s; add that flag, or give this one an empty value", flag,
 				value, cmp.Or(class, "CLASS"))
 		}

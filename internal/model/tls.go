@@ -70,7 +70,7 @@ func (a *ClientAuth) RequestsCertificate() bool { return a != nil && a.Mode != C
 // IsAsStrictAs reports whether a surely keeps out all the clients that o does.
 func (a ClientAuth) IsAsStrictAs(o ClientAuth) bool {
 	return a.Secret == o.Secret && (a.Mode == ClientAuthRequired || a.Mode == o.Mode) && a.VerifyDepth <= o.VerifyDepth &&
-		(o.Subject == nil || a.Subject != nil && a.Subject.String() == o.Subject.String())
+		(o.Subject == nil || (a.Subject != nil && a.Subject.String() == o.Subject.String()))
 }
 
 // Equal reports whether two settings have the same effect.

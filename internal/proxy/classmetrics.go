@@ -175,8 +175,8 @@ func (s classScrape) orphans() map[model.IngressName]missing {
 			}
 			lacks, service, pool := all[b.Source.ObjectName], s.snapshot.Service(b.Pool.Service), s.plan.Pool(b.Pool)
 			lacks.service = lacks.service || service == nil
-			lacks.endpoint = lacks.endpoint || service != nil && service.ExternalName == "" &&
-				(pool == nil || len(pool.Backends) == 0)
+			lacks.endpoint = lacks.endpoint || (service != nil && service.ExternalName == "" &&
+				(pool == nil || len(pool.Backends) == 0))
 			all[b.Source.ObjectName] = lacks
 		}
 	}

@@ -103,7 +103,7 @@ func readProxyHeader(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 		return from, to, errProxyHeader
 	case f[1] == "UNKNOWN":
 		return from, to, nil
-	case len(f) != 6 || f[1] != "TCP4" && f[1] != "TCP6":
+	case len(f) != 6 || (f[1] != "TCP4" && f[1] != "TCP6"):
 		return from, to, errProxyHeader
 	}
 	from, err = netip.ParseAddrPort(net.JoinHostPort(f[2], f[4]))
@@ -122,7 +122,7 @@ func readProxyHeader2(r *bufio.Reader) (from, to netip.AddrPort, err error) {
 	}
 	command, family, length := head[12], head[13], int(binary.BigEndian.Uint16(head[14:]))
 	size := map[byte]int{0x11: 4, 0x21: 16}[family] // of an address: TCP over IPv4, over IPv6
-	local := command == 0x20 || command == 0x21 && family == 0
+	local := command == 0x20 || (command == 0x21 && family == 0)
 	if !local && (command != 0x21 || size == 0 || length < 2*size+4) {
 		return from, to, errProxyHeader
 	}

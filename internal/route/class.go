@@ -71,7 +71,7 @@ func (f front) soleController(s *model.Snapshot) *model.ProxyConfig {
 	for _, c := range s.TakenOverConfigs {
 		// also if an Ingress lacks its settings
 		alone := c.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
-		if alone || c.Placement != model.AtDedicatedAddress && f.ingresses.HasOnlyClass(c.Class) {
+		if alone || (c.Placement != model.AtDedicatedAddress && f.ingresses.HasOnlyClass(c.Class)) {
 			return c
 		}
 	}

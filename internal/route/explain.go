@@ -174,7 +174,7 @@ func (e *Explanation) addConditions(path table.Path) {
 func otherHosts(all []*table.Host, name string, used *table.Host) (others []string) {
 	label, parent, _ := strings.Cut(name, ".")
 	for _, h := range all {
-		if h == used || h.FallThrough && len(h.Rules.All()) == 0 { // it has only a certificate
+		if h == used || (h.FallThrough && len(h.Rules.All()) == 0) { // it has only a certificate
 			continue
 		}
 		suffix, wildcard := strings.CutPrefix(h.Name, "*")

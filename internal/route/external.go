@@ -62,7 +62,7 @@ func (p *Pool) planExternal(svc *model.Service, protocol model.Protocol) {
 	case n.NoExternalNames:
 		p.fail(model.BackendInvalid, "Service %s has type ExternalName, which the flag --disable-svc-external-name forbids; "+
 			"name a Service with a selector", n.Service)
-	case bare == "" || bare == "localhost" || err == nil && !model.IsAllowedUpstreamAddr(addr):
+	case bare == "" || bare == "localhost" || (err == nil && !model.IsAllowedUpstreamAddr(addr)):
 		p.fail(model.BackendInvalid, "Service %s is a name for %q, which only the node itself may reach; give it another "+
 			"externalName", n.Service, svc.ExternalName)
 	case number == 0:

@@ -43,7 +43,8 @@ func (p *innerPorts) count(svc *model.Service, by int) {
 		}
 	}
 	for _, port := range svc.Ports {
-		if front && len(svc.SourceRanges) > 0 || svc.IsInternalGatewayService() || dns && port.Port == model.DNSMetricsPort {
+		if (front && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService() ||
+			(dns && port.Port == model.DNSMetricsPort) {
 			count(netip.Addr{}, port.NodePort) // source ranges do not apply there, or at a ClusterIP
 			for _, a := range svc.ClusterIPs {
 				count(a, port.Port)

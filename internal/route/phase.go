@@ -21,7 +21,7 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 		}
 		// The last backends stay if Publish may soon give their requests to others.
 		left := old.withdraw(pool)
-		if len(left.Backends) > 0 || !pool.Ready() && out.next == nil {
+		if len(left.Backends) > 0 || (!pool.Ready() && out.next == nil) {
 			out.pools = out.pools.Set(name, left)
 		}
 	})

@@ -94,7 +94,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	if moved {
 		n.nodes = nodeAddrs(s)
 	}
-	if p.snapshot.Node != s.Node || moved && !maps.Equal(p.nodes, n.nodes) {
+	if p.snapshot.Node != s.Node || (moved && !maps.Equal(p.nodes, n.nodes)) {
 		for name := range n.uses.All() {
 			stale[name] = true
 		}
@@ -183,7 +183,7 @@ func (p *Plan) PoolChanges(older *Plan, changed func(name table.PoolName, pool *
 
 // HasSource reports whether the source of a rule still exists.
 func (p *Plan) HasSource(r table.ObjectRef) bool {
-	return r == ingress.Ref(r.ObjectName) && p.snapshot.Ingress(r.ObjectName) != nil ||
+	return (r == ingress.Ref(r.ObjectName) && p.snapshot.Ingress(r.ObjectName) != nil) ||
 		p.snapshot.GatewayAPI.Route(r) != nil
 }
 

@@ -156,8 +156,8 @@ func (p *Pool) withoutProxies(nodes map[netip.Addr]bool) *Pool {
 
 func findPort(svc *model.Service, n table.PoolName, protocol model.Protocol) *model.Port {
 	i := slices.IndexFunc(svc.Ports, func(p model.Port) bool {
-		return p.Protocol == protocol && (n.PortName != "" && p.Name == n.PortName ||
-			n.PortName == "" && (p.Port == n.Port || n.Port == 0) || n.AllowTargetPort && p.TargetPort == n.ServicePort())
+		return p.Protocol == protocol && ((n.PortName != "" && p.Name == n.PortName) ||
+			(n.PortName == "" && (p.Port == n.Port || n.Port == 0)) || (n.AllowTargetPort && p.TargetPort == n.ServicePort()))
 	})
 	if i < 0 {
 		return nil

@@ -39,7 +39,7 @@ func (q *question) value(name string) string {
 	case "https":
 		return on
 	}
-	passedOn := name == "is_args" || name == "and_args" || name == "args" && q.last == "is_args" // by every rewrite
+	passedOn := name == "is_args" || name == "and_args" || (name == "args" && q.last == "is_args") // by every rewrite
 	q.last = name
 	if !passedOn && !slices.Contains(q.assumed, "$"+name) {
 		q.assumed = append(q.assumed, "$"+name)

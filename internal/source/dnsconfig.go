@@ -33,7 +33,7 @@ func (c *DNSConfigMap) objectName() model.ObjectName { return c.name }
 
 // ConvertDNSConfigMap converts a ConfigMap of CoreDNS; ok is false for any other. It is pure.
 func ConvertDNSConfigMap(o *corev1.ConfigMap) (c *DNSConfigMap, ok bool) {
-	if o.Namespace != DNSConfigNamespace || o.Name != DNSConfigName && o.Name != DNSConfigCustomName {
+	if o.Namespace != DNSConfigNamespace || (o.Name != DNSConfigName && o.Name != DNSConfigCustomName) {
 		return nil, false
 	}
 	return &DNSConfigMap{model.NameOf(o), ConfigMapFiles(o)}, true

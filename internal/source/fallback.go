@@ -182,7 +182,7 @@ func fallbacksForUnplanned(p model.SnapshotPart, newest, good *model.Snapshot) [
 		}
 	case model.IngressPart:
 		i, last := newest.Ingress(p.Name), good.Ingress(p.Name)
-		if i == nil || !i.RestrictsAccess() && i.Policy().StaticResponse == nil {
+		if i == nil || (!i.RestrictsAccess() && i.Policy().StaticResponse == nil) {
 			break
 		}
 		all := []fallback{closed(ingress.FailClosedPaths(i), pathsClosed), closed(ingress.FailClosedHosts(i), hostsClosed)}

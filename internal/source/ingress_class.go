@@ -23,7 +23,7 @@ func (w *world) settingsOf(class string, configMap *nginx.GlobalConfig) *nginx.G
 	g := cmp.Or(configMap, new(nginx.GlobalConfig)).ForClass(class, all, w.Restrictions.ClassDefaults(class), w.namedMap)
 	program := w.programOf(class)
 	g.MaybeOtherController = isOtherController(program) ||
-		configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx")
+		(configMap == nil && len(flags) == 0 && !strings.Contains(program, "nginx"))
 	if name := g.Flags.DefaultCertificate; name != (model.ObjectName{}) && !w.Restrictions.TakeOverAll {
 		s := w.secret(name)
 		g.DefaultCertificate = s.Certificate

@@ -147,7 +147,7 @@ func (w *world) joinController(i *model.Ingress) {
 		c = w.controllerOfBoth(i.Class, i.SpecClassName)
 	}
 	ingress.ReparseAnnotations(i, c.settings)
-	i.AllowTargetPorts = !w.Restrictions.TakeOverAll || c.settings != nil && !c.settings.MaybeOtherController
+	i.AllowTargetPorts = !w.Restrictions.TakeOverAll || (c.settings != nil && !c.settings.MaybeOtherController)
 	i.FromOtherController = !i.AllowTargetPorts || isOtherController(w.programOf(i.Class))
 	if c.warning != "" {
 		i.Findings.Add(model.ConfigMapUnusable.Findingf("%s", c.warning))
@@ -274,7 +274,7 @@ func chooseConfigMap(class string, c *IngressClassObject, all map[model.ObjectNa
 	if isOtherController(c.controller) {
 		return controller{}
 	}
-	standard := c.controller == "k8s.io/ingress-nginx" || c.controller == "" && class == "nginx"
+	standard := c.controller == "k8s.io/ingress-nginx" || (c.controller == "" && class == "nginx")
 	var certain, trusted, others, otherReleases []*nginx.GlobalConfig
 	for _, name := range slices.SortedFunc(maps.Keys(all), model.ObjectName.Compare) {
 		m := all[name]

@@ -132,8 +132,8 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 	}
 	c := w.IngressClasses.known[model.ObjectName{Name: out.Class}]
 	foreign := c == nil || !c.Served
-	out.TakenOver = w.Restrictions.TakeOverAll || w.Restrictions.TakesOver(out.Class) && foreign
-	out.Served = out.TakenOver || !foreign && w.Restrictions.serves(i.Class)
+	out.TakenOver = w.Restrictions.TakeOverAll || (w.Restrictions.TakesOver(out.Class) && foreign)
+	out.Served = out.TakenOver || (!foreign && w.Restrictions.serves(i.Class))
 	if !out.Served {
 		out.Findings = w.Restrictions.unserved(i, c)
 		out.Passthrough = false
@@ -150,7 +150,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 		return &out
 	}
 	out.NoExternalNames = w.Restrictions.NoExternalNames ||
-		out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames
+		(out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames)
 	w.allowPassthrough(&out)
 	w.joinTLS(&out)
 	if w.Restrictions.TakeOverAll {
@@ -166,7 +166,7 @@ func (w *world) joinIngress(i *model.Ingress) *model.Ingress {
 // allowPassthrough leaves TLS to the backends of an Ingress only if the administrator allows that.
 func (w *world) allowPassthrough(i *model.Ingress) {
 	if !i.Passthrough || w.Restrictions.SSLPassthrough ||
-		i.TakenOverConfig != nil && i.TakenOverConfig.Flags.SSLPassthrough {
+		(i.TakenOverConfig != nil && i.TakenOverConfig.Flags.SSLPassthrough) {
 		return
 	}
 	i.Passthrough = false
@@ -186,7 +186,7 @@ func (w *world) joinCertificates(i *model.Ingress) {
 	unnamed := func(t model.IngressTLS) bool { return t.Secret == "" }
 	namesHost := func(r model.IngressRule) bool { return r.Host != "" }
 	hasDefault := len(w.Restrictions.DefaultSecretRefs()) > 0 ||
-		i.TakenOverConfig != nil && i.TakenOverConfig.DefaultCertificate != nil
+		(i.TakenOverConfig != nil && i.TakenOverConfig.DefaultCertificate != nil)
 	_, problem := w.defaultCertificate()
 	if c := i.TakenOverConfig; c != nil && c.Flags.DefaultCertificate != (model.ObjectName{}) {
 		problem = ""

@@ -37,7 +37,7 @@ func Load(ctx context.Context, r Reader, o LoadOptions) (s *model.Snapshot, unre
 		b.AssumeBGPSecrets = o.SkipSecrets
 	})
 	for i, in := range inputs {
-		inputs[i].Omitted = in.Omitted || o.SkipSecrets && in.IsOneOf(SecretKind) || o.Omit != nil && o.Omit(in)
+		inputs[i].Omitted = in.Omitted || (o.SkipSecrets && in.IsOneOf(SecretKind)) || (o.Omit != nil && o.Omit(in))
 	}
 	asked := map[lookup]bool{}
 	for last, amend := b.Current(), o.EditBatch; ; amend = nil {

@@ -97,7 +97,7 @@ func ConvertMetalLBPod(o *corev1.Pod) (r MetalLBPod, ok bool) {
 func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 	bgpListed, bgpChanged := w.bgpState()
 	rejoin := namespaces || bgpChanged || w.PoolConfigs.dirty() || w.AddressPools.dirty() || w.L2Advertisements.dirty() ||
-		nodes && w.metalLB.BGPSelectsNodes() // the nodes decide whether the selectors of two objects overlap
+		(nodes && w.metalLB.BGPSelectsNodes()) // the nodes decide whether the selectors of two objects overlap
 	if rejoin {
 		w.metalLB.Update(w.metalLBObjects())
 		if keys := w.metalLB.NodeLabelKeys(); !maps.Equal(keys, w.nodeLabels) {
@@ -112,7 +112,7 @@ func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 	}
 	if !w.PoolConfigs.listed || !w.AddressPools.listed || !w.L2Advertisements.listed ||
 		!bgpListed || !w.MetalLBPods.listed ||
-		!w.MetalLBChartPods.listed || w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed {
+		!w.MetalLBChartPods.listed || (w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed) {
 		return
 	}
 	l := &model.LoadBalancing{Networks: w.LoadBalancing.NodeNetworks, Taken: w.LoadBalancing.ReservedAddrs,

@@ -189,9 +189,11 @@ func sourceRanges(given []string, w *model.Warnings) []netip.Prefix {
 		if masked {
 			w.Addf("loadBalancerSourceRanges: %q has address bits after its prefix length, so it is read as %s", s, p)
 		}
-		all4 = all4 || p.Bits() == 0 && p.Addr().Is4()
-		all6 = all6 || p.Bits() == 0 && p.Addr().Is6()
+		all4 = all4 || (p.Bits() == 0 && p.Addr().Is4())
+		all6 = all6 || (p.Bits() == 0 && p.Addr().Is6())
 		out = append(out, p)
 	}
-	return slices.DeleteFunc(out, func(p netip.Prefix) bool { return all4 && p.Addr().Is4() || all6 && p.Addr().Is6() })
+	return slices.DeleteFunc(out, func(p netip.Prefix) bool {
+		return (all4 && p.Addr().Is4()) || (all6 && p.Addr().Is6())
+	})
 }

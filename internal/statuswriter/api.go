@@ -95,7 +95,7 @@ func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events
 
 // earlier returns the shorter of two waits, of which 0 means "no wait".
 func earlier(a, b time.Duration) time.Duration {
-	if a == 0 || b > 0 && b < a {
+	if a == 0 || (b > 0 && b < a) {
 		return b
 	}
 	return a

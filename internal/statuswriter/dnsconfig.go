@@ -24,7 +24,7 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 	recorder := w.newRecorder(nil)
 	defer recorder.Start(ctx)()
 	return w.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if s.DNS == checked || w.InDNSPod && IsServedByAgents(s.Service(model.DNSService)) {
+		if s.DNS == checked || (w.InDNSPod && IsServedByAgents(s.Service(model.DNSService))) {
 			return 0
 		}
 		recorder.Replace("DNS", 0, nil) // each edit gets its Events, also if it has left a problem as it was

@@ -27,7 +27,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	})
 	switched := slices.ContainsFunc(servers, isMinatoDNS) // then a CoreDNS that cannot start does not count
 	if slices.ContainsFunc(servers, func(p corev1.Pod) bool {
-		return p.Name == pod || !isMinatoDNS(p) && (!switched || slices.ContainsFunc(p.Status.Conditions, isReady))
+		return p.Name == pod || (!isMinatoDNS(p) && (!switched || slices.ContainsFunc(p.Status.Conditions, isReady)))
 	}) {
 		return nil
 	}

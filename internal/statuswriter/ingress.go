@@ -258,7 +258,7 @@ func (w *IngressWriter) addresses(s *model.Snapshot, nodes []proxy) (addrs []net
 		return nil, left
 	}
 	for _, n := range nodes {
-		if n.ports == routes.DefaultPorts && !n.taken || w.cfg.ProxyPorts == nil {
+		if (n.ports == routes.DefaultPorts && !n.taken) || w.cfg.ProxyPorts == nil {
 			addrs = append(addrs, n.Addrs...)
 		}
 	}

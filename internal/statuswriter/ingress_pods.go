@@ -166,7 +166,7 @@ func (w *IngressWriter) roundForPods(ctx context.Context, s *model.Snapshot,
 func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
 	front := s.Service(ProxyService)
 	return !i.TakenOver ||
-		len(i.Addrs) > 0 && (slices.Equal(i.Addrs, front.LoadBalancerAddrs) || slices.Equal(i.Addrs, nodeAddrs(s, front)))
+		(len(i.Addrs) > 0 && (slices.Equal(i.Addrs, front.LoadBalancerAddrs) || slices.Equal(i.Addrs, nodeAddrs(s, front))))
 }
 
 // claim gives an Ingress its status, or returns the time until it may try again.

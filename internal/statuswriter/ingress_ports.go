@@ -52,7 +52,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 	all := slices.DeleteFunc(slices.Clone(have), func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
 		stream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
-		return (stream || f.class == "" && p.Name == http3Port.name) &&
+		return (stream || (f.class == "" && p.Name == http3Port.name)) &&
 			!slices.ContainsFunc(f.ports, func(want frontPort) bool { return want.name == p.Name })
 	})
 	for i, want := range f.ports {
@@ -61,7 +61,7 @@ func (f ingressFront) shapePorts(have []corev1.ServicePort) []corev1.ServicePort
 		}
 		protocol := proxyservice.APIProtocol(want.protocol)
 		at := slices.IndexFunc(all, func(p corev1.ServicePort) bool {
-			return p.Name == want.name || p.Port == int32(want.port) && p.Protocol == protocol
+			return p.Name == want.name || (p.Port == int32(want.port) && p.Protocol == protocol)
 		})
 		if at < 0 {
 			at, all = len(all), append(all, corev1.ServicePort{})

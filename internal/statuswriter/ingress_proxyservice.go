@@ -39,7 +39,7 @@ type ingressFront struct {
 
 // owns reports whether a Service with the name of the front may be changed. For a class, users may create it.
 func (f ingressFront) owns(svc *corev1.Service) bool {
-	return createdHere(svc) || f.class != "" && len(svc.Spec.Selector) == 0
+	return createdHere(svc) || (f.class != "" && len(svc.Spec.Selector) == 0)
 }
 
 func createdHere(svc *corev1.Service) bool { return svc.Labels[managedBy] == frontManager }

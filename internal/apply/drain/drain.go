@@ -145,7 +145,7 @@ func (d *drain) updateUnused(s *model.Service, n *model.Node, now time.Time) {
 }
 
 // isDown reports whether a backend is not serving. Slices that mirror Endpoints only have the condition Ready.
-func isDown(b *model.Backend) bool { return !b.Serving || !b.Ready && !b.Terminating }
+func isDown(b *model.Backend) bool { return !b.Serving || (!b.Ready && !b.Terminating) }
 
 // updateDown also remembers removed backends, because a database's operator may move its label before the node counts
 // as dead.

@@ -71,8 +71,8 @@ func (m *manifestFlags) takePaths(args []string, needsDestination bool) (others 
 	}
 	var paths []string
 	for _, arg := range args {
-		if _, err := os.Stat(arg); err == nil || arg == "-" || repository.HasManifestName(arg) && len(args) > 1 ||
-			!needsDestination && repository.HasManifestName(arg) {
+		if _, err := os.Stat(arg); err == nil || arg == "-" || (repository.HasManifestName(arg) && len(args) > 1) ||
+			(!needsDestination && repository.HasManifestName(arg)) {
 			paths = append(paths, arg)
 		} else {
 			others = append(others, arg)

@@ -107,7 +107,7 @@ func helpCommand() *cobra.Command {
 		Use: "help [COMMAND...]", Short: "Show the help of a command", Hidden: true,
 		RunE: func(c *cobra.Command, args []string) error {
 			found, rest, err := c.Root().Find(args)
-			if err != nil || len(rest) > 0 && found.HasSubCommands() {
+			if err != nil || (len(rest) > 0 && found.HasSubCommands()) {
 				return knownCommand(found, rest)
 			}
 			return found.Help()

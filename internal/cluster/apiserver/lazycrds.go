@@ -98,18 +98,18 @@ func (d *dormant) before(next http.Handler) http.Handler {
 // definition returns the CRD of a request that can be answered here, or nil. A client with a resource version may know
 // objects, so it must ask upstream. The namespace controller deletes the collections of all kinds.
 func (d *dormant) definition(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
-	if info == nil || info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection" {
+	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
 	}
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
 	if err != nil || !takesRequests(crd, info.APIVersion) || isClosed(d.awake(kind)) ||
-		info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped {
+		(info.Namespace != "" && crd.Spec.Scope != apiextensionsv1.NamespaceScoped) {
 		return nil
 	}
 	client, ok := request.UserFrom(r.Context())
-	if v := r.URL.Query().Get("resourceVersion"); !ok || v != "" && v != anyVersion ||
-		client.GetName() != user.APIServerUser && client.GetName() != agentUser {
+	if v := r.URL.Query().Get("resourceVersion"); !ok || (v != "" && v != anyVersion) ||
+		(client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
 		return nil
 	}
 	stored, err := d.etcd.Get(r.Context(), path.Join(keyPrefix, resourcePrefix(kind))+"/", clientv3.WithPrefix(),
@@ -123,7 +123,7 @@ func (d *dormant) definition(r *http.Request, info *request.RequestInfo) *apiext
 // takesRequests reports whether upstream would answer, which it does a moment before the CRD is established.
 func takesRequests(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
 	return serves(crd, version) ||
-		apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.NamesAccepted) && apihelpers.HasServedCRDVersion(crd, version)
+		(apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.NamesAccepted) && apihelpers.HasServedCRDVersion(crd, version))
 }
 
 func serves(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {

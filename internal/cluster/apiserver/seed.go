@@ -87,7 +87,7 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 		writes = append(writes, clientv3.OpPut(classKey, ""))
 	}
 	for i, o := range objects {
-		if _, class := o.object.(*storagev1.StorageClass); class && hadClass ||
+		if _, class := o.object.(*storagev1.StorageClass); (class && hadClass) ||
 			found.Responses[i+2].GetResponseRange().Count > 0 {
 			continue
 		}

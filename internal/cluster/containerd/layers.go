@@ -138,7 +138,7 @@ func (s snapshot) contents(ctx context.Context) (c contents, err error) {
 		if file.Mode&unix.S_IFMT == unix.S_IFREG && file.Size > 0 {
 			const block = 4096
 			c.bytes += file.Size
-			c.unwritten = c.unwritten || space >= file.Size && hasHole(path, file.Size)
+			c.unwritten = c.unwritten || (space >= file.Size && hasHole(path, file.Size))
 			space = max(space, (file.Size+block-1)/block*block)
 		}
 		c.space += space

@@ -107,7 +107,7 @@ func (d *Daemon) check(ctx context.Context, all []snapshot, named map[string]boo
 	var errs []error
 	good := map[snapshot]contents{}
 	for _, s := range all {
-		if !s.isLayer() || s.synced() && !named[s.Name] {
+		if !s.isLayer() || (s.synced() && !named[s.Name]) {
 			continue
 		}
 		whole := false

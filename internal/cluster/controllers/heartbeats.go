@@ -71,7 +71,7 @@ func (r *renewals) count(name, version string) int64 {
 	last := r.last[name]
 	r.mu.Unlock()
 	renewed := version != "" && version != last.version
-	if renewed || r.alive != nil && time.Since(last.at) > r.late && r.alive(name) {
+	if renewed || (r.alive != nil && time.Since(last.at) > r.late && r.alive(name)) {
 		last = renewal{last.count + 1, version, time.Now()}
 		r.mu.Lock()
 		defer r.mu.Unlock()

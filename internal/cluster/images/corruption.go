@@ -38,7 +38,7 @@ func (s *Store) removeDamaged() error {
 
 // damaged reports whether the content of a blob is known to be wrong.
 func (b blobs) damaged(d v1.Descriptor) bool {
-	if fi, err := os.Stat(b.path(d.Digest)); err != nil || fi.Size() == d.Size && d.Size > smallBlob {
+	if fi, err := os.Stat(b.path(d.Digest)); err != nil || (fi.Size() == d.Size && d.Size > smallBlob) {
 		return false
 	}
 	got, err := b.digest(d.Digest)

@@ -21,7 +21,7 @@ func IsOCILayout(dir string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
 	}
-	return has("oci-layout") || has("index.json") && has("blobs")
+	return has("oci-layout") || (has("index.json") && has("blobs"))
 }
 
 // ArchiveOCILayout writes a folder with the OCI layout as an archive for Load. It follows symbolic links, with which
@@ -69,7 +69,7 @@ func namedIndex(dir string) ([]byte, error) {
 	}
 	for i, d := range index.Manifests {
 		tag := d.Annotations[refAnnotation]
-		if d.Annotations[nameAnnotation] != "" || !onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1) {
+		if d.Annotations[nameAnnotation] != "" || (!onlyTag.MatchString(tag) && (tag != "" || len(index.Manifests) > 1)) {
 			continue
 		}
 		ref, err := NormalizeRef(strings.ToLower(filepath.Base(dir)) + ":" + cmp.Or(tag, "latest"))

@@ -77,7 +77,7 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 // load reads the allocation that an earlier process has saved.
 func (r *podResizer) load(pod *v1.Pod, runtime *kubecontainer.PodStatus) error {
 	data, err := os.ReadFile(r.file)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(data) == 0 { // earlier versions did not sync the file
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(data) == 0) { // earlier versions did not sync the file
 		return r.infer(pod, runtime)
 	}
 	a := new(allocation)

@@ -89,7 +89,7 @@ func (d *desiredPod) interrupt(ctx context.Context) {
 func (d *desiredPod) isAdmitted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return !d.gone && (d.admitted || d.newest != nil && d.newest.Status.StartTime != nil)
+	return !d.gone && (d.admitted || (d.newest != nil && d.newest.Status.StartTime != nil))
 }
 
 func (d *desiredPod) admit() {

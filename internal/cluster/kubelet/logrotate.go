@@ -53,7 +53,7 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 	file := filepath.Join(runtime.logDir(identityOf(c.Labels)), c.GetMetadata().GetName(),
 		strconv.Itoa(int(c.GetMetadata().GetAttempt()))+".log")
 	fi, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < logSize {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < logSize) {
 		return nil
 	}
 	if err != nil {

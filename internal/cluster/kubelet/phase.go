@@ -36,7 +36,7 @@ func phase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized bool
 		return v1.PodFailed
 	case stopped && t.running == 0:
 		return t.end()
-	case t.pendingInit > 0 || t.pendingSidecars > 0 && !initialized || t.waiting > 0:
+	case t.pendingInit > 0 || (t.pendingSidecars > 0 && !initialized) || t.waiting > 0:
 		return v1.PodPending
 	case t.running > 0 && t.unknown == 0:
 		return v1.PodRunning

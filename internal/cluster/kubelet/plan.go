@@ -278,7 +278,7 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		} else if message == "" && differs {
 			a.resize = append(a.resize, resizeAction{c, s})
 		}
-		if message == "" || !done && reason != killedByStartup {
+		if message == "" || (!done && reason != killedByStartup) {
 			return false, done
 		}
 		a.kill = append(a.kill, killAction{s.ID, c, message, reason})

@@ -202,7 +202,7 @@ func (r *podResizer) checkMemory(pod *v1.Pod, all []resizeAction) error {
 	for _, a := range all {
 		wanted := containerResources(pod, a.container)
 		limit := wanted.Limits.Memory()
-		if old := a.status.Resources.MemoryLimit; limit.IsZero() || old != nil && limit.Cmp(*old) >= 0 {
+		if old := a.status.Resources.MemoryLimit; limit.IsZero() || (old != nil && limit.Cmp(*old) >= 0) {
 			continue
 		}
 		errs = append(errs,

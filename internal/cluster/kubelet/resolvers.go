@@ -37,7 +37,7 @@ func (r podResolvers) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSConfi
 		upstream.ResolverConfig = os.DevNull // a link to a file that DHCP has not written yet
 	}
 	config, err := upstream.GetPodDNS(ctx, pod)
-	asNode := pod.Spec.DNSPolicy == v1.DNSDefault || pod.Spec.DNSPolicy == v1.DNSClusterFirst && pod.Spec.HostNetwork
+	asNode := pod.Spec.DNSPolicy == v1.DNSDefault || (pod.Spec.DNSPolicy == v1.DNSClusterFirst && pod.Spec.HostNetwork)
 	if err != nil || !asNode {
 		return config, err
 	}
@@ -86,7 +86,7 @@ func (r podResolvers) reachable(host []netip.Addr) (all []netip.Addr) {
 
 // routed reports whether a pod has a route to an address. Clouds have resolvers at link-local IPv4 addresses.
 func (r podResolvers) routed(a netip.Addr) bool {
-	return (a.IsGlobalUnicast() || a.Is4() && a.IsLinkLocalUnicast()) &&
+	return (a.IsGlobalUnicast() || (a.Is4() && a.IsLinkLocalUnicast())) &&
 		slices.ContainsFunc(r.node, func(own netip.Addr) bool { return own.Is4() == a.Is4() })
 }
 

@@ -163,7 +163,7 @@ func resized(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs, re
 		}
 		differs = true
 		for _, policy := range c.ResizePolicy {
-			restart = restart || policy.ResourceName == name && policy.RestartPolicy == v1.RestartContainer
+			restart = restart || (policy.ResourceName == name && policy.RestartPolicy == v1.RestartContainer)
 		}
 	}
 	compare(wanted.Requests, v1.ResourceCPU, s.Resources.CPURequest)

@@ -126,8 +126,8 @@ func (r report) conditions(s *v1.PodStatus) {
 // ownCondition reports whether a condition was written by a kubelet. Others write DisruptionTarget too, with other
 // reasons.
 func ownCondition(c v1.PodCondition) bool {
-	return kubetypes.PodConditionByKubelet(c.Type) || c.Type == v1.DisruptionTarget &&
-		c.Reason == v1.PodReasonTerminationByKubelet
+	return kubetypes.PodConditionByKubelet(c.Type) || (c.Type == v1.DisruptionTarget &&
+		c.Reason == v1.PodReasonTerminationByKubelet)
 }
 
 // disruption returns the condition of a pod that was evicted because the disk was full, or nil.
@@ -162,7 +162,7 @@ func (r report) podIPs() []string {
 			ips = append(ips, ip.String())
 		}
 		return ips
-	case len(r.runtime.IPs) > 0 || !r.stopped && r.pod.DeletionTimestamp == nil && !terminal(r.old.Phase):
+	case len(r.runtime.IPs) > 0 || (!r.stopped && r.pod.DeletionTimestamp == nil && !terminal(r.old.Phase)):
 		return r.runtime.IPs
 	}
 	var ips []string
@@ -321,7 +321,7 @@ func unknownEnd(message string) *v1.ContainerStateTerminated {
 // orWaiting adds the waiting reason to the status of a container that should run and cannot be started yet.
 func (r report) orWaiting(spec *v1.Container, status v1.ContainerStatus, init bool) v1.ContainerStatus {
 	why, ok := r.waiting[spec.Name]
-	if !ok || init && succeeded(r.runtime.FindContainerStatusByName(spec.Name)) ||
+	if !ok || (init && succeeded(r.runtime.FindContainerStatusByName(spec.Name))) ||
 		!kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, spec, r.pod, r.runtime) {
 		return status
 	}

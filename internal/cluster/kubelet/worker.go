@@ -136,7 +136,7 @@ func (w *worker) latest() (known, ending bool) {
 	if pod != nil {
 		w.newest, w.pod = pod, w.resizer.allocation.Load().applyTo(pod)
 	}
-	return w.pod != nil || gone, gone || w.pod != nil && w.pod.DeletionTimestamp != nil
+	return w.pod != nil || gone, gone || (w.pod != nil && w.pod.DeletionTimestamp != nil)
 }
 
 // sync brings the pod closer to its specification and reports its status. It returns how long to wait for the next sync

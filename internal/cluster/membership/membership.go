@@ -113,7 +113,7 @@ func (a API) podsToEvict(h *drain.Helper, d DrainOptions) ([]v1.Pod, error) {
 		with := *h
 		with.Force, with.DeleteEmptyDirData = bare, emptyDir
 		list, errs := with.GetPodsForDeletion(d.Node)
-		if list == nil || bare && emptyDir && len(errs) > 0 {
+		if list == nil || (bare && emptyDir && len(errs) > 0) {
 			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
 		}
 		return list.Pods(), nil

@@ -75,7 +75,7 @@ func candidates(pods netip.Prefix, after netip.Addr) func(yield func(netip.Addr)
 			if !addr.IsValid() || !pods.Contains(addr) {
 				addr = first
 			}
-			if usable(pods, addr) && !yield(addr) || addr == after {
+			if (usable(pods, addr) && !yield(addr)) || addr == after {
 				return
 			}
 		}

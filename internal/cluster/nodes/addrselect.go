@@ -39,7 +39,7 @@ func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, er
 	}
 	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	lan := where(m.networks, func(n MachineNetwork) bool {
-		return !n.spare && (!n.IsVirtual || n.Interface == p.Interface || n.Addr.Addr() == p.Addr && serves(n))
+		return !n.spare && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
 	})
 	served := where(lan, serves)
 	if len(served) > 0 && p.Addr.IsValid() {
@@ -52,7 +52,7 @@ func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, er
 	}
 	near := where(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
 	if len(near) == 0 { // for example the wireless link, after the cable was pulled
-		near = where(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || p.Addr.IsValid() && serves(n) })
+		near = where(lan, func(n MachineNetwork) bool { return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n)) })
 	}
 	if n, ok := m.routed(near); ok {
 		return n, nil
@@ -67,7 +67,7 @@ func (m machineView) choose(p AddrPreference, family string) (MachineNetwork, er
 	switch idle := len(m.cards) > len(linksOf(lan)); {
 	case has && (waits || len(lan) == 0 || idle):
 		return kept, nil // until there is a better one
-	case waits || p.Addr.IsValid() && idle:
+	case waits || (p.Addr.IsValid() && idle):
 		return kept, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
 			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
 	case len(m.cards) == 0 && !p.Addr.IsValid():

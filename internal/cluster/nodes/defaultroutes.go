@@ -36,7 +36,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	for i, r := range routes {
 		const widestPrivate = 7 // fc00::/7
 		bits := prefixOf(r.Dst).Bits()
-		if bits <= 1 || covered[way{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate) {
+		if bits <= 1 || (covered[way{r.Family, r.Table, r.LinkIndex}] >= 0.5 && (!nested[i] || bits < widestPrivate)) {
 			defaults = append(defaults, r)
 		} else {
 			others = append(others, r)

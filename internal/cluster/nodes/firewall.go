@@ -181,7 +181,7 @@ func (w firewall) notices() (notices []Notice, err error) {
 			return nil, err
 		}
 		for _, t := range tables {
-			if isKnown(t) || isFirewalld(t.Name) && !rejects {
+			if isKnown(t) || (isFirewalld(t.Name) && !rejects) {
 				continue
 			}
 			chains, err := w.nft.Chains(t.Family, t.Name)
@@ -200,7 +200,7 @@ func (w firewall) notices() (notices []Notice, err error) {
 // isKnown reports whether a table needs no notice: either this program already takes care of it, or it filters only the
 // traffic of its owner.
 func isKnown(t nfnl.Table) bool {
-	return t.Family != nfnl.Inet && t.Name == filterTable || strings.HasPrefix(t.Name, "minato") ||
+	return (t.Family != nfnl.Inet && t.Name == filterTable) || strings.HasPrefix(t.Name, "minato") ||
 		strings.HasPrefix(t.Name, "docker-") || strings.HasPrefix(t.Name, "kube-")
 }
 

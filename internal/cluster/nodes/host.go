@@ -211,7 +211,7 @@ func (h *host) repairFilter() error {
 		return err
 	}
 	filtered, err := h.hasTables()
-	if err != nil || filtered && !h.moved && slices.Equal(outside, h.outside) {
+	if err != nil || (filtered && !h.moved && slices.Equal(outside, h.outside)) {
 		return err
 	}
 	h.log.Info("recreating the packet filter of the host", "existed", filtered, "uplinks", outside)
@@ -225,7 +225,7 @@ func (h *host) repairFilter() error {
 // repairTables rewrites the host's tables when their rules have changed, as after `nft flush table`.
 func (h *host) repairTables() error {
 	now, err := h.fingerprint()
-	if err != nil || now != "" && now == h.written {
+	if err != nil || (now != "" && now == h.written) {
 		return err
 	}
 	if err := h.setTables(h.before, h.outside); err != nil {

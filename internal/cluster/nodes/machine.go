@@ -64,7 +64,7 @@ func (s *space) defaultRoutes(ipv6 bool) (all []defaultRoute, err error) {
 		return nil, fmt.Errorf("list routes in %s: %w", s.ns, err)
 	}
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
-		return r.Type != unix.RTN_UNICAST || r.Dst != nil && prefixOf(r.Dst).Bits() > 0
+		return r.Type != unix.RTN_UNICAST || (r.Dst != nil && prefixOf(r.Dst).Bits() > 0)
 	})
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return a.Priority - b.Priority })
 	for _, r := range routes {
@@ -116,11 +116,11 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 		}
 		for _, have := range addrs {
 			const passing = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
-			if have.Scope != unix.RT_SCOPE_UNIVERSE || ipv6 && have.Flags&passing != 0 {
+			if have.Scope != unix.RT_SCOPE_UNIVERSE || (ipv6 && have.Flags&passing != 0) {
 				continue
 			}
 			n := MachineNetwork{Interface: a.Name, Addr: prefixOf(have.IPNet), IsVirtual: guest,
-				spare: have.IP.IsLinkLocalUnicast() || ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0}
+				spare: have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0)}
 			for _, way := range m.ways {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
 					n.Routers = append(n.Routers, way.gateway)

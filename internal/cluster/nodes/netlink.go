@@ -139,7 +139,7 @@ func (s *space) settle(ctx context.Context, l netlink.Link) {
 	defer cancel()
 	for ctx.Err() == nil {
 		now, err := s.LinkByIndex(l.Attrs().Index)
-		if err != nil || now.Attrs().OperState == netlink.OperUp && s.takesAddresses(l) {
+		if err != nil || (now.Attrs().OperState == netlink.OperUp && s.takesAddresses(l)) {
 			return
 		}
 		time.Sleep(time.Millisecond)

@@ -43,7 +43,7 @@ type use struct {
 // own address or gateway in a wider one.
 func (u use) inside(r netip.Prefix) []netip.Prefix {
 	switch addr := u.prefix.Addr(); {
-	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || u.address && u.prefix.Bits() == r.Bits()):
+	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.address && u.prefix.Bits() == r.Bits())):
 		return []netip.Prefix{u.prefix.Masked()}
 	case r.Contains(addr) && u.address:
 		return []netip.Prefix{single(addr)}
@@ -71,7 +71,7 @@ func checkRanges(host *space, c Config) error {
 			// An established cluster cannot start only if the host has an address in the network of the nodes.
 			refused := func(u use) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
-					(!c.RangesFixed || u.address && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr()))
+					(!c.RangesFixed || (u.address && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
 			}
 			if i := slices.IndexFunc(uses, refused); i >= 0 {
 				wanted.UsedBy = uses[i].user
@@ -119,10 +119,10 @@ func (s *space) uses(c Config) (all []use, err error) {
 	_, routes = splitDefaults(routes)
 	for _, r := range routes {
 		name, theirs := names[r.LinkIndex]
-		ours := r.LinkIndex != 0 && !theirs || r.Protocol == routeProtocol
+		ours := (r.LinkIndex != 0 && !theirs) || r.Protocol == routeProtocol
 		dst := prefixOf(r.Dst)
 		// The kernel adds a route for an IPv6 address on lo.
-		ours = ours || r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr())
+		ours = ours || (r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr()))
 		if !ours {
 			all = append(all, use{prefix: dst, user: describeRoute(dst, r, name)})
 		}

@@ -168,7 +168,7 @@ func (n *Network) reconcile(ctx context.Context, changed change) {
 		if ctx.Err() != nil {
 			return
 		}
-		if r := &k.results[i]; changed&s.after != 0 || r.failures > 0 && changed&ticked != 0 {
+		if r := &k.results[i]; changed&s.after != 0 || (r.failures > 0 && changed&ticked != 0) {
 			r.update(ctx, s)
 		}
 		for _, f := range k.results[i].findings {

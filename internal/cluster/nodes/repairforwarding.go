@@ -38,7 +38,7 @@ func (h *host) forwardAgain(now []sysctlChange) error {
 	family := familyPath(now[0].Name)
 	for _, old := range h.before {
 		renewed := slices.ContainsFunc(now, func(s sysctlChange) bool { return s.Name == old.Name })
-		if familyPath(old.Name) != family || path.Base(old.Name) == "accept_ra" && !renewed {
+		if familyPath(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
 			now = append(now, old)
 		}
 	}

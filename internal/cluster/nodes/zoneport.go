@@ -17,7 +17,7 @@ import (
 // of the machine itself, so only the user may open it.
 func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.borders {
-		if b.zonePort == 0 || b.onHost == nil && !b.lanAccess {
+		if b.zonePort == 0 || (b.onHost == nil && !b.lanAccess) {
 			continue
 		}
 		query, lan := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}, h.uplink(b.ipv6())

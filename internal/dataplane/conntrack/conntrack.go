@@ -221,7 +221,7 @@ func (c *Cleaner) Clean(r ProgrammedState) {
 	}
 	for n := range c.stale {
 		s := r.Snapshot.Service(n)
-		if s == nil || !s.Proxied || r.Excluded[n] || r.Pending[n] && !r.FailedClosed[n] {
+		if s == nil || !s.Proxied || r.Excluded[n] || (r.Pending[n] && !r.FailedClosed[n]) {
 			continue
 		}
 		for _, f := range s.Frontends {

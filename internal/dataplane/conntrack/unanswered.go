@@ -23,7 +23,7 @@ type unanswered map[destination]map[netip.AddrPort]bool
 // know about endpoints that disappeared while no process was running.
 func (c *Cleaner) noteUnanswered(change model.ServiceChange, node *model.Node) {
 	if change.New == nil || change.Old == nil || !change.New.Proxied || !change.Old.Proxied ||
-		sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes) {
+		(sameBackends(change.Old, change.New) && slices.Equal(change.Old.DeadNodes, change.New.DeadNodes)) {
 		return
 	}
 	lost := c.lost[change.Name]

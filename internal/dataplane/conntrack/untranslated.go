@@ -77,8 +77,8 @@ func (c *Cleaner) deleteAstray(t Table, family nfnl.Family, frontends FrontendLo
 			masqueraded, _ = frontends(k.WithUnspecifiedAddr())
 		}
 		for _, f := range flows {
-			needsSource := slices.Contains(masqueraded, f.ReplySrc) || isFrontend && f.ReplySrc.Addr() == f.Src.Addr()
-			if isFrontend && f.ReplySrc == f.Dst || needsSource && f.ReplyDst == f.Src {
+			needsSource := slices.Contains(masqueraded, f.ReplySrc) || (isFrontend && f.ReplySrc.Addr() == f.Src.Addr())
+			if (isFrontend && f.ReplySrc == f.Dst) || (needsSource && f.ReplyDst == f.Src) {
 				astray = append(astray, f)
 			}
 		}

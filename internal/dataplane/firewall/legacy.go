@@ -12,7 +12,7 @@ import (
 func openLegacy(t *xtables.Table, all []opening) (changed bool) {
 	for _, o := range all {
 		from := t.Chain(o.from)
-		if from == nil || !t.HasDropPolicy(from) && len(from.Rules) == 0 {
+		if from == nil || (!t.HasDropPolicy(from) && len(from.Rules) == 0) {
 			continue
 		}
 		if c := t.AddChain(o.chain); !slices.EqualFunc(c.Rules, o.accepts, t.RuleHasMatch) {

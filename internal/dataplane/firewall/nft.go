@@ -46,7 +46,7 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 		return err
 	}
 	before, err := n.Rules(f, filterTable, o.from)
-	if err != nil || !from.PolicyDrop && len(before) == 0 {
+	if err != nil || (!from.PolicyDrop && len(before) == 0) {
 		return err
 	}
 	have, err := n.Rules(f, filterTable, o.chain)

@@ -70,7 +70,7 @@ var ownChains = map[string][]string{
 // owns reports whether a chain is kube-proxy's.
 func (t *table) owns(chain string) bool {
 	return slices.ContainsFunc(ownChains[t.name], func(own string) bool {
-		return chain == own || strings.HasSuffix(own, "-") && strings.HasPrefix(chain, own)
+		return chain == own || (strings.HasSuffix(own, "-") && strings.HasPrefix(chain, own))
 	})
 }
 

@@ -62,8 +62,8 @@ func ParseConfig(text string) (Config, error) {
 	gate := take[*bool](f, "featureGates."+localhostGate)
 	inIPTables := on("iptables.localhostNodePorts")
 	inNFTables := gate != nil && *gate
-	c.LocalhostNodePorts = mode == "iptables" && inIPTables ||
-		mode == "nftables" && inNFTables && c.Proxy.NodePorts.IncludesLoopback()
+	c.LocalhostNodePorts = (mode == "iptables" && inIPTables) ||
+		(mode == "nftables" && inNFTables && c.Proxy.NodePorts.IncludesLoopback())
 	if !on("featureGates.AllowServiceExternalIPs") {
 		c.Proxy.RefuseExternalIPs = new(true)
 	}
@@ -112,7 +112,7 @@ func (f *file) proxy(mode string) model.KubeProxySettings {
 	}
 	before := len(f.ignored)
 	s.NodePorts = parse(f, "nodePortAddresses", model.ParseNodePortAddresses)
-	if len(f.ignored) > before || mode == "nftables" && len(s.NodePorts.Ranges) == 0 {
+	if len(f.ignored) > before || (mode == "nftables" && len(s.NodePorts.Ranges) == 0) {
 		s.NodePorts.Primary = true // a restriction with a mistake must not open all addresses
 	}
 	return s
@@ -174,7 +174,7 @@ func ParseCount(s string) (*int, error) {
 // ParseTimeout reads a timeout of conntrack.
 func ParseTimeout(s string) (*time.Duration, error) {
 	d, err := time.ParseDuration(s)
-	if err != nil || d != 0 && d < time.Second {
+	if err != nil || (d != 0 && d < time.Second) {
 		return nil, errors.New("give 0, or a time of at least a second, such as 90s or 24h")
 	}
 	return &d, nil

@@ -21,7 +21,7 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 	for first := true; ; first = false {
 		var ready bool
 		err := within(ns, func(conn *nfnl.Conn) (err error) { ready, err = translates(conn); return err })
-		if err != nil || ready && first {
+		if err != nil || (ready && first) {
 			return err
 		}
 		select {

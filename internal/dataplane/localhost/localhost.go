@@ -146,8 +146,8 @@ func (s *Server) changed(next *model.Snapshot) map[model.ServiceName]bool {
 }
 
 func sameNode(a, b *model.Node) bool {
-	return a == b || a != nil && b != nil && slices.Equal(a.Addrs, b.Addrs) &&
-		slices.Equal(a.NodePortRanges(), b.NodePortRanges())
+	return a == b || (a != nil && b != nil && slices.Equal(a.Addrs, b.Addrs) &&
+		slices.Equal(a.NodePortRanges(), b.NodePortRanges()))
 }
 
 // Withdraw closes the ports that next no longer has.

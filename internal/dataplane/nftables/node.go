@@ -71,8 +71,8 @@ func (p NodePlan) WithAddrs(own []netip.Prefix) NodePlan {
 // valid for n.
 func (p NodePlan) MatchesNode(n *model.Node) bool {
 	o := p.node
-	return o == n || o.Name == n.Name && o.Zone == n.Zone && o.Proxy == n.Proxy && slices.Equal(o.Addrs, n.Addrs) &&
-		slices.Equal(o.PodCIDRs, n.PodCIDRs) && slices.Equal(o.NodePorts, n.NodePorts)
+	return o == n || (o.Name == n.Name && o.Zone == n.Zone && o.Proxy == n.Proxy && slices.Equal(o.Addrs, n.Addrs) &&
+		slices.Equal(o.PodCIDRs, n.PodCIDRs) && slices.Equal(o.NodePorts, n.NodePorts))
 }
 
 // FrontendAddrs returns the addresses in the keys of a frontend. minato-agent serves a NodePort at all addresses of the

@@ -38,7 +38,7 @@ func (g *grants) add(s *subject, c *class) {
 	for r := range by {
 		g.out.spend(r.of, 1+len(r.ports))
 	}
-	if anyone := s.grants[nil]; len(open) == 0 || anyone != nil && slices.Equal(anyone.ports, open) {
+	if anyone := s.grants[nil]; len(open) == 0 || (anyone != nil && slices.Equal(anyone.ports, open)) {
 		return
 	}
 	l := g.list(open)

@@ -75,7 +75,7 @@ func (p *Plan) LargestPolicies(least int) (heaviest []*model.NetworkPolicy, most
 		most = max(most, each.load())
 	}
 	for _, each := range all {
-		if each.load() == 0 || 2*each.load() < most || excess <= 0 && len(heaviest) >= least {
+		if each.load() == 0 || 2*each.load() < most || (excess <= 0 && len(heaviest) >= least) {
 			break
 		}
 		heaviest, excess = append(heaviest, each.NetworkPolicy), excess-each.load()

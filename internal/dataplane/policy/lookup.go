@@ -27,7 +27,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 			}
 		}
 		for _, a := range p.peers.addresses {
-			if !yield(a.peerElement()) || a.isPod && !yield(a.podElement()) {
+			if !yield(a.peerElement()) || (a.isPod && !yield(a.podElement())) {
 				return
 			}
 		}

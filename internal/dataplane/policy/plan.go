@@ -171,7 +171,7 @@ func (p *Plan) subjectsOf(m *Member) (both pair) {
 }
 
 func (p *Plan) setSubjects(a *address, to pair) {
-	if a.isPod && a.subjects == to || a.member.IsPlaceholder {
+	if (a.isPod && a.subjects == to) || a.member.IsPlaceholder {
 		return
 	}
 	p.removePod(a)

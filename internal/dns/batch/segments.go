@@ -41,7 +41,7 @@ func (m *Conn) pack() []mmsghdr {
 		for j, full := i+1, false; j < m.count && !full; j++ {
 			l := len(m.replies[j])
 			alone := vec == first+1
-			if packed[j] || !m.sameClient(m.to[i], m.to[j]) || l > size && !alone {
+			if packed[j] || !m.sameClient(m.to[i], m.to[j]) || (l > size && !alone) {
 				continue
 			}
 			packed[j] = true

@@ -102,7 +102,7 @@ func aclPolicy(s *line) (p policy, err error) {
 		}
 	}
 	for section, words := range values {
-		if slices.Contains(words, "*") || section == "type" && slices.Contains(words, "None") { // CoreDNS's code for *
+		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) { // CoreDNS's code for *
 			delete(values, section)
 		}
 	}

@@ -81,7 +81,7 @@ func (r *reader) hidden(rule *forward.Rule) bool {
 			continue
 		}
 		labels, ok := strings.CutSuffix(rule.Zone, first.Zone)
-		if first.Zone == "." || first.Zone == first.ServerZone || ok && (labels == "" || strings.HasSuffix(labels, ".")) {
+		if first.Zone == "." || first.Zone == first.ServerZone || (ok && (labels == "" || strings.HasSuffix(labels, "."))) {
 			return true
 		}
 	}
@@ -151,7 +151,7 @@ func addrPort(s string, port uint16) (netip.AddrPort, bool) {
 func (f *forwardReader) add(l *line, a netip.AddrPort, secure *forward.TLSConfig) {
 	if slices.Contains(f.rule.Upstreams, a) {
 		first, was := f.rule.TLS[a]
-		if was != (secure != nil) || was && !strings.EqualFold(first.ServerName, secure.ServerName) {
+		if was != (secure != nil) || (was && !strings.EqualFold(first.ServerName, secure.ServerName)) {
 			f.warn(l, "upstream server %s is listed twice with different settings for TLS; only the first one is used", a)
 		}
 		return

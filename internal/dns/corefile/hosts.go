@@ -228,7 +228,7 @@ func fromHosts(all []*hosts, q *directive.Query) directive.Action {
 		}
 		own, wild, names := h.addrs[string(wire)], h.wild[string(parent(wire))], h.names[string(wire)]
 		passed := h.onlyAddrs && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA && h.through.Contains(wire)
-		if reverse && names != nil || !reverse && !passed && (own != nil || wild != nil) {
+		if (reverse && names != nil) || (!reverse && !passed && (own != nil || wild != nil)) {
 			return h.reply(q, own, wild, names)
 		}
 		responsible = true

@@ -7,7 +7,7 @@ var loadbalancePlugin = plugin{name: "loadbalance", read: (*reader).loadbalance,
 
 // loadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
 func (r *reader) loadbalance(l *line) error {
-	if args := strings.Join(l.words[1:], " "); args != "" && args != "round_robin" || len(l.block) > 0 {
+	if args := strings.Join(l.words[1:], " "); (args != "" && args != "round_robin") || len(l.block) > 0 {
 		r.warn(l, "the options of loadbalance are not supported, so they have no effect")
 	}
 	r.current().Shuffle = true

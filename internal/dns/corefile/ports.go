@@ -131,7 +131,7 @@ func (r *reader) ownUpstreams(byPort map[uint16][]serverBlock, from uint16) (por
 		for i, u := range f.Upstreams {
 			local := u.Addr() == localhost || u.Addr() == netip.IPv6Loopback()
 			if _, secure := f.TLS[u]; !secure && byPort[u.Port()] != nil &&
-				(u.Port() != from && u.Addr().IsLoopback() || local && rewrites) {
+				((u.Port() != from && u.Addr().IsLoopback()) || (local && rewrites)) {
 				f.Upstreams[i], ports = netip.AddrPortFrom(localhost, u.Port()), append(ports, u.Port())
 			}
 		}

@@ -133,7 +133,7 @@ func readAnswers(l *line, w []string, rule *Rewrite) error {
 			Match: Match{Kind: MatchRegex, Text: from}})
 	}
 	for len(w) > 0 {
-		short := w[0] == "answer" && (len(w) == 3 || len(w) > 3 && w[3] == "answer")
+		short := w[0] == "answer" && (len(w) == 3 || (len(w) > 3 && w[3] == "answer"))
 		if w[0] == "answer" {
 			w = w[1:]
 		}

@@ -171,7 +171,7 @@ func responseCode(name string) (int, error) {
 func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	for _, t := range all {
-		if !t.zones.Contains(wire) || t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type {
+		if !t.zones.Contains(wire) || (t.qtype != mdns.TypeANY && q.Type != mdns.TypeANY && t.qtype != q.Type) {
 			continue
 		}
 		name := q.Name.String()

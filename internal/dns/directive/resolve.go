@@ -76,7 +76,7 @@ func walk(
 			}
 			return r, true
 		case *ClusterLookup:
-			if r := cluster(name); r.Exists || !r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire()) {
+			if r := cluster(name); r.Exists || (!r.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire())) {
 				return r, false
 			}
 		case *Route:

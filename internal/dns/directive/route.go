@@ -61,7 +61,7 @@ func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).route(nam
 // for the name of the route's own zone.
 func (b *Block) route(name []byte) *Route {
 	for _, r := range b.routes {
-		if string(name) == r.zone || within(name, r.zone) && !r.except.Contains(name) {
+		if string(name) == r.zone || (within(name, r.zone) && !r.except.Contains(name)) {
 			return r
 		}
 	}

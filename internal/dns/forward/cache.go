@@ -117,7 +117,7 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 		old := e.Value.(*item)
 		settings := &k.pool.caching.ServeStale
 		stale := old.stale(now)
-		if stale != nil && (!a.usable() || a.Truncated || settings.PreferPositive && stale.positive && !a.positive) {
+		if stale != nil && (!a.usable() || a.Truncated || (settings.PreferPositive && stale.positive && !a.positive)) {
 			if old.left(now) > 0 {
 				return old.a
 			}
@@ -128,7 +128,7 @@ func (c *cache) put(k key, a *Answer, now time.Time) *Answer {
 			i.hits = old.hits
 			i.lastHit = old.lastHit
 		}
-		if a.keep > 0 || a.usable() && !a.Truncated { // an answer that is not cached still outdates the old one
+		if a.keep > 0 || (a.usable() && !a.Truncated) { // an answer that is not cached still outdates the old one
 			c.remove(e)
 		}
 	}

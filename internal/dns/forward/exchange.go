@@ -54,7 +54,7 @@ func (q request) message() *dns.Msg {
 // or EDNS, so a retry starts without them. A timeout that is not 0 limits each wait for an answer.
 func (u *upstream) ask(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	q.edns = q.edns && !q.again
-	if u.noUDP || q.overTCP && !u.preferUDP && !q.again {
+	if u.noUDP || (q.overTCP && !u.preferUDP && !q.again) {
 		m, err := q.negotiate(ctx, u.overStream, timeout)
 		if err == nil || u.noUDP || timedOut(err) { // otherwise, the upstream may serve UDP only
 			return m, err
@@ -103,7 +103,7 @@ func (u *upstream) overUDPFirst(ctx context.Context, q request, timeout time.Dur
 // improves reports whether an answer is better than a truncated one, which is nil if it was malformed.
 func improves(m, truncated *dns.Msg) bool {
 	whole := !m.Truncated && conclusive(m.Rcode)
-	return whole || truncated != nil && len(m.Answer) > len(truncated.Answer)
+	return whole || (truncated != nil && len(m.Answer) > len(truncated.Answer))
 }
 
 func timedOut(err error) bool {

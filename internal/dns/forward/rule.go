@@ -66,12 +66,12 @@ func (r *Rule) apex() string {
 // zone's own name.
 func (r *Rule) handles(name string) bool {
 	zone := dns.Fqdn(r.Zone)
-	return strings.EqualFold(zone, name) || dns.IsSubDomain(zone, name) && !inZones(name, r.Except)
+	return strings.EqualFold(zone, name) || (dns.IsSubDomain(zone, name) && !inZones(name, r.Except))
 }
 
 // passesOn reports whether the next Rule is asked after an answer.
 func (r *Rule) passesOn(a *Answer) bool {
-	return slices.Contains(r.NextRcodes, a.Rcode) || r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0
+	return slices.Contains(r.NextRcodes, a.Rcode) || (r.NextOnNoData && a.Rcode == dns.RcodeSuccess && a.Answers == 0)
 }
 
 func inZones(name string, zones []string) bool {

@@ -56,7 +56,7 @@ func (c *streams) ask(ctx context.Context, q request, timeout time.Duration) (*d
 			return m, nil
 		}
 		conn.Close()
-		if !kept || ctx.Err() != nil || timeout > 0 && timedOut(err) {
+		if !kept || ctx.Err() != nil || (timeout > 0 && timedOut(err)) {
 			return nil, err
 		}
 	}
@@ -115,7 +115,7 @@ func (c *streams) expire() {
 	defer c.mu.Unlock()
 	c.idle = slices.DeleteFunc(c.idle, func(s *stream) bool {
 		old := time.Since(s.used) >= cmp.Or(c.reuse.IdleTimeout, defaultIdleFor) ||
-			c.reuse.MaxAge > 0 && time.Since(s.opened) >= c.reuse.MaxAge
+			(c.reuse.MaxAge > 0 && time.Since(s.opened) >= c.reuse.MaxAge)
 		if old {
 			s.Close()
 		}

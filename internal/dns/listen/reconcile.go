@@ -15,7 +15,7 @@ const keepInterval = time.Second
 // Reconcile restores the addresses and redirects after another program has removed them, as a firewall does with `nft
 // flush ruleset`. It returns when ctx ends, which has to be before Close, or at once if the namespace is not shared.
 func (s *Sockets) Reconcile(ctx context.Context) {
-	if s.cfg.AddrsExist || !s.cfg.SharedNetns && len(s.redirects) == 0 {
+	if s.cfg.AddrsExist || (!s.cfg.SharedNetns && len(s.redirects) == 0) {
 		return
 	}
 	tick := time.NewTicker(keepInterval)

@@ -23,7 +23,7 @@ func (r *responder) follow(target string, out, b []byte,
 	zone := r.zone
 	finish := func(reply []byte) []byte {
 		found := new(mdns.Msg)
-		if found.Unpack(reply) != nil || found.Rcode != dns.RcodeSuccess && found.Rcode != dns.RcodeNXDomain {
+		if found.Unpack(reply) != nil || (found.Rcode != dns.RcodeSuccess && found.Rcode != dns.RcodeNXDomain) {
 			found = nil
 		}
 		reply = complete(&q, q.start(nil, head), found)
@@ -57,7 +57,7 @@ func (r *responder) follow(target string, out, b []byte,
 // followTemplate adds the addresses of the target to a template's reply that ends with a CNAME. ok is false for other
 // replies.
 func (r *responder) followTemplate(answer *directive.Reply, out, b []byte) (reply []byte, ok bool) {
-	if len(answer.Answer) == 0 || r.q.qtype != dns.TypeA && r.q.qtype != dns.TypeAAAA {
+	if len(answer.Answer) == 0 || (r.q.qtype != dns.TypeA && r.q.qtype != dns.TypeAAAA) {
 		return nil, false
 	}
 	alias, ok := answer.Answer[len(answer.Answer)-1].(*mdns.CNAME)

@@ -111,7 +111,7 @@ func (r *responder) fromCluster(lookup *directive.ClusterLookup, out, b []byte) 
 	} else {
 		out, a = view.AppendAnswer(out, &q.name, q.qtype, q.room(), r.turn)
 	}
-	if a.NeedsUpstream || a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire()) {
+	if a.NeedsUpstream || (a.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire())) {
 		return nil, false
 	}
 	r.zone = ownZone

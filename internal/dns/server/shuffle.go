@@ -23,7 +23,7 @@ func shuffleAddrs(msg []byte, at, answers int) {
 		rrtype := binary.BigEndian.Uint16(msg[ttl-4:])
 		addr := msg[ttl+6 : next]
 		at = next
-		if !(rrtype == dns.TypeA && len(addr) == 4 || rrtype == dns.TypeAAAA && len(addr) == 16) {
+		if !((rrtype == dns.TypeA && len(addr) == 4) || (rrtype == dns.TypeAAAA && len(addr) == 16)) {
 			continue
 		}
 		if !bytes.Equal(head, owner) {

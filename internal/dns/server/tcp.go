@@ -40,7 +40,7 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 	count := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP.To4() == nil)
 	for {
 		c, err := l.Accept()
-		if errors.Is(err, net.ErrClosed) || err != nil && ctx.Err() != nil {
+		if errors.Is(err, net.ErrClosed) || (err != nil && ctx.Err() != nil) {
 			return nil
 		}
 		if err != nil {

@@ -105,7 +105,7 @@ func (r *responder) chase(out, b []byte, a dns.Answer) []byte {
 	}
 	complete := func(q *query, out []byte, a *forward.Answer) []byte {
 		found, err := a.Records()
-		if err != nil || a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain {
+		if err != nil || (a.Rcode != dns.RcodeSuccess && a.Rcode != dns.RcodeNXDomain) {
 			found = nil // the CNAME alone, as with CoreDNS
 		}
 		return q.write(out, flagAA|flagRA|truncation(a.Truncated), &directive.Reply{Answer: append(aliases.Answer, found...)})

@@ -95,7 +95,7 @@ func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	annotation := cmp.Or(out.Flags.Value("ingress-class"), "nginx")
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {
 		if c.ClassController(name) == cmp.Or(out.Flags.Value("controller-class"), "k8s.io/ingress-nginx") ||
-			name == annotation && out.Flags.HasBool("ingress-class-by-name", true) {
+			(name == annotation && out.Flags.HasBool("ingress-class-by-name", true)) {
 			out.Classes = append(out.Classes, name)
 		}
 	}
@@ -133,11 +133,11 @@ func (c *Cluster) assignIngresses(to *Controller, annotation string, byField []s
 	to.Ingresses = map[model.IngressName]*model.Ingress{}
 	namespace := to.Flags.Value("watch-namespace")
 	for n, i := range c.Ingresses {
-		serves := i.Class == annotation || i.Class == "" && to.Flags.HasBool("watch-ingress-without-class", true)
+		serves := i.Class == annotation || (i.Class == "" && to.Flags.HasBool("watch-ingress-without-class", true))
 		if field := c.ingresses[n].Spec.IngressClassName; field != nil {
 			serves = slices.Contains(byField, *field)
 		}
-		if !serves || namespace != "" && namespace != i.Name.Namespace {
+		if !serves || (namespace != "" && namespace != i.Name.Namespace) {
 			continue
 		}
 		to.Ingresses[i.Name] = i

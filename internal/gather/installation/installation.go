@@ -193,6 +193,6 @@ func (c *Cluster) HasUnread(kind string, some ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	names, lacks := c.notRead[unreadKind{kind, c.whyUnread}]
-	return lacks && names == nil ||
+	return (lacks && names == nil) ||
 		slices.ContainsFunc(some, func(n model.ObjectName) bool { return slices.Contains(names, n.String()) })
 }

@@ -27,7 +27,7 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
 		// Without the list of all certificates, only those in use are read.
 		Omit: func(in source.Input) bool {
-			return in.IsOneOf(source.EndpointSliceKind) || in.IsOneOf(source.SecretKind) && in.DiffRefs == nil
+			return in.IsOneOf(source.EndpointSliceKind) || (in.IsOneOf(source.SecretKind) && in.DiffRefs == nil)
 		}})
 	refused, _ := r.refused.Load().(string)
 	return Preview{s, refused}, err

@@ -47,7 +47,7 @@ func (c *Cluster) servicesOf(w *workload, controller *Controller) (all []Service
 		s := service(o, w.Container)
 		if slices.ContainsFunc(s.Ports, func(p Port) bool {
 			return p.Target == controller.HTTPPort || p.Target == controller.HTTPSPort ||
-				s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.Flags.Port("healthz-port", 10254)
+				(s.Type != string(corev1.ServiceTypeClusterIP) && p.Target != controller.Flags.Port("healthz-port", 10254))
 		}) {
 			all = append(all, s)
 		}

@@ -55,7 +55,7 @@ func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
 		}
 		at := slices.IndexFunc(words, func(word string) bool { return path.Base(word) == program && word[0] == '/' })
-		if at >= 0 || images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program)) {
+		if at >= 0 || (images.MatchString(c.Image) && (len(c.Command) == 0 || slices.Contains(words, program))) {
 			return &NginxContainer{c, words[at+1:]}
 		}
 	}

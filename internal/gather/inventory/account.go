@@ -31,7 +31,7 @@ func newAccount(ctx context.Context, api source.Reader, namespaces []string) *ac
 		hidden: map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
 			err := api.Each(ctx, source.BGPKinds()[0].Kind, source.Query{}, func(source.Object) { uses = true })
-			return uses || err != nil && !source.IsUnreadable(err)
+			return uses || (err != nil && !source.IsUnreadable(err))
 		})}
 }
 

@@ -79,8 +79,8 @@ func (a *gatewayAPI) assumeClass(name string) {
 func (a *gatewayAPI) assumeParents(route model.ObjectRef) {
 	for _, p := range a.spec(route).items("parentRefs") {
 		parent := p.ref(model.KindGateway, route.Namespace)
-		if _, otherGroup := p["group"]; otherGroup && p.text("group") != model.GatewayGroup ||
-			parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet {
+		if _, otherGroup := p["group"]; (otherGroup && p.text("group") != model.GatewayGroup) ||
+			(parent.Kind != model.KindGateway && parent.Kind != model.KindListenerSet) {
 			continue
 		}
 		if a.objects[parent] == nil {

@@ -210,8 +210,8 @@ func (c *collection) addService(o *corev1.Service) {
 	name := model.NameOf(o)
 	c.ServiceLabels[name] = o.Labels
 	// Kubespray and RKE2 give the Service another name, but the usual label.
-	if name == model.DNSService || c.DNSService.Name == "" && name.Namespace == model.DNSService.Namespace &&
-		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone {
+	if name == model.DNSService || (c.DNSService.Name == "" && name.Namespace == model.DNSService.Namespace &&
+		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone) {
 		c.DNSService = name
 	}
 	var e netpol.EngineState

@@ -40,7 +40,7 @@ func (c *collection) setIngresses(b *source.Batch) {
 // ofMinato reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
 func (c *collection) ofMinato(class string) bool {
 	controller := c.Classes[class].Controller
-	return controller == ingress.ControllerName || controller == "" && class == source.DefaultIngressClass
+	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 
 // withOwners leaves Adopted only to the Ingresses of other controllers. Those may give a protection that minato cannot,

@@ -89,12 +89,12 @@ func (s *Set) readObject(o *object, inFolder bool) {
 	case string(o.json) == "null":
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
 		fault("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", inFolder)
-	case o.json[0] == '[' && (!inFolder || bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
-		document.DecodeLenient[[]header](o.json)[0].Metadata != nil):
+	case o.json[0] == '[' && (!inFolder || (bytes.Contains(o.json, []byte(`"apiVersion"`)) &&
+		document.DecodeLenient[[]header](o.json)[0].Metadata != nil)):
 		fault(`this is an array, not a Kubernetes object; put a line "---" between objects, or use a List`, false)
 	case o.apiVersion == "" || o.kind == "":
 		named := o.doc.Header().Metadata.Name != ""
-		if !inFolder || h.Metadata != nil && (o.apiVersion+o.kind != "" || h.Spec != nil && named) {
+		if !inFolder || (h.Metadata != nil && (o.apiVersion+o.kind != "" || (h.Spec != nil && named))) {
 			fault("this is not a Kubernetes object: it needs both apiVersion and kind", false)
 		}
 	case strings.HasSuffix(o.kind, "List") && h.Items != nil:

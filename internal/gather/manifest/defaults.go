@@ -78,7 +78,7 @@ func hasNodePorts(spec *corev1.ServiceSpec) bool {
 }
 
 func isExternal(spec *corev1.ServiceSpec) bool {
-	return hasNodePorts(spec) || spec.Type == corev1.ServiceTypeClusterIP && len(spec.ExternalIPs) > 0
+	return hasNodePorts(spec) || (spec.Type == corev1.ServiceTypeClusterIP && len(spec.ExternalIPs) > 0)
 }
 
 func setPolicyDefaults(spec *networkingv1.NetworkPolicySpec) {

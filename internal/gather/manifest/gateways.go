@@ -188,16 +188,16 @@ func (e *UnrenderedSources) UnseenReason(ref model.ObjectRef) string {
 	made := e.in(ref.Namespace).Text != ""
 	for k, o := range e.own.byKey {
 		switch beside := k.namespace == ref.Namespace; {
-		case o.doc == nil && !o.borrowed || ref.Kind == "Namespace":
+		case (o.doc == nil && !o.borrowed) || ref.Kind == "Namespace":
 		case ref.Kind == model.KindReferenceGrant: // it belongs beside what it protects
-			mistake = mistake || beside && !o.borrowed
+			mistake = mistake || (beside && !o.borrowed)
 		case k.kind != ref.Kind:
 		case beside: // a root that defines Gateways is likely to have all that its routes need in that namespace
-			mistake = mistake || similar(k.name, ref.Name) || !made && !o.borrowed && e.own.Root != "" &&
-				ref.Kind == model.KindGateway
+			mistake = mistake || similar(k.name, ref.Name) || (!made && !o.borrowed && e.own.Root != "" &&
+				ref.Kind == model.KindGateway)
 		case k.name == ref.Name:
-			mistake = mistake || !made && e.unplaced(k.namespace, ref.Namespace).Text == "" &&
-				!(o.borrowed && ref.Namespace == e.own.namespace)
+			mistake = mistake || (!made && e.unplaced(k.namespace, ref.Namespace).Text == "" &&
+				!(o.borrowed && ref.Namespace == e.own.namespace))
 		}
 	}
 	why := e.makes(key{ref.Kind, ref.Namespace, ref.Name}).Text
@@ -236,7 +236,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 				ref, secret := model.ListenerRef{Owner: owner, Name: string(l.Name)}, key{"Secret", namespaceOf(c.Namespace, o),
 					string(c.Name)}
 				switch maker, known := s.secrets[secret]; {
-				case ptr.Deref(c.Kind, "Secret") != "Secret" || known && maker == nil:
+				case ptr.Deref(c.Kind, "Secret") != "Secret" || (known && maker == nil):
 				case known:
 					all[ref] = append(all[ref], fmt.Sprintf("%s, which cert-manager would make for %s", secret, maker.key))
 				case issuesCertificates(o.meta) && l.Hostname != nil && secret.namespace == o.namespace:

@@ -187,7 +187,7 @@ func (s *Set) LocateSetting(pod model.ObjectName, at facts.Setting) Position {
 	if at.ConfigMap != "" {
 		p = s.Locate("ConfigMap", pod.Namespace, at.ConfigMap, at.Field)
 	}
-	if p.File != "" && p.Line == 0 || strings.HasSuffix(strings.TrimRight(p.Text, "+- \r\n"), "|") {
+	if (p.File != "" && p.Line == 0) || strings.HasSuffix(strings.TrimRight(p.Text, "+- \r\n"), "|") {
 		p.Line += 1 + at.Line
 	}
 	return p

@@ -183,7 +183,7 @@ func (e *UnrenderedSources) object(missing key, made model.Finding) model.Findin
 	alike := false
 	misplaced := ""
 	for _, o := range e.near(missing) {
-		alike = alike || (o.doc != nil || o.borrowed) && o.namespace == missing.namespace && similar(o.name, missing.name)
+		alike = alike || ((o.doc != nil || o.borrowed) && o.namespace == missing.namespace && similar(o.name, missing.name))
 		if o.doc == nil {
 			continue
 		}
@@ -246,8 +246,8 @@ func (e *UnrenderedSources) operator(namespace, name string) model.Finding {
 func (e *UnrenderedSources) endpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
 	for _, o := range e.own.objects {
-		if o.namespace != svc.Namespace || (o.kind != "Endpoints" || o.name != svc.Name) &&
-			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name) {
+		if o.namespace != svc.Namespace || ((o.kind != "Endpoints" || o.name != svc.Name) &&
+			(o.kind != "EndpointSlice" || o.meta.Labels["kubernetes.io/service-name"] != svc.Name)) {
 			continue
 		}
 		if written := document.DecodeLenient[struct{ Endpoints, Subsets []json.RawMessage }](o.json); len(written.Endpoints)+
@@ -352,7 +352,7 @@ func (p *pod) missing(selector map[string]string) (all []label) {
 
 func (p *pod) hasMisspelled(l label) bool {
 	for k, v := range p.Labels {
-		if k == l.key && similar(v, l.value) || v == l.value && similar(k, l.key) {
+		if (k == l.key && similar(v, l.value)) || (v == l.value && similar(k, l.key)) {
 			return true
 		}
 	}
@@ -372,8 +372,8 @@ func (p *pod) declares(ports []corev1.ServicePort) bool {
 // mentions reports whether an operator is likely to give a label to the pods of a custom resource.
 func (o *object) mentions(l label) bool {
 	domain, _, _ := strings.Cut(l.key, "/")
-	return strings.HasSuffix("."+o.group(), "."+domain) || len(l.value) > 2 &&
-		strings.Contains(strings.ToLower(o.kind), l.value) || bytes.Contains(o.json, []byte(strconv.Quote(l.value)))
+	return strings.HasSuffix("."+o.group(), "."+domain) || (len(l.value) > 2 &&
+		strings.Contains(strings.ToLower(o.kind), l.value)) || bytes.Contains(o.json, []byte(strconv.Quote(l.value)))
 }
 
 // similar reports whether two words differ only by case, or by at most two neighbouring characters.

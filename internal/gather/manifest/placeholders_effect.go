@@ -98,7 +98,7 @@ func (u *Placeholders) ofAttachment(route *object, field string) *unknownValue {
 	isHost := func(v unknownValue) bool { return strings.Contains(v.field, ".hostname") }
 	for i, value := range listeners {
 		if strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.") &&
-			(!isHost(value) || named && len(spec.Hostnames) > 0 && route.unknownAt("spec.hostnames") == nil) {
+			(!isHost(value) || (named && len(spec.Hostnames) > 0 && route.unknownAt("spec.hostnames") == nil)) {
 			return &listeners[i]
 		}
 	}

@@ -45,7 +45,7 @@ func ReadPerRootAndMerged(in Input) (apart, together []*Set, err error) {
 		return nil, nil, err
 	}
 	joined := r.MergedClusters()
-	if apart, err = read(in, r, r.SeparateClusters()); err != nil || len(joined) == len(apart) && len(apart) <= 2 {
+	if apart, err = read(in, r, r.SeparateClusters()); err != nil || (len(joined) == len(apart) && len(apart) <= 2) {
 		return apart, apart, err
 	}
 	together, err = read(in, r, joined)

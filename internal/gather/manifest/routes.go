@@ -72,7 +72,7 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	}
 	return e.among(func(m repository.UnrenderedSource) bool {
 		return bytes.Contains(m.Values, []byte(`"`+first+".")) || bytes.Contains(m.Values, []byte("`"+first+".")) ||
-			m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release))
+			(m.Release != "" && (hasWords(m.Release, first) || hasWords(first, m.Release)))
 	})
 }
 

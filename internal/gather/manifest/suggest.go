@@ -33,15 +33,15 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 		return ""
 	}
 	for _, o := range e.own.objects {
-		if o.kind != k.kind || o.doc == nil && !o.borrowed {
+		if o.kind != k.kind || (o.doc == nil && !o.borrowed) {
 			continue
 		}
 		same := o.namespace == k.namespace && filler.ReplaceAllString(o.name, "") == filler.ReplaceAllString(k.name, "")
-		near := same || o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
-			!(o.borrowed && k.namespace == e.own.namespace) ||
-			o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.RouteToService(o.namespace, o.name) == "" &&
-				(hasWords(k.name, o.name) || strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name) ||
-					o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))
+		near := same || (o.name == k.name && e.unplaced(o.namespace, k.namespace).Text == "" &&
+			!(o.borrowed && k.namespace == e.own.namespace)) ||
+			(o.namespace == k.namespace && k.kind == "Service" && e.own.Routes.RouteToService(o.namespace, o.name) == "" &&
+				(hasWords(k.name, o.name) || (strings.HasPrefix(o.name, k.name) && !hasWords(o.name, k.name)) ||
+					(o.doc != nil && o.doc.Chart != nil && hasWords(o.name, k.name))))
 		if near && !slices.ContainsFunc(e.own.custom[k.namespace], func(c *object) bool {
 			return (hasWords(k.name, c.name) || hasWords(k.name, strings.ToLower(c.kind))) &&
 				!(same && database.MatchString(c.group()))

@@ -72,8 +72,8 @@ func (e *UnrenderedSources) beside(has func(*Set) bool) model.Finding {
 func (e *UnrenderedSources) named(namespace string, words ...string) model.Finding {
 	return e.maker(namespace, func(m repository.UnrenderedSource) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
-			return m.Release != "" && hasWords(word, m.Release) ||
-				len(word) > 2 && hasValue(m.Values, word)
+			return (m.Release != "" && hasWords(word, m.Release)) ||
+				(len(word) > 2 && hasValue(m.Values, word))
 		})
 	})
 }
@@ -135,7 +135,7 @@ var policyValue = regexp.MustCompile(`(?i)networkpolic`)
 // ExplainMissingPolicies says why further policies may hold in a namespace.
 func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Finding {
 	chart := e.maker(namespace, func(m repository.UnrenderedSource) bool {
-		return m.Namespace != "" && policyValue.Match(m.Values) || strings.Contains(m.Release, "polic")
+		return (m.Namespace != "" && policyValue.Match(m.Values)) || strings.Contains(m.Release, "polic")
 	})
 	return cmp.Or(chart, e.beside(func(other *Set) bool {
 		return slices.ContainsFunc(other.objects, func(o *object) bool {

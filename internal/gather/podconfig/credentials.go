@@ -26,7 +26,7 @@ func (s *scanner) withoutComment(line string) (text string, open bool) {
 	hasUser := userEnd.MatchString(text)
 	s.wrapped = (s.wrapped || hasUser) && strings.Contains(text, `\`) && wrappedWord.MatchString(text)
 	return text, s.wrapped ||
-		hasUser && (strings.Contains(line[len(text):], "@") || passwordEnd.MatchString(s.Text[s.start+len(line):]))
+		(hasUser && (strings.Contains(line[len(text):], "@") || passwordEnd.MatchString(s.Text[s.start+len(line):])))
 }
 
 // skipCredentials reads a line up to its last @, and returns the offset at which addresses may follow. The @ either

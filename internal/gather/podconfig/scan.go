@@ -59,7 +59,7 @@ var (
 func scan(v Value, variables map[scope]portSetting) []facts.Call {
 	s := scanner{Value: v, open: map[int]scope{}, ports: map[scope]portSetting{}, defined: map[string]bool{},
 		program: v.Kind == KindFile && program.MatchString(v.Name)}
-	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || r == unrelated && v.Kind == KindEnv) {
+	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || (r == unrelated && v.Kind == KindEnv)) {
 		return nil
 	}
 	for line := range strings.Lines(v.Text) {
@@ -76,7 +76,7 @@ func scan(v Value, variables map[scope]portSetting) []facts.Call {
 			c.Port = port.number
 			c.PortSetting = port.at
 		}
-		c.Guessed = c.Guessed || v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host) // such as a label of a metric
+		c.Guessed = c.Guessed || (v.Kind == KindFile && c.Port == 0 && !isClusterName(c.Host)) // such as a label of a metric
 	}
 	return slices.DeleteFunc(s.calls, func(c facts.Call) bool {
 		return s.defined[c.Host] && c.PortSetting == facts.Setting{}
@@ -136,7 +136,7 @@ func (s *scanner) enter(line string) {
 	indent := len(line) - len(text)
 	item := strings.Contains(line[:len(line)-len(text)], "-")
 	for n := len(s.blocks); n > 0 && (s.blocks[n-1].indent > indent ||
-		s.blocks[n-1].indent == indent && (item || strings.HasPrefix(text, "["))); n-- {
+		(s.blocks[n-1].indent == indent && (item || strings.HasPrefix(text, "[")))); n-- {
 		if strings.TrimSpace(text) == "" { // only dashes
 			return
 		}
@@ -160,7 +160,7 @@ func (s *scanner) enter(line string) {
 func (s *scanner) url(written, rest string, offset int) (length int) {
 	length = indexOrEnd(rest, " \t\n\"'`")
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
-	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || i >= 0 && option.MatchString(rest[:i]) {
+	if i := strings.LastIndexByte(rest, '@'); i >= len(authority) || (i >= 0 && option.MatchString(rest[:i])) {
 		return i + indexOrEnd(rest[i:], " \t\n")
 	}
 	c := facts.Call{Scheme: strings.ToLower(strings.TrimPrefix(written, "jdbc:"))}
@@ -194,7 +194,7 @@ func (s *scanner) url(written, rest string, offset int) (length int) {
 // role is that of the current key. The key above a line can make all of its values credentials.
 func (s *scanner) role() role {
 	r := roleOf(s.key)
-	if above := roleOf(s.heading); above == unrelated || above == secret && r == anything {
+	if above := roleOf(s.heading); above == unrelated || (above == secret && r == anything) {
 		return above
 	}
 	return r
@@ -217,7 +217,7 @@ func (s *scanner) words(line string, from int, assigned bool) {
 		names := strings.HasSuffix(text, ":") || text[0] == '-' || strings.Contains(line[end:next], "=") ||
 			assigns.MatchString(line[end:next])
 		switch {
-		case text == ":" || text == "-" && s.Kind == KindFile:
+		case text == ":" || (text == "-" && s.Kind == KindFile):
 			assigned = s.key != ""
 		case !names && s.value(text, start, assigned && (len(all) == i+1 || !s.keyIsOutside() ||
 			strings.Contains(line[end:next], ","))):
@@ -231,14 +231,14 @@ func (s *scanner) words(line string, from int, assigned bool) {
 		default:
 			s.follow(text, line[end:], start)
 			s.key = strings.TrimSuffix(text, ":")
-			assigned = names || s.Kind == KindFile && len(all) == 2 && strings.EqualFold(text, "host") // as in Fluent Bit
+			assigned = names || (s.Kind == KindFile && len(all) == 2 && strings.EqualFold(text, "host")) // as in Fluent Bit
 		}
 	}
 }
 
 // keyIsOutside reports whether the current key is not in the line, which may then be a sentence or a directive.
 func (s *scanner) keyIsOutside() bool {
-	return s.Kind == KindEnv && s.key == s.Name || s.Kind == KindFile && s.key == s.heading
+	return (s.Kind == KindEnv && s.key == s.Name) || (s.Kind == KindFile && s.key == s.heading)
 }
 
 // value reads a word that is no key, and reports whether it is a host or a port. assigned says that it is the whole
@@ -288,7 +288,7 @@ func (s *scanner) add(c facts.Call, offset int, open bool) {
 	a, notAddr := netip.ParseAddr(c.Host)
 	if r := s.role(); r == secret || r == unrelated || strings.Contains(c.Host, unknown) ||
 		notHosts[strings.TrimSuffix(c.Host, ".")] ||
-		notAddr == nil && !a.IsGlobalUnicast() || notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter) {
+		(notAddr == nil && !a.IsGlobalUnicast()) || (notAddr != nil && !strings.ContainsFunc(c.Host, unicode.IsLetter)) {
 		return
 	}
 	c.HostSetting = s.at(offset)

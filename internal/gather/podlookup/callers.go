@@ -24,7 +24,7 @@ type sample struct {
 // add passes over the pods that run nowhere. Those of a CronJob count after their end too, because more will come.
 func (all *samples) add(o *corev1.Pod, p model.Pod) {
 	w := p.Workload()
-	if p.Node == "" || p.IsTerminated() && w.Kind != "CronJob" {
+	if p.Node == "" || (p.IsTerminated() && w.Kind != "CronJob") {
 		return
 	}
 	if *all == nil {

@@ -30,8 +30,8 @@ func (g *graph) addCall(c *check.Call) {
 	}
 	s := g.snapshot.Service(name)
 	label := c.To
-	if s == nil && (!doubtful || name.Name == "") || c.Verdict != explain.Delivered && !doubtful &&
-		c.Code != model.NoEndpoints {
+	if (s == nil && (!doubtful || name.Name == "")) || (c.Verdict != explain.Delivered && !doubtful &&
+		c.Code != model.NoEndpoints) {
 		return
 	}
 	to := g.end(serviceRef(name))

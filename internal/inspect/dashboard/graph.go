@@ -82,7 +82,7 @@ func (g *graph) box(o model.ObjectRef, h Health) *Box {
 
 // finds lets a Box pass the filter if the lists find its object by more than its name.
 func (g *graph) finds(b *Box, found func() bool) {
-	b.matches = b.matches || g.filter.covers(b.Namespace) && found()
+	b.matches = b.matches || (g.filter.covers(b.Namespace) && found())
 }
 
 // connect adds one port or path to the Edge between two boxes.
@@ -93,7 +93,7 @@ func (g *graph) connect(from, to *Box, label string, e Edge) {
 		sum = &Edge{From: from.ID, To: to.ID, Labels: []string{}, Outcome: Passes, Query: e.Query}
 		g.edges[key] = sum
 	}
-	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || worse == 0 && e.Observed && !sum.Observed {
+	if worse := e.Outcome.compare(sum.Outcome); worse < 0 || (worse == 0 && e.Observed && !sum.Observed) {
 		sum.Outcome = e.Outcome
 		sum.Reason = e.Reason
 		sum.Query = e.Query

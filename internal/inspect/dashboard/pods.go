@@ -33,7 +33,7 @@ func clientsOf(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name
 		if !p.Addr.IsValid() || p.IsTerminated() || !f.covers(p.Namespace) ||
-			!contains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text) {
+			(!contains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text)) {
 			continue
 		}
 		rank := 0

@@ -39,7 +39,7 @@ func (r *recent[T]) refresh(ctx context.Context, revision uint64) {
 	defer r.reading.Unlock()
 	if last := r.last.Load(); last != nil {
 		age := time.Since(last.ended)
-		if age < last.rest || !r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge {
+		if age < last.rest || (!r.stale.Swap(false) && last.err == nil && last.revision == revision && age < r.maxAge) {
 			return
 		}
 	}

@@ -257,7 +257,7 @@ type backendPort struct {
 func (t *tally) add(f flows.Flow) {
 	denied := f.State == flows.Denied
 	t.missed = t.missed || f.Event == printer.EventMissed
-	if f.Service == "" && !denied || f.State == flows.Ended {
+	if (f.Service == "" && !denied) || f.State == flows.Ended {
 		return
 	}
 	key := linkKey{to: serviceRef(explain.ParseObjectName(f.Service)), port: f.Frontend.Port(), protocol: f.Protocol}
@@ -278,7 +278,7 @@ func (t *tally) add(f flows.Flow) {
 	l := t.found[key]
 	fails := denied || unanswered
 	if l == nil {
-		if n := len(t.found); n >= MaxLinks && !fails || n >= MaxLinks+MaxLinks/5 {
+		if n := len(t.found); (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 {
 			t.missed = true
 			return
 		}
@@ -286,7 +286,7 @@ func (t *tally) add(f flows.Flow) {
 		t.found[key] = l
 	}
 	// The smallest origin is taken, so that the order of the list changes nothing.
-	if l.origin == "" || fails && !l.failing() || fails == l.failing() && from.origin < l.origin {
+	if l.origin == "" || (fails && !l.failing()) || (fails == l.failing() && from.origin < l.origin) {
 		l.origin, l.addr, l.external = from.origin, addr, !denied && f.Kind != model.ClusterIP.String()
 	}
 	switch {

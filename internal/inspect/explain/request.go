@@ -163,7 +163,7 @@ func ShortenURL(u string) string {
 // ResolveRedirect returns the URL to which a header Location leads from another one; nil if that is none of HTTP.
 func ResolveRedirect(from *url.URL, location string) *url.URL {
 	to, err := from.Parse(location)
-	if err != nil || location == "" || to.Hostname() == "" || to.Scheme != "http" && to.Scheme != "https" {
+	if err != nil || location == "" || to.Hostname() == "" || (to.Scheme != "http" && to.Scheme != "https") {
 		return nil
 	}
 	to.User = nil

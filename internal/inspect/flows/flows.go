@@ -132,7 +132,7 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		f, ok = x.frontends[address{netip.AddrPortFrom(any, t.To.Port()), t.Protocol}]
 		ok = ok && !f.service.IsNodePortShadowed(t.To, t.Protocol) // the index may lack the other Service
 	}
-	if !ok || t.State == Ended && t.Service != f.service.Name {
+	if !ok || (t.State == Ended && t.Service != f.service.Name) {
 		return Flow{}, false
 	}
 	flow = Flow{

@@ -198,7 +198,7 @@ func convert(o *corev1.Pod) (Pod, bool) {
 		NotRunningReason: string(corev1.PodPending), created: o.CreationTimestamp.Time, hostNetwork: o.Spec.HostNetwork,
 		servesDNS: o.Labels[model.DNSLabel] == model.DNSLabelValue}
 	for _, c := range o.Status.Conditions {
-		p.Ready = p.Ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		p.Ready = p.Ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			p.NotRunningReason = cmp.Or(c.Message, c.Reason, p.NotRunningReason)
 		}

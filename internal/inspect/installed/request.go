@@ -78,7 +78,7 @@ func (a *answer) Read(p []byte) (int, error) {
 
 func (a *answer) explain(err error) error {
 	switch {
-	case err == nil || err == io.EOF && a.body != nil:
+	case err == nil || (err == io.EOF && a.body != nil):
 		return err
 	case a.ctx.Err() != nil:
 		return context.Cause(a.ctx)

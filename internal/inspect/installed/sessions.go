@@ -52,7 +52,7 @@ func (states sessionStates) judge(plan report.BGPRouting) *report.BGPRouting {
 		}
 		plan.Entries[i].Down = allDown
 	}
-	plan.Advertised = plan.Advertised || plan.OmittedEntries > 0 && states.anyUp
+	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && states.anyUp)
 	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
 	case unknown:

@@ -85,7 +85,7 @@ func (c *Cluster) withJob(ctx context.Context, pods []Pod, job string) (Pod, *re
 			failures.add(errNotServing.Error(), p.Name)
 		}
 	}
-	if len(failures) == 0 || lacking > 0 && !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) }) {
+	if len(failures) == 0 || (lacking > 0 && !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })) {
 		return Pod{}, nil, fmt.Errorf("%w %s", errNoJob, job) // all agents have the same jobs
 	}
 	return Pod{}, nil, errors.New(strings.Join(failures.lines(), "; "))

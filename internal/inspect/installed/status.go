@@ -88,7 +88,7 @@ func summarize(pods []PodStatus, whole bool) Status {
 	served := map[string]bool{}
 	reduced := grouped{}
 	for _, p := range pods {
-		if isAgent(p.Pod) && (p.Report != nil && p.Report.Serving || p.unchecked() && p.Ready) {
+		if isAgent(p.Pod) && ((p.Report != nil && p.Report.Serving) || (p.unchecked() && p.Ready)) {
 			served[p.Node] = true
 		}
 	}
@@ -186,7 +186,7 @@ func (p PodStatus) election(controlled bool) string {
 func leaderless(pods []PodStatus) (problems []string) {
 	mayLead := map[string]bool{}
 	controlled := slices.ContainsFunc(pods, func(p PodStatus) bool {
-		return p.Workload == WorkloadController || p.Report != nil && p.Report.HasController
+		return p.Workload == WorkloadController || (p.Report != nil && p.Report.HasController)
 	})
 	for _, p := range pods {
 		if e := p.election(controlled); e != "" && p.NotRunningReason == "" {

@@ -71,7 +71,7 @@ func (s Status) summarizeAddresses(sum *report.Summary) {
 	}
 	announced := 0
 	for _, a := range s.Addresses {
-		if a.Announced || a.BGP != nil && a.BGP.Advertised {
+		if a.Announced || (a.BGP != nil && a.BGP.Advertised) {
 			announced++
 		}
 	}

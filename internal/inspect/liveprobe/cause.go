@@ -19,7 +19,7 @@ func (j *judge) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	p := j.r.NetworkPolicies
 	return j.r.NotChecked.Has(model.UncheckedPolicy) ||
-		p != nil && p.Enforced && (!j.r.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided))
+		(p != nil && p.Enforced && (!j.r.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
 }
 
 // ifPolicies returns a part of a sentence about NetworkPolicies, or nothing if they cannot be the cause.
@@ -156,7 +156,7 @@ func (j *judge) addressFailure(o Observation, failed int) (f finding) {
 func (j *judge) onlyNeighboursFail(working []backend, failed int) bool {
 	near := func(b backend) bool { return b.Node == j.r.From.Node }
 	allNear := !slices.ContainsFunc(working, func(b backend) bool { return !near(b) })
-	return slices.ContainsFunc(working, near) && (failed < len(j.seen.Tries) || allNear && j.seen.Name.Outcome.works())
+	return slices.ContainsFunc(working, near) && (failed < len(j.seen.Tries) || (allNear && j.seen.Name.Outcome.works()))
 }
 
 // statusDoubt says what an HTTP status of the backend may mean, and what to change; empty for a usual one.

@@ -81,18 +81,18 @@ func (j *judge) failedTry() (first Observation, failed int) {
 // 503 themselves.
 func (j *judge) gatewayError() bool {
 	status := j.seen.Status
-	return status == 502 || status == 504 || status == 503 && (j.r.HTTP != nil || j.seen.Sidecar != "")
+	return status == 502 || status == 504 || (status == 503 && (j.r.HTTP != nil || j.seen.Sidecar != ""))
 }
 
 // inspect reads the sockets of a few pods that refused. If the backends got no connections of their own, a refusal at
 // the address counts for them, unless the calculation explains it.
 func (j *judge) inspect(ctx context.Context, p Prober) {
 	first, _ := j.failedTry()
-	suspect := j.r.Verdict == explain.Delivered && (first.Outcome == Refused && j.r.HTTP == nil || j.gatewayError())
+	suspect := j.r.Verdict == explain.Delivered && ((first.Outcome == Refused && j.r.HTTP == nil) || j.gatewayError())
 	inspected := 0
 	for i := range j.backends {
 		b := &j.backends[i]
-		refused := b.Outcome == Refused && !j.blocked(b) || b.Outcome == "" && suspect
+		refused := (b.Outcome == Refused && !j.blocked(b)) || (b.Outcome == "" && suspect)
 		if !refused || b.Pod == "" || inspected == maxInspected || j.elsewhere() {
 			continue
 		}
@@ -222,7 +222,7 @@ func (j *judge) connection() finding {
 	case failed > 0:
 		return j.addressFailure(first, failed)
 	}
-	return j.success(someWork || len(j.seen.Tries) == 0 && slices.ContainsFunc(j.seen.Backends, works))
+	return j.success(someWork || (len(j.seen.Tries) == 0 && slices.ContainsFunc(j.seen.Backends, works)))
 }
 
 // broken returns the backends that failed, or whose sockets show that they would, and the number of tried ones.
@@ -308,7 +308,7 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 	o := seen.Name
 	if j.steps.Name != "" {
 		o.Detail = strings.TrimSpace(few(seen.Addrs) + " " + o.Detail)
-		add("name", j.steps.Name, o, o.Outcome != Unknown && o.Outcome.works() == (r.Verdict == explain.NoSuchName) ||
+		add("name", j.steps.Name, o, (o.Outcome != Unknown && o.Outcome.works() == (r.Verdict == explain.NoSuchName)) ||
 			j.misled())
 	}
 	isBackend := func(b backend) bool { return b.Addr == j.addr() && b.Outcome != "" }

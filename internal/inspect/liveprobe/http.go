@@ -201,7 +201,7 @@ func (d LocalProber) askForProtocol(ctx context.Context, s Steps, seen *Observat
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
 		}
-	case behind || !unanswered && seen.Status != http.StatusBadRequest || s.UsesTLS():
+	case behind || (!unanswered && seen.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
 	d.Notify("will begin a TLS handshake with " + to.String() + ", to learn its protocol")

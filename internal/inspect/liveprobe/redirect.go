@@ -55,7 +55,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 		var next explain.Result
 		err := errOutside
 		// Even the calculation would send a query for an unknown name to the upstream servers.
-		if host := to.Hostname(); host == p.host || asked.IsKnownHost != nil && asked.IsKnownHost(host) {
+		if host := to.Hostname(); host == p.host || (asked.IsKnownHost != nil && asked.IsKnownHost(host)) {
 			if calculated, unclear := f.explainer(last.Target.RedirectDestination(to)); unclear == nil {
 				next = calculated
 				p.next = &calculated
@@ -84,7 +84,7 @@ func (f follower) redirects(ctx context.Context, r *explain.Result, seen Observa
 			r.Advice = next.Advice
 			r.SetDiagnosis(next.Diagnosis())
 		}
-		last, blind = next, blind || explain.UsesTLS(to) && seen.Certificate == nil
+		last, blind = next, blind || (explain.UsesTLS(to) && seen.Certificate == nil)
 		r.NotChecked.Add(next.NotChecked...)
 	}
 	return seen.Status != 0 && !blind, nil

@@ -60,7 +60,7 @@ func (j *judge) mismatch() (f finding) {
 	switch {
 	case expects == "" || j.steps.URL == nil:
 		return f
-	case j.r.HTTP == nil || j.seen.Status == 0 && h.Sender != explain.SenderPassthrough:
+	case j.r.HTTP == nil || (j.seen.Status == 0 && h.Sender != explain.SenderPassthrough):
 		h = explain.Hop{Protocol: explain.URLProtocol(j.steps.URL)}
 	case !j.steps.Behind.IsValid():
 	default:
@@ -72,7 +72,7 @@ func (j *judge) mismatch() (f finding) {
 			advice: []string{"tell the controller that the backend speaks HTTPS"}}
 	}
 	// Behind a sidecar, the probe does not talk to the backend itself.
-	if h.Protocol == "" || h.Protocol == expects || j.seen.Sidecar != "" && j.r.HTTP != nil {
+	if h.Protocol == "" || h.Protocol == expects || (j.seen.Sidecar != "" && j.r.HTTP != nil) {
 		return f
 	}
 	d := h.MismatchFinding(place, expects, true, "")

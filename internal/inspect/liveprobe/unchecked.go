@@ -20,7 +20,7 @@ func (j *judge) updateUnchecked(f finding) {
 	silent := func(o Observation) bool { return o.Outcome == NoAnswer }
 	unanswered := slices.ContainsFunc(seen.Backends, silent) || slices.ContainsFunc(seen.Tries, silent)
 	failed := f.verdict != "" && f.verdict != explain.Delivered
-	if failed || f.verdict != "" && !unanswered {
+	if failed || (f.verdict != "" && !unanswered) {
 		r.ClearUnknown()
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || seen.Status != http.StatusNotFound)

@@ -76,8 +76,8 @@ func (c *Cluster) Check(namespace string) check.Report {
 // addUnread says what the check of a namespace could not read.
 func (c *Cluster) addUnread(r *check.Report, namespace string) {
 	r.NotChecked = append(r.NotChecked, c.unread(func(resource string) bool {
-		return inventory.IsGatewayResource(resource) && (namespace == "" || resource == "httproutes" && r.Routes == 0) ||
-			namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource)
+		return (inventory.IsGatewayResource(resource) && (namespace == "" || (resource == "httproutes" && r.Routes == 0))) ||
+			(namespace == "" && slices.Contains([]string{"services", "endpointslices", "ingresses"}, resource))
 	})...)
 	r.NotChecked = append(r.NotChecked, c.inventory.SkippedObjects...)
 	if err := c.inventory.Pods.Err(); err != nil {
@@ -107,7 +107,7 @@ func (c *Cluster) unread(matters func(resource string) bool) []string {
 // matters reports whether objects of a resource could change an answer.
 func matters(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
-		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || r.HTTP == nil && r.Service == "")
+		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
 	}
 	if inventory.IsMetalLBResource(resource) {
 		return r.From.Kind == "lan" && r.Kind != model.NodePort.String()

@@ -68,8 +68,8 @@ func allocate(set *manifest.Set, s *model.Snapshot) {
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
 	unknown := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
-		if entries, _ := a.BGPAdvertisers(); a.Node == "" && (a.UsesLayer2() || !a.UsesBGP()) ||
-			a.UsesBGP() && len(entries) == 0 {
+		if entries, _ := a.BGPAdvertisers(); (a.Node == "" && (a.UsesLayer2() || !a.UsesBGP())) ||
+			(a.UsesBGP() && len(entries) == 0) {
 			unknown[a.Pool] = true
 		}
 	}

@@ -107,7 +107,7 @@ func (a Address) IsUnreachable() bool {
 // IsCertainlyUnannounced reports whether the report of one pod shows that an address is not announced, whatever the
 // others do.
 func (a Address) IsCertainlyUnannounced() bool {
-	return a.Unadvertised || a.Needed && !a.Announced && a.Reason != "" && (a.BGP == nil || len(a.BGP.Entries) == 0)
+	return a.Unadvertised || (a.Needed && !a.Announced && a.Reason != "" && (a.BGP == nil || len(a.BGP.Entries) == 0))
 }
 
 // Allocation says how full the pools are.

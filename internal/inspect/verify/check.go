@@ -129,7 +129,7 @@ func (c *check) judgeSource() (Verdict, string) {
 // split separates the probes whose answers show that the proxies know all Services and endpoints.
 func split(all []*check) (first, later []*check) {
 	for _, c := range all {
-		if c.Kind == kindNetwork || c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.open == "" {
+		if c.Kind == kindNetwork || (c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.open == "") {
 			first = append(first, c)
 		} else {
 			later = append(later, c)
@@ -174,12 +174,12 @@ func (r *runner) settleAll(ctx context.Context, checks []*check) {
 
 // repeats reports whether a probe gets another attempt. One lost packet never decides.
 func (r *runner) repeats(c *check) bool {
-	if !c.runs() || c.spreads && c.Attempts >= directAttempts {
+	if !c.runs() || (c.spreads && c.Attempts >= directAttempts) {
 		return false
 	}
 	verdict, _ := c.judge()
-	return verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.end)) ||
-		verdict == Inconclusive && c.Outcome != Answered && c.Attempts < 2
+	return (verdict == Failed && (c.Attempts < 2 || time.Now().Before(r.end))) ||
+		(verdict == Inconclusive && c.Outcome != Answered && c.Attempts < 2)
 }
 
 // attempt runs the probes of all clients at the same time.

@@ -19,7 +19,7 @@ func planInside(l *layout) (all []*check) {
 			}
 			for _, f := range l.families() {
 				p := insider{planner{layout: l, family: f, from: name, pod: pod}, s, kind == clientPod}
-				if !f.first(s.client).IsValid() || !p.isPod && len(s.host) > 0 && !f.first(s.host).IsValid() {
+				if !f.first(s.client).IsValid() || (!p.isPod && len(s.host) > 0 && !f.first(s.host).IsValid()) {
 					all = append(all, skipped(name, "everything, "+string(f), "",
 						"the node or its pods have no "+string(f)+" address"))
 					continue

@@ -110,7 +110,7 @@ func (s *Session) survey(ctx context.Context, starting bool) error {
 			waiting = s.readNetworks(ctx)
 			failedExecs++
 		}
-		if waiting == nil || time.Since(start) > startLimit || starting && failedExecs == 3 {
+		if waiting == nil || time.Since(start) > startLimit || (starting && failedExecs == 3) {
 			s.layout.fresh = starting
 			return waiting
 		}

@@ -96,7 +96,7 @@ func (d Difference) String() string {
 // IsRegression reports whether a probe fails that did not, or is no longer answered.
 func (d Difference) IsRegression() bool {
 	return d.Before.Verdict != Failed &&
-		(d.After.Verdict == Failed || d.Before.Outcome == Answered && d.After.Outcome != Answered)
+		(d.After.Verdict == Failed || (d.Before.Outcome == Answered && d.After.Outcome != Answered))
 }
 
 // Compare returns the probes that ran before, and whose outcome or source is different after. A probe that after lacks

@@ -265,7 +265,7 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 	for start, said := time.Now(), false; ; {
 		balancers, ingress, err := s.readAddresses(ctx)
 		waited := time.Since(start)
-		if err != nil || (balancers || waited > limit) && (ingress || waited > askedAddressLimit) {
+		if err != nil || ((balancers || waited > limit) && (ingress || waited > askedAddressLimit)) {
 			return err
 		}
 		if waited > 2*time.Second && !said {

@@ -168,7 +168,7 @@ const ConvergencePeriod = 5 * time.Second
 // givesUp reports whether the connections to a silent node may be reset. Its agent may only hang, so that takes a
 // second witness, or a Service that asks for such early resets.
 func givesUp(s *model.Service, n *model.Node) bool {
-	return !n.Ready || s.DrainTimeout != nil && *s.DrainTimeout <= ConvergencePeriod
+	return !n.Ready || (s.DrainTimeout != nil && *s.DrainTimeout <= ConvergencePeriod)
 }
 
 // unreachable says why no packet may be passed to a node; 0 if it may.

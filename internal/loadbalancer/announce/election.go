@@ -48,7 +48,7 @@ func (s score) beats(o score) bool { return o.node == "" || s.compare(o) < 0 }
 // score is the score of a node if it has a ready endpoint. With a reason other than 0, it cannot announce the address.
 func (c *choice) score(n candidate) (score, Reason) {
 	s := score{node: n.Name, permission: permit(n.Node, c.allowed)}
-	reluctant := n.reluctant() || n.onlyExcluded && c.lastResort
+	reluctant := n.reluctant() || (n.onlyExcluded && c.lastResort)
 	switch {
 	case !s.granted:
 		return s, NotSelectedForL2
@@ -133,9 +133,9 @@ func (r *round) follow(c *choice) *choice {
 			return false
 		}
 		s, why := c.score(n)
-		return n.Name == c.best.node || why == 0 && s.beats(c.best)
+		return n.Name == c.best.node || (why == 0 && s.beats(c.best))
 	})
-	withoutPod := c.passesOn || c.best.node == "" && c.mayPassOn() // then any node may matter
+	withoutPod := c.passesOn || (c.best.node == "" && c.mayPassOn()) // then any node may matter
 	if list == c.shortlist && !contested && !withoutPod {
 		return c
 	}

@@ -17,7 +17,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	next := &Plan{of: r.cluster, all: p.all, nodesChanged: r.anew || len(r.changed) > 0}
 	users := users{}
 	moving := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOver) > 0 // see staysElsewhere
-	if r.anew || changes.LoadBalancing || moving && len(r.changed) > 0 {
+	if r.anew || changes.LoadBalancing || (moving && len(r.changed) > 0) {
 		next.all = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
 			users.add(svc, svc)
@@ -98,7 +98,7 @@ func (r *round) followNodes(all model.OrderedMap[netip.Addr, *Announcement], pla
 		}
 		// With a last resort, the routes of one node depend on the labels of the other hosts.
 		rerouted := a.reach.lastResort && slices.ContainsFunc(r.changed, a.reach.isHost)
-		if c != a.choice || c != nil && renew || rerouted {
+		if c != a.choice || (c != nil && renew) || rerouted {
 			next := *a
 			if c != nil {
 				next.take(c)

@@ -95,7 +95,7 @@ func (a *Announcement) routes(n *model.Node) (all []Route, why Reason) {
 	}
 	rank, serves := a.reach.serves(n)
 	// With policy Cluster, terminating endpoints are the same for all nodes, so no other node would be better.
-	draining := n.Leaving || rank == terminating && !a.reach.anywhere
+	draining := n.Leaving || (rank == terminating && !a.reach.anywhere)
 	l := a.cluster.LoadBalancing
 	ipv6 := a.Addr.Is6()
 	pool := l.PoolByAddr(a.Addr)
@@ -160,7 +160,7 @@ func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *An
 	everything := older.of.Snapshot == nil || p.of.Snapshot == nil ||
 		!SameNodeRoutes(older.of.NodeByName(node), p.of.NodeByName(node))
 	p.all.Diff(older.all, func(addr netip.Addr, old, new *Announcement) {
-		if new == nil || !everything && (old == nil || old.reach != new.reach) {
+		if new == nil || (!everything && (old == nil || old.reach != new.reach)) {
 			changed(addr, p.bind(new))
 		}
 	})
@@ -185,6 +185,6 @@ func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 
 // SameNodeRoutes reports whether two versions of a node have the same routes. Each may be nil.
 func SameNodeRoutes(a, b *model.Node) bool {
-	return a == b || a != nil && b != nil && a.NoNetwork == b.NoNetwork && a.NoLoadBalancers == b.NoLoadBalancers &&
-		a.Leaving == b.Leaving && maps.Equal(a.Labels, b.Labels)
+	return a == b || (a != nil && b != nil && a.NoNetwork == b.NoNetwork && a.NoLoadBalancers == b.NoLoadBalancers &&
+		a.Leaving == b.Leaving && maps.Equal(a.Labels, b.Labels))
 }

@@ -213,7 +213,7 @@ func (a *allocator) giveAny(r *request, f *family) {
 
 func eligible(p *model.Pool, s *model.Service) bool {
 	want := s.LoadBalancer.Pool
-	return !p.Replaced && (want == p.Name || want == "" && p.AutoAssign) && p.RefusalReason(s) == ""
+	return !p.Replaced && (want == p.Name || (want == "" && p.AutoAssign)) && p.RefusalReason(s) == ""
 }
 
 // giveShared gives a Service the lowest address of other Services with the same sharing key.

@@ -101,7 +101,7 @@ func takeBack(l *model.LoadBalancing, services []*model.Service, given RecentAss
 // SameAllocationInputs reports whether Allocate would decide the same for two versions of a Service. Their endpoints do
 // not matter.
 func SameAllocationInputs(a, b *model.Service) bool {
-	if a == nil || b == nil || irrelevant(a) && irrelevant(b) {
+	if a == nil || b == nil || (irrelevant(a) && irrelevant(b)) {
 		return irrelevant(a) && irrelevant(b)
 	}
 	x, y := *a, *b
@@ -124,8 +124,8 @@ func SharingChanged(old, new *model.Service) bool {
 
 // irrelevant reports whether a Service neither wants an address nor uses one that a pool could have.
 func irrelevant(s *model.Service) bool {
-	return s == nil || s.Type != model.TypeLoadBalancer && len(s.LoadBalancerAddrs) == 0 &&
-		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
+	return s == nil || (s.Type != model.TypeLoadBalancer && len(s.LoadBalancerAddrs) == 0 &&
+		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP }))
 }
 
 // older orders Services by who asked first. One that was just edited asks anew.

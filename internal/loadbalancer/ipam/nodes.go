@@ -19,6 +19,6 @@ func NodeChangesAffectPlan(l *model.LoadBalancing, changes []model.NodeChange) b
 			slices.ContainsFunc(n.Addrs, func(a netip.Addr) bool { return meetsPool(netip.PrefixFrom(a, a.BitLen())) }))
 	}
 	return slices.ContainsFunc(changes, func(c model.NodeChange) bool {
-		return c.AddrsChanged() && (inPool(c.Old) || inPool(c.New)) || l.Links != nil && c.Name == l.Links.Node
+		return (c.AddrsChanged() && (inPool(c.Old) || inPool(c.New))) || (l.Links != nil && c.Name == l.Links.Node)
 	})
 }

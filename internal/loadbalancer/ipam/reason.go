@@ -98,7 +98,7 @@ func outside(l *model.LoadBalancing) (all []model.ConfigNote) {
 			for _, n := range l.Networks {
 				if n.Addr().Is6() == r.First.Is6() {
 					known = append(known, n.Masked().String())
-					inside = inside || n.Contains(r.First) && n.Contains(r.Last)
+					inside = inside || (n.Contains(r.First) && n.Contains(r.Last))
 				}
 			}
 			if len(known) > 0 && !inside {

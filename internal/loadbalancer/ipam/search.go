@@ -79,7 +79,7 @@ func (a *allocator) search(c cursor) (netip.Addr, bool) {
 // reopen lets the searches that have passed an address find it again.
 func (a *allocator) reopen(addr netip.Addr) {
 	for c, s := range a.searches {
-		if !c.within.Contains(addr) || s.next.IsValid() && c.compare(addr, s.next) >= 0 {
+		if !c.within.Contains(addr) || (s.next.IsValid() && c.compare(addr, s.next) >= 0) {
 			continue
 		}
 		if i, found := slices.BinarySearchFunc(s.holes, addr, c.compare); !found {

@@ -47,7 +47,7 @@ func offLink(s *model.Snapshot) (all []model.ConfigNote) {
 	node := s.NodeByName(links.Node)
 	selects := func(a model.L2Advertisement) bool { return node != nil && a.Nodes.Match(node.Labels) }
 	for _, p := range s.LoadBalancing.Pools {
-		if len(p.BGP) > 0 || p.Advertised && !slices.ContainsFunc(p.Advertisements, selects) {
+		if len(p.BGP) > 0 || (p.Advertised && !slices.ContainsFunc(p.Advertisements, selects)) {
 			continue
 		}
 		for _, r := range p.Ranges {

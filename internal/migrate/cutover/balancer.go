@@ -92,7 +92,7 @@ func (b *balancer) steps() [][]string {
 		switch {
 		case !b.speaks[name]:
 			idle = append(idle, name)
-		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || b.Direction == Revert && !b.agentsWork():
+		case len(announce.NodeBGPPeers(b.cluster.LoadBalancers, name)) == 0 || (b.Direction == Revert && !b.agentsWork()):
 			peerless = append(peerless, name)
 		case answers[name]:
 			answering = append(answering, []string{name})

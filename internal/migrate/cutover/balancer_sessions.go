@@ -102,7 +102,7 @@ func (b *balancer) unconnected(ctx context.Context, node string, peers []model.B
 		s := &p.Session
 		if !slices.ContainsFunc(seen[0][s.Port], func(c report.Connection) bool {
 			// The address of an unnumbered peer is not known.
-			return (c.Remote == s.Addr.WithZone("") || s.Interface != "" && c.Remote.IsLinkLocalUnicast()) &&
+			return (c.Remote == s.Addr.WithZone("") || (s.Interface != "" && c.Remote.IsLinkLocalUnicast())) &&
 				slices.Contains(seen[1][s.Port], c)
 		}) {
 			names = append(names, p.Name)

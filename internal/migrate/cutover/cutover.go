@@ -259,8 +259,8 @@ func (m *mover) forward(ctx context.Context, part part, p plan, e *entry) error 
 
 // minatoDown reports whether undoing a revert would give the work to pods that do not run.
 func (m *mover) minatoDown(component preflight.Component, e *entry) bool {
-	return (component == preflight.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName) ||
-		component == preflight.DNS && e.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName)
+	return ((component == preflight.Proxy || e.Agents != nil) && m.cluster.IsWorkloadDown(preflight.AgentName)) ||
+		(component == preflight.DNS && e.FromServed && m.cluster.IsWorkloadDown(preflight.DNSName))
 }
 
 // undo restores the state from before the move.

@@ -33,7 +33,7 @@ func (m *mover) planDNS() (plan, error) {
 	p := plan{try: d.tryMinato, route: d.route, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch &&
-		(d.own == nil || preflight.Replicas(d.own) == 0 && d.own.Annotations[beforeAnnotation] == ""):
+		(d.own == nil || (preflight.Replicas(d.own) == 0 && d.own.Annotations[beforeAnnotation] == "")):
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
 			"install them as in docs/start/install.md")
 	case m.Direction == Revert && len(d.coreDNS) == 0:

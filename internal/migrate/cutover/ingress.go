@@ -57,7 +57,7 @@ func planIngress(m *mover, class string) (plan, error) {
 	all := m.cluster.TakeOvers()
 	at := slices.IndexFunc(all, func(t *preflight.TakeOver) bool { return t.Class == class })
 	switch {
-	case at < 0 || all[at].Deployment == nil && m.Direction == Switch:
+	case at < 0 || (all[at].Deployment == nil && m.Direction == Switch):
 		return plan{}, fmt.Errorf("minato has no pods of class %q that take over from ingress-nginx; install the chart "+
 			"with the values that `minato migrate ingress` prints", class)
 	case all[at].Nginx == nil:

@@ -98,7 +98,7 @@ func (l lock) renew(ctx context.Context, holder string) error {
 		attempt, cancel := context.WithDeadline(ctx, deadline)
 		now := metav1.NowMicro()
 		lease, err := api.Get(attempt, preflight.JournalName, metav1.GetOptions{})
-		lost := apierrors.IsNotFound(err) || err == nil && holderOf(lease) != holder
+		lost := apierrors.IsNotFound(err) || (err == nil && holderOf(lease) != holder)
 		if err == nil && !lost {
 			lease.Spec.RenewTime = &now
 			_, err = api.Update(attempt, lease, metav1.UpdateOptions{})

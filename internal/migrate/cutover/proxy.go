@@ -37,7 +37,8 @@ func (m *mover) planProxy() (plan, error) {
 	}
 	p := plan{route: func(context.Context, []route) error { return nil }}
 	p.from, p.to = m.orient(
-		program{old.name, preflight.AnyRunning(old.sets) || len(old.sets) == 0 && m.Direction == Revert, old.start, old.stop},
+		program{old.name, preflight.AnyRunning(old.sets) || (len(old.sets) == 0 && m.Direction == Revert),
+			old.start, old.stop},
 		program{agents.name, slices.ContainsFunc(agents.sets, c.AgentsServeProxy), agents.start, agents.stop})
 	leaving := old
 	if m.Direction == Revert {

@@ -87,7 +87,7 @@ func (s *successor) checkServices(c *ControllerCheck) {
 				strings.Join(old.ExclusiveAnnotations, ", "))
 		}
 		crossed := func(p installation.Port) bool {
-			return !p.UDP && (p.Number == 80 && p.Target != s.HTTPPort || p.Number == 443 && p.Target != s.HTTPSPort)
+			return !p.UDP && ((p.Number == 80 && p.Target != s.HTTPPort) || (p.Number == 443 && p.Target != s.HTTPSPort))
 		}
 		if slices.ContainsFunc(old.Ports, crossed) {
 			c.differf("Service %s does not map port 80 to HTTP and port 443 to HTTPS, as the chart's Service does; its load "+

@@ -53,7 +53,7 @@ func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*suc
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
-	if named || c.Workload != "" && s.unread == "" {
+	if named || (c.Workload != "" && s.unread == "") {
 		s.config.ConfigMap = "none"
 	}
 	var data map[string]string

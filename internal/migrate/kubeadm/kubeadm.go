@@ -54,7 +54,7 @@ func (c Config) CanDisable() bool {
 
 // IsDisabled reports whether `kubeadm upgrade` skips an add-on: "proxy" or "dns".
 func (c Config) IsDisabled(addon string) bool {
-	return c.CanDisable() && (addon == "proxy" && c.Proxy.Disabled || addon == "dns" && c.DNS.Disabled)
+	return c.CanDisable() && ((addon == "proxy" && c.Proxy.Disabled) || (addon == "dns" && c.DNS.Disabled))
 }
 
 // SetDisabled returns the text with another value of ADDON.disabled. A version without the field stays as it is.

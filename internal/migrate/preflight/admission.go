@@ -21,7 +21,7 @@ func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
 	for _, name := range []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic,
 		metav1.NamespaceDefault} {
 		namespace, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
-		if apierrors.IsNotFound(err) || err == nil && name != InstallNamespace && namespace.Labels[enforceLabel] != "" {
+		if apierrors.IsNotFound(err) || (err == nil && name != InstallNamespace && namespace.Labels[enforceLabel] != "") {
 			continue
 		}
 		if err != nil {

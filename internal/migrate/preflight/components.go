@@ -92,7 +92,7 @@ func judgeProxy(c *Cluster, j *report.ClusterComponent) {
 	}
 	agents := slices.DeleteFunc(c.Agents(), func(d *appsv1.DaemonSet) bool { return !c.AgentsServeProxy(d) })
 	for _, p := range c.MinatoPods.podsOf(AgentName) {
-		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || len(agents) > 0 && kube.IsPodReady(p)
+		agent[p.Spec.NodeName] = agent[p.Spec.NodeName] || (len(agents) > 0 && kube.IsPodReady(p))
 	}
 	sets := c.KubeProxies()
 	var bare []string

@@ -47,7 +47,7 @@ func judgePods(c *Cluster, j *report.ClusterComponent, d *appsv1.Deployment, use
 	name, named := ContainerFlag(&pod.Spec.Containers[0], "ingress-service")
 	s := first(c.Services, func(s *corev1.Service) bool { return nameOf(s) == name })
 	switch {
-	case !named || s != nil && (SelectsAgents(s) || SelectsPods(s, pod.Labels)):
+	case !named || (s != nil && (SelectsAgents(s) || SelectsPods(s, pod.Labels))):
 	case !slices.ContainsFunc(append(takenOver, own), func(class string) bool { return slices.Contains(used, class) }):
 	case s == nil:
 		j.AddOutage("Service "+name+" is missing, so clients and Gateways cannot reach the pods of class "+own, advice)

@@ -96,7 +96,7 @@ func (c *Cluster) dnsWatchesPods() bool {
 // coreDNSHas is corefile.Environment.CoreDNSHas. Without a Deployment, nothing shows that a named file is missing.
 func (w *Workloads) coreDNSHas(file string) bool {
 	all := w.CoreDNS()
-	return len(all) == 0 && file != corefile.DefaultHostsFile && !getsQueries(w.MinatoDNS()) ||
+	return (len(all) == 0 && file != corefile.DefaultHostsFile && !getsQueries(w.MinatoDNS())) ||
 		slices.ContainsFunc(all, func(d *appsv1.Deployment) bool { return mayHaveFile(&d.Spec.Template.Spec, file) })
 }
 
@@ -117,7 +117,7 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 		}
 		v := first(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
 		if v == nil || v.ConfigMap == nil || below == "" ||
-			v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName {
+			(v.ConfigMap.Name != source.DNSConfigName && v.ConfigMap.Name != source.DNSConfigCustomName) {
 			return true
 		}
 		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {

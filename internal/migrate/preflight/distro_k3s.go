@@ -122,7 +122,7 @@ func webPortHolders(c *Cluster) (names []string) {
 
 // webPortsTaken reports whether ServiceLB needs ports 80 and 443 for a Service, or will when Traefik has started.
 func webPortsTaken(c *Cluster) bool {
-	return len(webPortHolders(c)) > 0 || k3sEnables(c, "servicelb") && k3sEnables(c, "traefik")
+	return len(webPortHolders(c)) > 0 || (k3sEnables(c, "servicelb") && k3sEnables(c, "traefik"))
 }
 
 func checkServiceLB(c *checker) {

@@ -177,8 +177,8 @@ func getsQueries(d *appsv1.Deployment) bool {
 // MinatoServesDNS reports whether minato's DNS pods have the label of the cluster's DNS: from their template, or
 // because they have taken it in the absence of CoreDNS.
 func (c *Cluster) MinatoServesDNS() bool {
-	return getsQueries(c.MinatoDNS()) || !slices.ContainsFunc(c.CoreDNS(), getsQueries) &&
+	return getsQueries(c.MinatoDNS()) || (!slices.ContainsFunc(c.CoreDNS(), getsQueries) &&
 		slices.ContainsFunc(c.MinatoPods.podsOf(DNSName), func(p *corev1.Pod) bool {
 			return p.Labels[model.DNSLabel] == model.DNSLabelValue
-		})
+		}))
 }

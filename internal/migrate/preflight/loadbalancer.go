@@ -44,8 +44,8 @@ func (c *Cluster) hasPools() bool {
 func (c *Cluster) speakers() []*appsv1.DaemonSet {
 	all := where(c.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
-		return hasRivalLabel(d) && containerOf(pod, "speaker") != nil || len(pod.Containers) > 0 &&
-			slices.ContainsFunc(pod.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" })
+		return (hasRivalLabel(d) && containerOf(pod, "speaker") != nil) || (len(pod.Containers) > 0 &&
+			slices.ContainsFunc(pod.Containers[0].Env, func(v corev1.EnvVar) bool { return v.Name == "METALLB_NODE_NAME" }))
 	})
 	return slices.DeleteFunc(all, func(d *appsv1.DaemonSet) bool {
 		return c.mayBeTenants(d) && d.Namespace != c.PoolNamespace()

@@ -42,7 +42,7 @@ func checkMinato(c *checker) {
 	agents := c.Agents()
 	for _, d := range agents {
 		for _, job := range c.AgentComponents(d) {
-			if job == Proxy && (c.AgentsServeProxy(d) || IsStopped(d)) || slices.Contains(c.NonProxyComponents(d), job) {
+			if (job == Proxy && (c.AgentsServeProxy(d) || IsStopped(d))) || slices.Contains(c.NonProxyComponents(d), job) {
 				c.program(job, AgentName, "DaemonSet "+nameOf(d), daemonSetState(d))
 			}
 		}

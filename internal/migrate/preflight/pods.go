@@ -43,8 +43,8 @@ func checkPods(c *checker, component Component) {
 // its pods cannot start.
 func (c *Cluster) IsWorkloadDown(workload string) bool {
 	pods := c.MinatoPods.podsOf(workload)
-	return workload == AgentName && len(c.Agents()) == 0 || workload == DNSName && c.MinatoDNS() == nil ||
-		slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs)
+	return (workload == AgentName && len(c.Agents()) == 0) || (workload == DNSName && c.MinatoDNS() == nil) ||
+		(slices.ContainsFunc(pods, stuck) && !slices.ContainsFunc(pods, runs))
 }
 
 // AgentsOnNode returns the pods of the agents on a node.

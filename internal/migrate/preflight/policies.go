@@ -27,8 +27,8 @@ func checkPolicies(c *checker) {
 				named = append(named, nameOf(&p))
 			}
 			if at := &p.Spec.PodSelector; p.Namespace == SystemNamespace && selects(at, theirs) && !selects(at, own) &&
-				(len(p.Spec.Ingress) > 0 && c.isolated(own, networkingv1.PolicyTypeIngress) ||
-					len(p.Spec.Egress) > 0 && c.isolated(own, networkingv1.PolicyTypeEgress)) {
+				((len(p.Spec.Ingress) > 0 && c.isolated(own, networkingv1.PolicyTypeIngress)) ||
+					(len(p.Spec.Egress) > 0 && c.isolated(own, networkingv1.PolicyTypeEgress))) {
 				servers = append(servers, nameOf(&p))
 			}
 		}
@@ -83,7 +83,7 @@ func allowsEgress(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	for _, rule := range p.Spec.Egress {
 		for _, to := range rule.To {
 			if to.IPBlock == nil && (to.PodSelector == nil || selects(to.PodSelector, pod)) &&
-				(to.NamespaceSelector == nil && p.Namespace == SystemNamespace || maySelectSystem(to.NamespaceSelector)) {
+				((to.NamespaceSelector == nil && p.Namespace == SystemNamespace) || maySelectSystem(to.NamespaceSelector)) {
 				return true
 			}
 		}

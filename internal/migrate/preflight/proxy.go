@@ -48,7 +48,7 @@ func addManagedProxy(c *checker, d *appsv1.DaemonSet) {
 func addUnstoppable(c *checker, topic, text string) {
 	const then = ". After that, --switch proxy removes the rules that it has left"
 	switch d := c.distro(); {
-	case len(otherProxies(c.Cluster)) > 0 || d.stopProxy == "" && d.made != nil:
+	case len(otherProxies(c.Cluster)) > 0 || (d.stopProxy == "" && d.made != nil):
 		c.block(never, Proxy, topic, text, withoutProxy)
 	case d.stopProxy == "":
 		c.block(byUser, Proxy, topic, text,

@@ -185,7 +185,7 @@ func checkProxyAddresses(c *checker, s proxySettings, followed bool) (reported [
 		return (strings.Count(at, ":") == 1 || strings.Contains(at, "]:")) && !strings.HasSuffix(at, port)
 	}
 	followed = followed || c.balancerSetting("metrics-address") != ""
-	if at := s.MetricsBindAddress; otherPort(at, ":10249") || !followed && at != "" && !strings.HasPrefix(at, "127.") {
+	if at := s.MetricsBindAddress; otherPort(at, ":10249") || (!followed && at != "" && !strings.HasPrefix(at, "127.")) {
 		c.add(Differs, Proxy, "metrics", "kube-proxy serves metrics at "+at+", and minato by default at 127.0.0.1:10249",
 			"set metrics-address below agent.config in the chart's values, and let Prometheus scrape the agents")
 		reported = append(reported, "metricsBindAddress")

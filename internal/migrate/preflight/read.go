@@ -159,7 +159,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	if len(c.ownSpeakers()) > 0 {
 		c.readConfigMap(ctx, client, c.PoolNamespace(), frrExtras)
 	}
-	if len(c.ownSpeakers()) > 0 || c.AgentsServeLoadBalancers() && c.hasPools() {
+	if len(c.ownSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
 		if s, err := c.ReadLoadBalancers(ctx, client); c.found("MetalLB's configuration", err) {
 			c.LoadBalancers = s
 		}

@@ -161,7 +161,7 @@ func (t *TakeOver) replaces(c *NginxController) bool {
 		configMap, _ := t.policy.ClassConfigMap(class)
 		service := t.flags(class).Value("publish-service")
 		return strings.HasPrefix(t.published(class), c.GetNamespace()+"/") &&
-			(c.Flags.Value("configmap") == configMap.String() || service != "" && c.Flags.Value("publish-service") == service)
+			(c.Flags.Value("configmap") == configMap.String() || (service != "" && c.Flags.Value("publish-service") == service))
 	})
 }
 
@@ -189,7 +189,7 @@ func (t *TakeOver) pending() bool { return t.Deployment != nil && t.Nginx != nil
 func (t *TakeOver) Serves(o *networkingv1.Ingress) bool {
 	class := ingress.ClassName(o)
 	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(own string) bool {
-		return own == class || class == "" && t.flags(own).HasBool("watch-ingress-without-class", true)
+		return own == class || (class == "" && t.flags(own).HasBool("watch-ingress-without-class", true))
 	})
 }
 
@@ -210,7 +210,7 @@ func (t *TakeOver) MapPorts(s *corev1.Service) (found []discoveryv1.EndpointPort
 		own := t.Deployment.Spec.Template.Spec.Containers[0].Ports
 		i := slices.IndexFunc(own, func(o corev1.ContainerPort) bool { return o.Name == name })
 		// The clients of a headless Service connect to the pods themselves.
-		if i < 0 || s.Spec.ClusterIP == corev1.ClusterIPNone && own[i].ContainerPort != number {
+		if i < 0 || (s.Spec.ClusterIP == corev1.ClusterIPNone && own[i].ContainerPort != number) {
 			missing = append(missing, p)
 			continue
 		}

@@ -253,14 +253,15 @@ func (c takeOverChecker) checkExposure() {
 	}
 	own := admitted(c.front)
 	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
-	if c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts || len(c.Services) == 0 {
+	if (c.front.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts) || len(c.Services) == 0 {
 		return
 	}
 	if !slices.ContainsFunc(c.Services, func(s *corev1.Service) bool {
 		old := admitted(s)
 		return (s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort) &&
 			(!internal(s) || internal(c.front) || c.front.Spec.Type != corev1.ServiceTypeLoadBalancer) &&
-			(len(old.SourceRanges) == 0 || len(own.SourceRanges) > 0 && model.PrefixesCover(old.SourceRanges, own.SourceRanges))
+			(len(old.SourceRanges) == 0 ||
+				(len(own.SourceRanges) > 0 && model.PrefixesCover(old.SourceRanges, own.SourceRanges)))
 	}) {
 		c.add(Blocks, "exposure", "Service "+nameOf(c.front)+" or its host ports allow clients that the Services of "+
 			"ingress-nginx block", "set "+c.value("service.type")+"=ClusterIP, or give it the same ranges and annotations")
@@ -281,7 +282,7 @@ func admitted(s *corev1.Service) *model.Service {
 func internal(s *corev1.Service) bool {
 	for key, value := range s.Annotations {
 		if strings.Contains(key, "load-balancer") &&
-			(strings.EqualFold(value, "internal") || strings.Contains(key, "internal") && value != "false") {
+			(strings.EqualFold(value, "internal") || (strings.Contains(key, "internal") && value != "false")) {
 			return true
 		}
 	}

@@ -201,7 +201,7 @@ func agentSettings(c *Cluster, components []Component) AgentFlags {
 			s[liberal] = "true"
 		}
 	}
-	if len(otherProxies(c)) > 0 && !c.installed() || slices.ContainsFunc(c.ciliums(), c.ciliumHoldsHealthPort) {
+	if (len(otherProxies(c)) > 0 && !c.installed()) || slices.ContainsFunc(c.ciliums(), c.ciliumHoldsHealthPort) {
 		s["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
 	if speakers := c.speakers(); len(speakers) > 0 && slices.Contains(components, LoadBalancer) {
@@ -228,7 +228,7 @@ func dnsValues(c *checker) DNSValues {
 		return DNSValues{Enabled: new(false)}
 	}
 	v := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.vacantDNS()}
-	v.Serve = v.ClusterIP != "" || own != nil && own.Annotations["minato.io/served-by-chart"] != ""
+	v.Serve = v.ClusterIP != "" || (own != nil && own.Annotations["minato.io/served-by-chart"] != "")
 	for _, s := range c.DNSServices() {
 		if v.Serve && s.Name == model.DNSLabelValue && s.Annotations["helm.sh/resource-policy"] != "" &&
 			!fromCoreDNSChart(s) {

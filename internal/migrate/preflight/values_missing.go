@@ -45,7 +45,7 @@ func neededValues(c *Cluster) (all []report.Fault) {
 	}
 	oldProxy := c.hasOtherProxy()
 	told := c.balancerSetting("api-server") != "" || slices.ContainsFunc(c.own(controllerName), hasReadyPod)
-	if !told && (!oldProxy || len(c.KubeProxies()) > 0 && !AnyRunning(c.KubeProxies())) {
+	if !told && (!oldProxy || (len(c.KubeProxies()) > 0 && !AnyRunning(c.KubeProxies()))) {
 		need("without kube-proxy, the agent of a new node cannot find the API", "agent.config.api-server")
 	}
 	if pods := c.network().pods; pods != "" && !oldProxy && c.ConfigMaps.Data(SystemNamespace, "kube-proxy") == nil &&

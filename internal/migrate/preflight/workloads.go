@@ -100,7 +100,7 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 // could prove an administrator's namespace, so there it counts if the cluster has no other.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	all := slices.DeleteFunc(w.running("kube-proxy"), func(d *appsv1.DaemonSet) bool {
-		return !d.Spec.Template.Spec.HostNetwork || w.mayBeTenants(d) && !IsStopped(d)
+		return !d.Spec.Template.Spec.HostNetwork || (w.mayBeTenants(d) && !IsStopped(d))
 	})
 	if proven := w.ofAdministrators(slices.Clone(all)); len(proven) > 0 {
 		return proven
@@ -230,7 +230,7 @@ func (w *Workloads) DNSAutoscalers() []*appsv1.Deployment {
 		return slices.ContainsFunc(d.Spec.Template.Spec.Containers, func(container corev1.Container) bool {
 			target, _ := ContainerFlag(&container, "target")
 			namespace, named := ContainerFlag(&container, "namespace")
-			return (namespace == SystemNamespace || !named && d.Namespace == SystemNamespace) &&
+			return (namespace == SystemNamespace || (!named && d.Namespace == SystemNamespace)) &&
 				slices.ContainsFunc(coreDNS, func(o *appsv1.Deployment) bool {
 					return strings.EqualFold(target, "deployment/"+o.Name)
 				})

@@ -106,6 +106,6 @@ func (e entrance) namedBy(r model.PolicyRule, namespace string) bool {
 	c := Connection{To: Endpoint{Pod: e.pod}, Port: e.Port, Protocol: e.Protocol}
 	return c.usesAny(r.Ports) == Yes && slices.ContainsFunc(r.Peers, func(p model.PolicyPeer) bool {
 		return !p.CIDR.IsValid() && e.pod.is(p, namespace) == Yes && (names(p.Pods) ||
-			e.pod.Namespace != model.DNSService.Namespace && p.Namespaces != nil && names(*p.Namespaces))
+			(e.pod.Namespace != model.DNSService.Namespace && p.Namespaces != nil && names(*p.Namespaces)))
 	})
 }

@@ -81,8 +81,8 @@ type Labels struct {
 
 // namesOther reports whether a requirement is about another application than the Product.
 func (l Labels) namesOther(r model.Requirement) bool {
-	usual := strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
-		r.Key != "app.kubernetes.io/instance" || r.Key == model.ServiceAccountLabel || r.Key == model.UnknownLabel
+	usual := (strings.Contains(r.Key, "kubernetes.io/") && r.Key != "app.kubernetes.io/name" &&
+		r.Key != "app.kubernetes.io/instance") || r.Key == model.ServiceAccountLabel || r.Key == model.UnknownLabel
 	return l.Product != "" && len(r.Values) > 0 && !usual &&
 		!slices.ContainsFunc(r.Values, func(value string) bool { return strings.Contains(value, l.Product) })
 }
@@ -93,7 +93,7 @@ func (l Labels) match(s model.Selector) Tristate {
 		switch _, has := l.Known[r.Key]; {
 		case r.Key == model.ServiceAccountLabel && l.ServiceAccount != "":
 			a = min(a, FromBool(model.Selector{r}.Matches(map[string]string{r.Key: l.ServiceAccount})))
-		case has || l.namesOther(r) || l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel:
+		case has || l.namesOther(r) || (l.Complete && r.Key != model.ServiceAccountLabel && r.Key != model.UnknownLabel):
 			a = min(a, FromBool(model.Selector{r}.Matches(l.Known)))
 		default:
 			a = min(a, Unknown)

@@ -48,7 +48,7 @@ func judge(x *exchange, a *model.AccessControl) *denial {
 	}
 	if a.Basic != nil {
 		d = checkPassword(x, a.Basic)
-		if d == nil && a.SatisfyAny || d != nil && !a.SatisfyAny {
+		if (d == nil && a.SatisfyAny) || (d != nil && !a.SatisfyAny) {
 			return d
 		}
 	}
@@ -65,7 +65,7 @@ func judge(x *exchange, a *model.AccessControl) *denial {
 }
 
 func checkAddress(x *exchange, a *model.AccessControl) *denial {
-	if len(a.Allow)+len(a.Deny) == 0 || x.addr.IsValid() && a.Admits(x.addr) {
+	if len(a.Allow)+len(a.Deny) == 0 || (x.addr.IsValid() && a.Admits(x.addr)) {
 		return nil
 	}
 	return &denial{status: http.StatusForbidden, text: "Requests from this address are not allowed."}

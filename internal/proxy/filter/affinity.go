@@ -13,7 +13,7 @@ func keepSession(x *exchange) {
 	}
 
 	have, id := x.call.EndpointID, x.call.Endpoint.ID
-	if have == id || x.pool.HasEndpoint(have) && !a.ChangeOnFailure {
+	if have == id || (x.pool.HasEndpoint(have) && !a.ChangeOnFailure) {
 		return
 	}
 	c := http.Cookie{Name: a.Cookie, Value: id, Path: x.rule.CookiePath, Domain: a.Domain, MaxAge: a.MaxAge,

@@ -68,9 +68,9 @@ func (x *exchange) withholds(name string) bool {
 		return false
 	}
 	allowed := x.gateway != nil ||
-		x.class != nil && (x.class.TrustedProxies.AllowDots ||
-			x.class.TrustedProxies.AllowUnderscores && !strings.Contains(name, "."))
-	return !allowed || x.aliasesOwn(name) || x.class != nil && x.aliasesTrusted(name)
+		(x.class != nil && (x.class.TrustedProxies.AllowDots ||
+			(x.class.TrustedProxies.AllowUnderscores && !strings.Contains(name, "."))))
+	return !allowed || x.aliasesOwn(name) || (x.class != nil && x.aliasesTrusted(name))
 }
 
 // aliasesTrusted reports whether a backend could take a header for one from the class, from the server of auth-url, or

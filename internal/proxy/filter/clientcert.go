@@ -24,7 +24,7 @@ func (x *exchange) checkConnection(q table.Request, host *model.HostTLS) (answer
 	if s := x.in.Conn.Session; s != nil {
 		known := x.routes.Plan.Port(q.Port).ServesHost(q.SNI)
 		own := known && q.SNI == q.Host
-		if !own && !fits(s, known, host) || x.clients.RequestsCertificate() && known && !(own && s.CertRequested) {
+		if (!own && !fits(s, known, host)) || (x.clients.RequestsCertificate() && known && !(own && s.CertRequested)) {
 			x.response.CloseConn = q.SNI == q.Host // the connection is older than the settings
 			return x.refuse(http.StatusMisdirectedRequest, "This host has its own settings for TLS. Open a connection for it.")
 		}
@@ -73,7 +73,7 @@ func (x *exchange) checkCertificate(s *message.TLSSession) (answered bool) {
 		}
 		x.verdict = v
 		if v.Failure == "" ||
-			a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA() {
+			(a.Mode == model.ClientAuthOptionalNoCA && trust.VerifyError(v.Failure).IsUnknownCA()) {
 			return false
 		}
 		text = "The client certificate is not valid: " + v.Failure + "."

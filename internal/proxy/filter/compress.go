@@ -24,7 +24,7 @@ func compressBody(x *exchange) {
 	if (brotli || gzip) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
-	if brotli && x.encode(compress.Brotli, c.Brotli.Level) || !gzip || x.in.Protocol == "HTTP/1.0" {
+	if (brotli && x.encode(compress.Brotli, c.Brotli.Level)) || !gzip || x.in.Protocol == "HTTP/1.0" {
 		return
 	}
 	if agent, named := asked.Lookup("User-Agent"); !named || c.NoGzipUserAgents == nil ||
@@ -44,13 +44,13 @@ func (x *exchange) compressible() bool {
 
 // covers reports whether an encoding, which may be nil, is for a response of this type and length.
 func covers(e *model.CompressionOptions, res *message.Response) bool {
-	if e == nil || res.Body.Length != message.UnknownLength && res.Body.Length < e.MinLength {
+	if e == nil || (res.Body.Length != message.UnknownLength && res.Body.Length < e.MinLength) {
 		return false
 	}
 	kind, parameters, has := strings.Cut(res.Header.Get("Content-Type"), ";")
 	name, _, _ := strings.Cut(strings.TrimSpace(parameters), "=")
 	known := !has || strings.EqualFold(name, "charset") // nginx takes other parameters for a part of the type
-	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || known && strings.EqualFold(t, kind) })
+	return slices.ContainsFunc(e.Types, func(t string) bool { return t == "*" || (known && strings.EqualFold(t, kind)) })
 }
 
 // encode compresses the response if the client accepts the coding, and an encoder is free.
@@ -80,7 +80,7 @@ func acceptsCoding(list, coding string) bool {
 		name, weight, weighted := strings.Cut(part, ";")
 		if strings.EqualFold(strings.TrimSpace(name), coding) {
 			q, err := strconv.ParseFloat(strings.TrimLeft(strings.TrimSpace(weight), "qQ="), 64)
-			return !weighted || err == nil && q > 0
+			return !weighted || (err == nil && q > 0)
 		}
 	}
 	return false

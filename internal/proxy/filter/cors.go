@@ -74,7 +74,7 @@ func matchesOrigin(pattern, origin string) bool {
 	rest, ok := strings.CutPrefix(origin, scheme)
 	label, parent, has := strings.Cut(rest, ".")
 	return ok && has && parent == host && label != "" && strings.IndexFunc(label, func(c rune) bool {
-		return !('a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '-')
+		return !(('a' <= c && c <= 'z') || ('0' <= c && c <= '9') || c == '-')
 	}) < 0
 }
 

@@ -43,7 +43,7 @@ func (x *exchange) fail(err error) bool {
 // class that was taken over does it get the query, the method and a buffered body too. It is asked only once.
 func replaceError(x *exchange) {
 	if x.source == fromPolicy || x.failure != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) ||
-		x.source == fromBackend && x.policy.PassBackendErrors {
+		(x.source == fromBackend && x.policy.PassBackendErrors) {
 		return
 	}
 	pool := x.routes.Pools.Get(x.rule.ErrorPool.OrZero())
@@ -60,7 +60,7 @@ func replaceError(x *exchange) {
 	// An upload goes on until the exchange ends: net/http would take a read that is cut short for the end of the client.
 	method := http.MethodGet
 	body := message.Body{}
-	repeats := x.class != nil && (x.in.Body.Stream == nil || x.out.Body.Length > 0 && x.out.Body.IsBuffered())
+	repeats := x.class != nil && (x.in.Body.Stream == nil || (x.out.Body.Length > 0 && x.out.Body.IsBuffered()))
 	if repeats {
 		method = x.in.Method
 		body = x.out.Body

@@ -155,7 +155,7 @@ type requestCopy struct {
 func (c *requestCopy) add(p []byte, err error) {
 	switch {
 	case c.ended:
-	case err != nil && err != io.EOF || int64(len(c.body)+len(p)) > c.size:
+	case (err != nil && err != io.EOF) || int64(len(c.body)+len(p)) > c.size:
 		c.drop()
 	default:
 		c.body = append(c.body, p...)

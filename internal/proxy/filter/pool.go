@@ -38,7 +38,7 @@ func choosePool(x *exchange) bool {
 	}
 	x.share = b.Policy
 	if x.share != nil {
-		if x.preflight(x.share.CORS) || x.share.Redirect != nil && x.redirectAs(x.share.Redirect) {
+		if x.preflight(x.share.CORS) || (x.share.Redirect != nil && x.redirectAs(x.share.Redirect)) {
 			return true
 		}
 	}

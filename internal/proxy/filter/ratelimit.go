@@ -60,7 +60,7 @@ func (l *limiters) take(i model.IngressName, limits *model.RateLimits, client ne
 		c = l.add(i, limits, now)
 	}
 	c.used = now
-	if limits.Connections > 0 && c.running[client] >= limits.Connections || !c.second.take(client, now) ||
+	if (limits.Connections > 0 && c.running[client] >= limits.Connections) || !c.second.take(client, now) ||
 		!c.minute.take(client, now) {
 		return nil, false
 	}

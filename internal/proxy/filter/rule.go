@@ -58,8 +58,8 @@ func findRoute(x *exchange) bool {
 	conn := x.in.Conn
 	plan := x.routes.Plan
 	port := LookupPort(plan, x.gateway, conn.TLS)
-	if port == nil || conn.TLS && !admits(port.Listener(conn.ServerName), conn) ||
-		conn.TrustsProxyHeader != nil && !conn.TrustsProxyHeader(port.Controller) {
+	if port == nil || (conn.TLS && !admits(port.Listener(conn.ServerName), conn)) ||
+		(conn.TrustsProxyHeader != nil && !conn.TrustsProxyHeader(port.Controller)) {
 		x.response.CloseConn = true
 		return x.refuse(http.StatusMisdirectedRequest, "The listener of this connection has changed. Open a new one.")
 	}

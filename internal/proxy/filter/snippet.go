@@ -23,7 +23,7 @@ func (x *exchange) runSnippetsAgain(q table.Request, found table.Result) table.R
 	addr := x.addr
 	client := x.client
 	x.origin = before
-	if addr != before.addr || x.verdict != nil || x.class != nil && x.class.TrustedProxies.AllowUnderscores {
+	if addr != before.addr || x.verdict != nil || (x.class != nil && x.class.TrustedProxies.AllowUnderscores) {
 		x.addr = addr
 		x.client = client
 		found = x.routes.Plan.Lookup(q, x.variable)

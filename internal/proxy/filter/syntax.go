@@ -10,7 +10,7 @@ import (
 
 // checkSyntax refuses requests that a backend could read otherwise, and brings the path into its normal form.
 func checkSyntax(x *exchange) bool {
-	if x.in.Method == http.MethodConnect || x.in.Method == http.MethodTrace && x.gateway == nil {
+	if x.in.Method == http.MethodConnect || (x.in.Method == http.MethodTrace && x.gateway == nil) {
 		return x.refuse(http.StatusMethodNotAllowed, "This method is not served.")
 	}
 	if !validLine(x.in) || repeats(x.in.Header) {

@@ -122,7 +122,7 @@ func (b *body) readTrailer() error {
 		switch {
 		case err != nil:
 			return err
-		case !crlf || line != "" && !ok:
+		case !crlf || (line != "" && !ok):
 			return message.ErrAmbiguousFraming
 		case line == "":
 			return io.EOF
@@ -153,7 +153,7 @@ func copyBody(w io.Writer, out []byte, from message.Stream, length int64, chunke
 			n, err = from.Read(out[len(out):cap(out)])
 			out = out[:len(out)+n]
 		}
-		if length >= 0 && (sent+int64(n) > length || err == io.EOF && sent+int64(n) < length) {
+		if length >= 0 && (sent+int64(n) > length || (err == io.EOF && sent+int64(n) < length)) {
 			// the receiver would take other bytes for the next message
 			out = out[:before]
 			n = 0

@@ -94,7 +94,7 @@ func (h *head) unfoldedLine(r *bufio.Reader) (string, error) {
 func (h *head) skipIndent(r *bufio.Reader) (indented bool, err error) {
 	for ; h.left > 0; h.left-- {
 		next, err := r.Peek(1)
-		if err != nil || next[0] != ' ' && next[0] != '\t' {
+		if err != nil || (next[0] != ' ' && next[0] != '\t') {
 			return indented, unexpected(err)
 		}
 		_, _ = r.Discard(1) // it is there
@@ -126,7 +126,7 @@ func field(line string) (f message.Field, ok bool) {
 }
 
 func trim(value string) string {
-	if n := len(value); n == 0 || value[0] > ' ' && value[n-1] > ' ' {
+	if n := len(value); n == 0 || (value[0] > ' ' && value[n-1] > ' ') {
 		return value
 	}
 	return strings.Trim(value, " \t")
@@ -168,7 +168,7 @@ func isText(s string) bool {
 		}
 	}
 	for i := range len(s) {
-		if c := s[i]; c < ' ' && c != '\t' || c == 0x7f {
+		if c := s[i]; (c < ' ' && c != '\t') || c == 0x7f {
 			return false
 		}
 	}

@@ -174,7 +174,7 @@ func (x *exchange) readFields() error {
 		case f.Is("Host"):
 			// A filter checks the host that counts, but never sees this one beside an absolute target.
 			hosts++
-			if f.Value == "" || r.Host != "" && !message.ValidHost(f.Value) {
+			if f.Value == "" || (r.Host != "" && !message.ValidHost(f.Value)) {
 				return errHost
 			}
 			if r.Host == "" { // that of the target comes first
@@ -193,7 +193,7 @@ func (x *exchange) readFields() error {
 		}
 		r.Header.Add(f.Name, trim(f.Value))
 	}
-	if hosts > 1 || hosts == 0 && r.Protocol == http11 || !httpguts.ValidHostHeader(r.Host) {
+	if hosts > 1 || (hosts == 0 && r.Protocol == http11) || !httpguts.ValidHostHeader(r.Host) {
 		return errHost
 	}
 	if r.Body.Length == message.UnknownLength && announcesFraming(r.Header) {

@@ -46,7 +46,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	hasBody := message.HasBody(x.request.Method, r.Status)
 	endless := hasBody && r.Body.Length == message.UnknownLength
 	chunked := endless && x.request.Protocol == http11
-	x.last = x.last || r.CloseConn || x.conn.server.Draining() || endless && !chunked || withheld || !x.findsNext()
+	x.last = x.last || r.CloseConn || x.conn.server.Draining() || (endless && !chunked) || withheld || !x.findsNext()
 
 	out := x.out[:0]
 	if hasBody && (endless || r.Body.Length > smallBlockSize/2) {
@@ -72,7 +72,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 // never be taken for a request.
 func (x *exchange) findsNext() bool {
 	length := x.request.Body.Length
-	return x.progress.Load() == ended || 0 < length && length <= maxDiscard && x.progress.Load() == untouched
+	return x.progress.Load() == ended || (0 < length && length <= maxDiscard && x.progress.Load() == untouched)
 }
 
 func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byte {

@@ -43,7 +43,7 @@ func (x *call) readHead(res *message.Response) (protocol string, err error) {
 	protocol, line, _ = strings.Cut(line, " ")
 	code, reason, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
 	status, ok := message.ParseNumber(code, 10)
-	if protocol != http11 && protocol != http10 || !ok || len(code) != 3 || status < 100 || !isText(reason) {
+	if (protocol != http11 && protocol != http10) || !ok || len(code) != 3 || status < 100 || !isText(reason) {
 		return "", errMalformed
 	}
 	*res = message.Response{Status: int(status), Reason: reason, Header: res.Header.Reset()}
@@ -83,7 +83,7 @@ func framing(protocol string, h message.Header) (length int64, chunked, ok bool)
 	for _, f := range h {
 		switch {
 		case f.Is("Content-Length"):
-			if length, ok = message.ParseNumber(f.Value, 10); !ok || digits != "" && f.Value != digits {
+			if length, ok = message.ParseNumber(f.Value, 10); !ok || (digits != "" && f.Value != digits) {
 				return 0, false, false
 			}
 			digits = f.Value
@@ -110,7 +110,7 @@ func (x *call) openBody(req *message.Request, res *message.Response, protocol st
 	res.Body = message.Body{Length: length, Stream: x}
 	if !message.HasBody(req.Method, res.Status) {
 		// A backend that announces a body where none may be is likely to send it, too.
-		x.reusable = x.reusable && (res.Status != http.StatusNoContent || length <= 0 && !chunked)
+		x.reusable = x.reusable && (res.Status != http.StatusNoContent || (length <= 0 && !chunked))
 		length = 0
 		chunked = false
 	}

@@ -179,7 +179,7 @@ func (x *exchange) awaitNext() error {
 		return err
 	}
 	for range len("\r\n\r\n") {
-		if first, err := x.in.Peek(1); err != nil || first[0] != '\r' && first[0] != '\n' {
+		if first, err := x.in.Peek(1); err != nil || (first[0] != '\r' && first[0] != '\n') {
 			return err
 		}
 		_, _ = x.in.Discard(1) // it is there

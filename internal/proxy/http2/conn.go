@@ -179,7 +179,7 @@ func (c *conn) awaitPause(left time.Duration) {
 	time.AfterFunc(pause, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if left <= pause || c.lastID == before && before != 0 && c.fullSince.IsZero() {
+		if left <= pause || (c.lastID == before && before != 0 && c.fullSince.IsZero()) {
 			c.leave()
 		} else {
 			c.awaitPause(left - pause)

@@ -42,7 +42,7 @@ func (d *decoder) read(first *h2.HeadersFrame, framer *h2.Framer) (*h2.MetaHeade
 		if size > maxBlock || frames > maxFragments {
 			return nil, errFlood
 		}
-		if _, err := d.hpack.Write(fragment); err != nil || last && d.hpack.Close() != nil {
+		if _, err := d.hpack.Write(fragment); err != nil || (last && d.hpack.Close() != nil) {
 			return nil, errCompression
 		}
 		if last {

@@ -83,7 +83,7 @@ func (s *stream) awaitTurn(needsWindow bool, waited *stall) error {
 	c := s.conn
 	f := &s.conn.outflow
 	s.needsWindow = needsWindow
-	if s.err != nil || s.canSend() && f.next() == nil {
+	if s.err != nil || (s.canSend() && f.next() == nil) {
 		return s.err
 	}
 	if err := c.out.flush(s.queued, false); err != nil { // the client may need these frames to go on

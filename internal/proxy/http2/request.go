@@ -109,7 +109,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	}
 	r.SetTarget(r.Target)
 	valid := r.Method != "" && (scheme == "https" || scheme == "http") && !strings.ContainsAny(r.Path, " \t") &&
-		(strings.HasPrefix(r.Path, "/") || r.Target == "*" && r.Method == http.MethodOptions)
+		(strings.HasPrefix(r.Path, "/") || (r.Target == "*" && r.Method == http.MethodOptions))
 	if r.Method == http.MethodConnect {
 		valid = len(pseudo) == 2 && r.Host != ""
 		r.Target = r.Host

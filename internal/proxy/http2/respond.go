@@ -107,7 +107,7 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 		if p.head == nil || from.Ready() {
 			n, err = from.Read(block[:])
 		}
-		if total := sent + int64(n); length >= 0 && (total > length || err == io.EOF && total < length) {
+		if total := sent + int64(n); length >= 0 && (total > length || (err == io.EOF && total < length)) {
 			n = 0
 			err = errResponseLength
 		}
@@ -144,7 +144,7 @@ func (s *stream) queue(p part) error {
 	var waited stall
 	hasTrailer := slices.ContainsFunc(p.trailer, allowed)
 	ends := p.last && !hasTrailer
-	for p.head != nil || len(p.content) > 0 || p.last && !s.answered {
+	for p.head != nil || len(p.content) > 0 || (p.last && !s.answered) {
 		if err := s.awaitTurn(p.head == nil && len(p.content) > 0, &waited); err != nil {
 			return err
 		}

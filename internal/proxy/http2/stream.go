@@ -115,7 +115,7 @@ func (s *stream) end() {
 }
 
 // closed and the following functions need the mutex.
-func (s *stream) closed() bool { return s.err != nil || s.answered && s.upload.complete() }
+func (s *stream) closed() bool { return s.err != nil || (s.answered && s.upload.complete()) }
 
 // update is called after each change of the stream's state.
 func (s *stream) update() {

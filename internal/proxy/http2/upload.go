@@ -34,7 +34,7 @@ func (u *upload) complete() bool { return u == nil || u.ended }
 func (u *upload) add(content []byte, end bool) bool {
 	n := int64(len(content))
 	if u.missing != message.UnknownLength {
-		if n > u.missing || end && n < u.missing {
+		if n > u.missing || (end && n < u.missing) {
 			return false
 		}
 		u.missing -= n

@@ -156,7 +156,7 @@ func (h *Header) DelHopByHop() {
 		}
 	}
 	*h = slices.DeleteFunc(*h, func(f Field) bool {
-		return hopByHop.Has(f.Name) || named != nil && named[strings.ToLower(f.Name)]
+		return hopByHop.Has(f.Name) || (named != nil && named[strings.ToLower(f.Name)])
 	})
 }
 

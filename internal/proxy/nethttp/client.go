@@ -274,7 +274,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 
 // Ready guesses, because net/http does not tell: the first bytes of a body with a length mostly come with the header.
 func (b *responseBody) Ready() bool {
-	return b.response.ContentLength >= 0 && !b.begun || b.read == b.response.ContentLength
+	return (b.response.ContentLength >= 0 && !b.begun) || b.read == b.response.ContentLength
 }
 
 func (b *responseBody) Trailer() message.Header { return appendHeader(nil, b.response.Trailer) }

@@ -86,7 +86,7 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 // validTarget refuses addresses that are not those of HTTP, and those with a user, whom backends could take for the
 // host.
 func validTarget(u *url.URL) bool {
-	return u.User == nil && (u.Scheme == "" || u.Host != "" && (u.Scheme == "http" || u.Scheme == "https"))
+	return u.User == nil && (u.Scheme == "" || (u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")))
 }
 
 // growStack gives a goroutine the stack that a request needs, in one step and while there is little to move. HTTP/2

@@ -23,7 +23,7 @@ func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, r
 	}
 	for attempt := range maxAttempts {
 		err := c.sendKept(ctx, &lease{pool: c.pool, private: attempt >= sharedAttempts}, req, kept, res)
-		if !errors.Is(err, message.ErrUnprocessed) || kept != nil && !kept.intact() {
+		if !errors.Is(err, message.ErrUnprocessed) || (kept != nil && !kept.intact()) {
 			return err
 		}
 	}

@@ -240,7 +240,7 @@ func (s *Server) connect(p *port, stream *route.Stream) (net.Conn, error) {
 	settings, began, first := &stream.Class.StreamSettings, time.Now(), p.turn.Add(1)
 	err = errNoBackend
 	for n := range all {
-		if n > 0 && (n == settings.MaxAttempts || settings.RetryTimeout > 0 && time.Since(began) >= settings.RetryTimeout) {
+		if n > 0 && (n == settings.MaxAttempts || (settings.RetryTimeout > 0 && time.Since(began) >= settings.RetryTimeout)) {
 			break
 		}
 		var c net.Conn

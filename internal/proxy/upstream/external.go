@@ -101,7 +101,7 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		go d.renew(strings.Clone(host), l)
 	}
 	running := l.running
-	if age >= usableFor || age >= freshFor && l.err != nil {
+	if age >= usableFor || (age >= freshFor && l.err != nil) {
 		c.mu.Unlock()
 		select {
 		case <-running:
@@ -162,7 +162,7 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 // answered reports whether DNS has said if a name exists.
 func answered(err error) bool {
 	dns, ok := errors.AsType[*net.DNSError](err)
-	return err == nil || ok && dns.IsNotFound
+	return err == nil || (ok && dns.IsNotFound)
 }
 
 // renew asks DNS. The last addresses stay while its servers fail, but not if the name is gone.

@@ -62,16 +62,16 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 	began := time.Now()
 	attempts := 0
 	repeatable := req.Body.IsBuffered() &&
-		(r.AnyMethod || req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK")
+		(r.AnyMethod || (req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK"))
 	return c.try(p, func(e *Endpoint) (again bool, err error) {
 		attempts++
 		err = c.send(ctx, p, e, req, res)
 		switch {
-		case attempts == c.tries() || ctx.Err() != nil || r.Timeout > 0 && time.Since(began) >= r.Timeout:
+		case attempts == c.tries() || ctx.Err() != nil || (r.Timeout > 0 && time.Since(began) >= r.Timeout):
 			return false, err
 		case err != nil:
 			timeout := IsTimeout(err)
-			return (timeout && !r.NoTimeouts || !timeout && !r.NoErrors) && (repeatable || unreached(err)), err
+			return ((timeout && !r.NoTimeouts) || (!timeout && !r.NoErrors)) && (repeatable || unreached(err)), err
 		case repeatable && slices.Contains(r.Codes, res.Status):
 			res.Body.Close()
 			*res = message.Response{Header: res.Header.Reset()}

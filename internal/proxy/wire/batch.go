@@ -70,7 +70,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 		b.pending = batches.Get().(*[]byte)
 	}
 	*b.pending = append(*b.pending, p...)
-	now := len(*b.pending) > maxBatch || !b.held && !b.behind
+	now := len(*b.pending) > maxBatch || (!b.held && !b.behind)
 	behind := b.behind
 	err := b.err
 	b.mu.Unlock()

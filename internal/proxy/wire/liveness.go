@@ -22,7 +22,7 @@ func (l *liveness) lost(b *BackendConn, now time.Duration) bool {
 	tcp := b.tcpState()
 	left := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
 	// The probes of a closed window are up to two minutes apart, so one that is lost proves nothing.
-	unanswered := tcp.Probes > 1 || tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv
+	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
 	before := l.suspect
 	l.suspect = left <= 0 && unanswered
 	l.due = now + max(left, b.AckTimeout/30)

@@ -16,8 +16,8 @@ func aliasOf(key string, claims []*model.Ingress) (winner *model.Ingress) {
 			case hostKey(r.Host) != key:
 			case !r.Alias || r.RedirectTo != "":
 				return nil
-			case winner == nil || i.AliasedHost() != winner.AliasedHost() &&
-				model.CompareServerNames(i.AliasedHost(), winner.AliasedHost()) < 0:
+			case winner == nil || (i.AliasedHost() != winner.AliasedHost() &&
+				model.CompareServerNames(i.AliasedHost(), winner.AliasedHost()) < 0):
 				winner = i
 			}
 		}
@@ -43,7 +43,7 @@ func aliasKeys(i *model.Ingress, key string) (keys []string) {
 func (h *host) addAlias(by *model.Ingress, claims []*model.Ingress, named func(string) []*model.Ingress) {
 	mainKey := hostKey(by.AliasedHost())
 	all := named(mainKey)
-	if mainKey == "" && !by.SharesHosts || !slices.Contains(keepOwner(newHost(mainKey), all), by) {
+	if (mainKey == "" && !by.SharesHosts) || !slices.Contains(keepOwner(newHost(mainKey), all), by) {
 		all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 			return i.Name.Namespace != by.Name.Namespace
 		})

@@ -204,7 +204,7 @@ func (h *host) claim(r *rule) {
 // hasRules reports whether the rules of an Ingress are for a host. An Ingress without rules counts for every host that
 // no rule names.
 func hasRules(i *model.Ingress, key string) bool {
-	return len(i.Rules) == 0 && key == "" ||
+	return (len(i.Rules) == 0 && key == "") ||
 		slices.ContainsFunc(i.Rules, func(r model.IngressRule) bool { return hostKey(r.Host) == key })
 }
 
@@ -238,7 +238,7 @@ func (h *host) addSlashes(rules []claimedRule) {
 		for _, p := range claimed.Paths {
 			path, err := table.NormalizeRulePath(p.Path, true)
 			without, slash := strings.CutSuffix(path, "/")
-			if err != nil || !slash || without == "" || p.Type != model.PathStringPrefix && !claimed.ingress.TakenOver {
+			if err != nil || !slash || without == "" || (p.Type != model.PathStringPrefix && !claimed.ingress.TakenOver) {
 				continue
 			}
 			if other := h.same(table.Match{Path: without}); other != nil && !strings.HasSuffix(other.OriginalPath, "/") {

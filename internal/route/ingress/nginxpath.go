@@ -69,7 +69,7 @@ func (h *host) arrangeAsNginx(rules []claimedRule, ownRegex bool) (regex bool) {
 		}
 	}
 	for l, i := range h.locations {
-		regex = regex || asksForRegex(i, l.path) && (h.catchAll == nil || l != location{path: "/"})
+		regex = regex || (asksForRegex(i, l.path) && (h.catchAll == nil || l != location{path: "/"}))
 	}
 	if regex != ownRegex && !h.classRegex && h.asNginx(rules[0].ingress) {
 		return regex

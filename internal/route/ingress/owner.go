@@ -42,7 +42,7 @@ func ownerOf(key string, all []*model.Ingress) *model.Ingress {
 	for _, alias := range []bool{false, true} {
 		rule := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
 		for _, i := range all {
-			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || key == "" && hasRules(i, key)) {
+			if i.Canary == nil && (slices.ContainsFunc(i.Rules, rule) || (key == "" && hasRules(i, key))) {
 				return i
 			}
 		}

@@ -39,7 +39,7 @@ func compileParts(all []*model.Ingress, groups [][]*model.Ingress, ownReading bo
 		alone := &host{report: whole.report, ownReading: ownReading}
 		rules, asks := alone.arrange(slices.DeleteFunc(slices.Clone(group), isCanary))
 		for _, r := range rules {
-			regex[r.ingress.Class] = regex[r.ingress.Class] || asks && r.ingress.TakenOver && r.regex()
+			regex[r.ingress.Class] = regex[r.ingress.Class] || (asks && r.ingress.TakenOver && r.regex())
 		}
 	}
 	var parts []*host

@@ -15,7 +15,7 @@ func (h *host) addPassthrough(claims []*model.Ingress) {
 		}
 		switch root := h.find("/"); {
 		case root != nil && root.Policy.StaticResponse != nil: // no backend: the host only redirects
-		case root == nil || h.name == "" || root.Type == model.PathRegex && root.OriginalPath != "/":
+		case root == nil || h.name == "" || (root.Type == model.PathRegex && root.OriginalPath != "/"):
 			h.note(i.Name, model.SettingIgnored.Findingf("annotation ssl-passthrough has no effect for %s, because it needs "+
 				"a host and a backend for path /; TLS ends at the proxy", h.title()))
 		default:

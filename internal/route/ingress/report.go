@@ -65,7 +65,7 @@ func (c *Compiled) HostRejections(h *table.Host) (reasons []string) {
 func UnservedFindings(s *model.Snapshot, host string) (all model.Findings) {
 	named := func(r model.IngressRule) bool { return r.Host == host }
 	for i := range s.Ingresses() {
-		if i.Served && i.Canary == nil || !slices.ContainsFunc(i.Rules, named) {
+		if (i.Served && i.Canary == nil) || !slices.ContainsFunc(i.Rules, named) {
 			continue
 		}
 		code := model.ClassUnserved

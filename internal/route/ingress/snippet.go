@@ -171,8 +171,8 @@ func (h *host) closePassthrough() {
 	for _, r := range h.all() {
 		s := r.Policy.Snippet
 		if r.FirstPool().Service == p.FirstPool().Service && s != nil && (s.MayReject() ||
-			r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject() ||
-			len(s.AddressRules) > 0 && r.Policy.Access != p.Policy.Access) {
+			(r.ServerBlock != nil && r.ServerBlock.Policy.Snippet.MayReject()) ||
+			(len(s.AddressRules) > 0 && r.Policy.Access != p.Policy.Access)) {
 			p.close(model.UnsupportedProtection{Annotations: []string{
 				fmt.Sprintf("the snippets for %s (impossible with ssl-passthrough)", r.Source)}})
 			return

@@ -22,7 +22,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 	}
 	all = slices.DeleteFunc(slices.Clone(all), func(i *model.Ingress) bool {
 		named := func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == h.key }
-		return i.Policy().TLS == nil || !slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != "")
+		return i.Policy().TLS == nil || (!slices.ContainsFunc(i.Rules, named) && (len(i.Rules) > 0 || h.key != ""))
 	})
 	for _, i := range all {
 		switch suites := i.Policy().TLS.Suites; {
@@ -35,7 +35,7 @@ func (h *host) addSecurity(all []*model.Ingress) {
 		}
 	}
 	t.ClientAuth = cmp.Or(t.ClientAuth, h.clientAuth(all))
-	if t.ClientAuth != nil || t.Suites != 0 || t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero() {
+	if t.ClientAuth != nil || t.Suites != 0 || (t.ProxyConfig != nil && !t.ProxyConfig.TLS.IsZero()) {
 		h.security = new(t)
 	}
 	if len(all) > 0 {
@@ -84,7 +84,7 @@ func (h *host) clientAuth(all []*model.Ingress) (chosen *model.ClientAuth) {
 	h.closeWhere(by, "impossible with ssl-passthrough", func(r *rule) bool { return r.Passthrough })
 	plain := func(r *rule) bool {
 		when := r.of.Policy().HTTPSRedirect
-		return when == model.RedirectNever || when == model.RedirectTLSHosts && h.tls == nil
+		return when == model.RedirectNever || (when == model.RedirectTLSHosts && h.tls == nil)
 	}
 	if chosen.Mode == model.ClientAuthRequired && chosen.Subject == nil && slices.ContainsFunc(h.all(), plain) {
 		h.note(by.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client certificate; add the "+
@@ -123,7 +123,7 @@ func (h *host) secureBackends(all []*model.Ingress) {
 	for _, r := range h.all() {
 		protocol := r.FirstPool().Upstream.Protocol
 		// ingress-nginx has no such settings for gRPC.
-		if r.Passthrough || !protocol.UsesTLS() || protocol == model.GRPCS && r.of.TakenOverConfig != nil {
+		if r.Passthrough || !protocol.UsesTLS() || (protocol == model.GRPCS && r.of.TakenOverConfig != nil) {
 			continue
 		}
 		b, ok := h.backendTLS(r, all)

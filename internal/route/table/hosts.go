@@ -111,7 +111,7 @@ func NormalizeHost(header string) string {
 // plainHost reports whether Hostname has nothing to change, which is the usual case.
 func plainHost(s string) bool {
 	for i := range len(s) {
-		if c := s[i]; c == ':' || 'A' <= c && c <= 'Z' {
+		if c := s[i]; c == ':' || ('A' <= c && c <= 'Z') {
 			return false
 		}
 	}

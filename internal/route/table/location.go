@@ -68,6 +68,6 @@ func beats(l *model.SnippetLocation, rule *Rule) bool {
 	if rule.Type == model.PathPrefix {
 		length++ // for its slash
 	}
-	return len(l.Path) > length || len(l.Path) == length &&
-		(l.DependsOnRequest() || l.ProxyPass != nil || l.FailClosedReason != "" || len(l.AddressRules) > 0)
+	return len(l.Path) > length || (len(l.Path) == length &&
+		(l.DependsOnRequest() || l.ProxyPass != nil || l.FailClosedReason != "" || len(l.AddressRules) > 0))
 }

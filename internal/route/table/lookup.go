@@ -51,7 +51,7 @@ func (r Result) RedirectsToHTTPS() bool {
 		return false
 	}
 	when := rule.Policy.HTTPSRedirect
-	return when == model.RedirectAlways || when == model.RedirectTLSHosts && r.hasTLS
+	return when == model.RedirectAlways || (when == model.RedirectTLSHosts && r.hasTLS)
 }
 
 // Lookup finds the rule for a request. It allocates nothing, unless it refuses the request or runs snippets.
@@ -63,7 +63,7 @@ func (p *Port) Lookup(q Request, value Variables) Result {
 	if l == nil {
 		return Result{}
 	}
-	if p.TLS && (l.ForwardsStreams() || q.SNI != q.Host && p.Listener(q.SNI) != l) {
+	if p.TLS && (l.ForwardsStreams() || (q.SNI != q.Host && p.Listener(q.SNI) != l)) {
 		return Result{Misdirected: true}
 	}
 	found := l.match(&q, q.Path.Normalized, ruleSet{}, value)
@@ -133,7 +133,7 @@ func (l *Listener) tryOtherReadings(found *Result, q *Request, in ruleSet, value
 	}
 	for _, reading := range q.Path.Alternatives {
 		other := l.match(q, reading, in, value)
-		if !q.Path.HasUnsafeEscapes && !found.tighten(other) || q.Path.HasUnsafeEscapes && !found.confirm(other) {
+		if (!q.Path.HasUnsafeEscapes && !found.tighten(other)) || (q.Path.HasUnsafeEscapes && !found.confirm(other)) {
 			return false
 		}
 		if q.Path.HasUnsafeEscapes && other.readsTarget() {
@@ -154,7 +154,7 @@ func (r *Result) readsTarget() bool {
 // to a regular expression, and to a path that is as long. It takes nothing from a class that was not taken over.
 func (p *Port) answersProbe(q Request, r *Rule) bool {
 	return p.HealthRule != nil && p.HealthRule.MatchesPath(q.Path.Normalized) && !p.ServesHost(q.Host) &&
-		(r == nil || r.Controller.IsTakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.HealthRule.Path))
+		(r == nil || (r.Controller.IsTakenOver() && r.Type != model.PathRegex && len(r.Path) < len(p.HealthRule.Path)))
 }
 
 // ForwardsStreams reports whether the listener gives whole TLS connections to backends, and reads no requests.
@@ -187,7 +187,7 @@ func (l *Listener) match(q *Request, path string, in ruleSet, value Variables) (
 		found.hasTLS = slices.ContainsFunc(secured, func(t *TLS) bool { return t.ForNamespace(h.OwnerNamespace) != nil })
 		found.Security = h.Security
 		found.Unmatched = h.Unmatched
-		if found.Rule.runs() || found.Rule == nil && h.ServerBlock != nil {
+		if found.Rule.runs() || (found.Rule == nil && h.ServerBlock != nil) {
 			found.SnippetRule = cmp.Or(found.Rule, h.ServerBlock)
 			found.Rule = h.runSnippets(found.Rule, path, q.Path, value)
 		}
@@ -238,7 +238,7 @@ func (p *Port) HostTLS(sni string) (found *TLS) {
 		default:
 			found = cmp.Or(h.TLS.ForNamespace(ruling.OwnerNamespace), h.OtherNamespacesTLS.ForNamespace(ruling.OwnerNamespace))
 			for t := h.TLS; t != nil && standIn == nil && noDefault; t = t.Next {
-				if h.Name == "" || ruling.Name == "" && t.AnyHost {
+				if h.Name == "" || (ruling.Name == "" && t.AnyHost) {
 					standIn = t
 				}
 			}

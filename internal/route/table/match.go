@@ -92,7 +92,7 @@ func (c Condition) WithPattern(pattern *regexp.Regexp) Condition {
 
 func (c Condition) holds(value Variables) bool {
 	v := value(c.Variable)
-	return v != "" && (v == c.Value || c.Pattern != nil && c.Pattern.MatchString(v))
+	return v != "" && (v == c.Value || (c.Pattern != nil && c.Pattern.MatchString(v)))
 }
 
 // String has the value even if that is a credential, so it tells conditions apart. People get Redacted.

@@ -9,8 +9,8 @@ func (h *Host) partFor(path string, value Variables) *Host {
 	best := (*Rule)(nil)
 	for _, part := range h.Partitions {
 		r := part.Rules.FirstMatch(path, value)
-		if r != nil && (best == nil || r.Rank.ComparePartitions(best.Rank) > 0) ||
-			best == nil && chosen.ServerBlock == nil && part.ServerBlock != nil {
+		if (r != nil && (best == nil || r.Rank.ComparePartitions(best.Rank) > 0)) ||
+			(best == nil && chosen.ServerBlock == nil && part.ServerBlock != nil) {
 			chosen = part
 			best = r
 		}

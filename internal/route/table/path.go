@@ -189,5 +189,5 @@ func NeedsEscaping(path string) bool {
 }
 
 func needsEscape(c byte) bool {
-	return c <= '#' && c != '!' || c >= '{' && c != '~' || c == '<' || c == '>' || c == '?' || c == '^' || c == '`'
+	return (c <= '#' && c != '!') || (c >= '{' && c != '~') || c == '<' || c == '>' || c == '?' || c == '^' || c == '`'
 }

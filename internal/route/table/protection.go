@@ -29,10 +29,10 @@ func (r *Rule) AtLeastAsStrict(o *Rule) bool {
 	case (a == b || reflect.DeepEqual(a, b)) && r.SameAuthPool(o):
 		return true
 	}
-	allow := len(b.Allow) == 0 || len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow)
-	basic := b.Basic == nil || a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
-		a.Basic.Secret == b.Basic.Secret
-	external := b.External == nil || a.External != nil && asksTheSame(a.External, b.External) && r.SameAuthPool(o)
+	allow := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
+	basic := b.Basic == nil || (a.Basic != nil && r.Source.Namespace == o.Source.Namespace &&
+		a.Basic.Secret == b.Basic.Secret)
+	external := b.External == nil || (a.External != nil && asksTheSame(a.External, b.External) && r.SameAuthPool(o))
 	return !a.SatisfyAny && allow && model.PrefixesCover(a.Deny, b.Deny) && basic && external
 }
 
@@ -99,12 +99,12 @@ func (r *Result) refuse(other Result) {
 func stricterOf(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
 	switch {
-	case b == nil || !b.RestrictsAccess() || a != nil && a.AtLeastAsStrict(b):
+	case b == nil || !b.RestrictsAccess() || (a != nil && a.AtLeastAsStrict(b)):
 		return first, true
 	// its path is made of the other reading
 	case !b.BlocksAll() && b.SnippetResult != nil && (b.SnippetResult.Rewritten || len(b.Rewrite) > 0):
-	case !b.BlocksAll() && (a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten ||
-		b.SnippetResult != nil && b.SnippetResult.ProxyPass != nil):
+	case !b.BlocksAll() && ((a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten) ||
+		(b.SnippetResult != nil && b.SnippetResult.ProxyPass != nil)):
 	case a == nil || b.AtLeastAsStrict(a):
 		return other, true
 	}

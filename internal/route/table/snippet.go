@@ -105,8 +105,8 @@ func (r *runner) search(value Variables, locations []model.SnippetLocation) (pla
 		if err != nil {
 			return to, err
 		}
-		if o := other.rule; other.location != to.location || o != nil && (o.Policy.Snippet.MayReject() ||
-			o != to.rule && o.RestrictsAccess() && (to.rule == nil || !to.rule.AtLeastAsStrict(o))) {
+		if o := other.rule; other.location != to.location || (o != nil && (o.Policy.Snippet.MayReject() ||
+			(o != to.rule && o.RestrictsAccess() && (to.rule == nil || !to.rule.AtLeastAsStrict(o))))) {
 			return to, ErrAmbiguousPath
 		}
 	}
@@ -217,7 +217,7 @@ func (r *runner) afterInput(changes []model.Header, value Variables, name string
 	kind, header, _ := strings.Cut(strings.ReplaceAll(name, "_", "-"), "-")
 	for _, change := range slices.Backward(changes) {
 		start, wildcard := strings.CutSuffix(strings.ReplaceAll(strings.ToLower(change.Name), "_", "-"), "*")
-		switch names := func(h string) bool { return h == start || wildcard && strings.HasPrefix(h, start) }; {
+		switch names := func(h string) bool { return h == start || (wildcard && strings.HasPrefix(h, start)) }; {
 		case kind == "http" && names(header):
 			return r.texts.Expand(change.Value, value)
 		case kind == "cookie" && names(kind):
@@ -252,7 +252,7 @@ func (r *runner) enterLocation(value Variables, l *model.SnippetLocation, of *Ru
 	case nested.location != nil:
 		return r.enterLocation(value, nested.location, of, settings)
 	default:
-		if _, err := r.steps(value, l.Steps); err != nil || r.moved && r.answer == nil {
+		if _, err := r.steps(value, l.Steps); err != nil || (r.moved && r.answer == nil) {
 			return nil, err
 		}
 	}

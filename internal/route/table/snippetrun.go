@@ -237,7 +237,7 @@ func (r *runner) give(value Variables, status int, location, body model.Template
 
 // ofPath reports whether a variable is a part of the path, and so has lost its escapes.
 func (r *runner) ofPath(name string) bool {
-	return name == "uri" || name == "document_uri" || len(name) == 1 && r.groupsOfPath
+	return name == "uri" || name == "document_uri" || (len(name) == 1 && r.groupsOfPath)
 }
 
 func (r *runner) inPath(name, value string) string {

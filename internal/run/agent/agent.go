@@ -271,7 +271,7 @@ func (a *agent) ingressChanged() {
 		return
 	}
 	before := a.listening.Swap(&at) // the same if only the port of a Gateway has changed
-	if at == (route.Ports{}) || at == route.DefaultPorts || before != nil && *before == at {
+	if at == (route.Ports{}) || at == route.DefaultPorts || (before != nil && *before == at) {
 		return
 	}
 	text := fmt.Sprintf("another program has port 80 or 443 of node %s; Ingresses are served there only at the address of "+

@@ -36,7 +36,7 @@ type serviceRanges struct {
 func (r *serviceRanges) edit(change func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !change() && r.written || r.snapshot == nil {
+	if (!change() && r.written) || r.snapshot == nil {
 		return
 	}
 	own := networkAddrs()

@@ -88,7 +88,7 @@ func (a Attacher) owner(p nodes.PortMapping) string {
 	everywhere := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
 	switch {
 	case p.Protocol == uint8(model.TCP) && p.HostPort == a.APIAddr.Port() &&
-		(p.HostAddr == a.APIAddr.Addr() || a.HostIsNode && everywhere):
+		(p.HostAddr == a.APIAddr.Addr() || (a.HostIsNode && everywhere)):
 		return "the Kubernetes API"
 	case model.PrefixesContain(a.ServiceRanges, p.HostAddr):
 		return "Services, whose range contains the hostIP"

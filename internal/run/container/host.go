@@ -39,6 +39,6 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 		addrs[i] = addrs[i].Unmap()
 	}
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool {
-		return !a.IsValid() || a.IsLoopback() || a.Is6() && a.IsLinkLocalUnicast()
+		return !a.IsValid() || a.IsLoopback() || (a.Is6() && a.IsLinkLocalUnicast())
 	}), true
 }

@@ -133,7 +133,7 @@ func (v lanView) address(t tunnel.Target) (netip.AddrPort, error) {
 func (v lanView) choose(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
 	restricted := len(svc.SourceRanges) > 0 // NodePorts ignore the ranges
 	own := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		return !(f.Kind == model.NodePort && !restricted || node == "" && v.allocated(svc, f))
+		return !((f.Kind == model.NodePort && !restricted) || (node == "" && v.allocated(svc, f)))
 	})
 	f, at := outside(svc, p, own, slices.Values(v.entries(svc, p, node)))
 	switch clients := svc.AllowedSourceRanges(f, nil); {
@@ -176,7 +176,7 @@ func (v lanView) entries(svc *model.Service, p model.Port, only string) (nodes [
 	for _, n := range v.nodes {
 		api := v.snapshot.NodeByName(n.name)
 		known := n.knows.Service(svc.Name)
-		if only != "" && only != n.name || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, holds) {
+		if (only != "" && only != n.name) || api == nil || known == nil || !slices.ContainsFunc(known.Frontends, holds) {
 			continue
 		}
 		node := *api

@@ -156,7 +156,7 @@ func (n *Node) IsPartitioned() bool { return n.uplink.isCut() }
 func (f *Fleet) LookupNode(name string) (*Node, error) {
 	var names []string
 	for _, n := range f.Nodes {
-		if n.Name == name || name == "" && !n.View.IsFrozen() {
+		if n.Name == name || (name == "" && !n.View.IsFrozen()) {
 			return n, nil
 		}
 		names = append(names, n.Name)

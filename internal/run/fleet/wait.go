@@ -38,7 +38,7 @@ func use(s *model.Snapshot, namespace, pod string) (selected, inUse bool) {
 		for b := range svc.AllBackends() {
 			if b.Pod == pod {
 				selected = true
-				inUse = inUse || b.Ready && !b.Terminating
+				inUse = inUse || (b.Ready && !b.Terminating)
 			}
 		}
 	}

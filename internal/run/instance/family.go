@@ -117,7 +117,7 @@ func (f Family) check(nodes int, host bool) error {
 		}
 	}
 	room := 1 << min(l.nodePods-f.PodCIDR.Bits(), 16)
-	if nodes >= room && f.PodCIDR.Bits() < l.nodePods || nodes > room {
+	if (nodes >= room && f.PodCIDR.Bits() < l.nodePods) || nodes > room {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
 			l.nodePods, nodes)
 	}

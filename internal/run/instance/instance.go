@@ -163,7 +163,7 @@ func (i Instance) MakeDirs() error {
 // CheckStateDir fails if the instance's process or its pods run with another state folder. podsRun may be nil.
 func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 	path, same := i.lastStateDir(i.StateDir)
-	if path == "" || same || !i.locked() && (podsRun == nil || !podsRun(i.Name)) {
+	if path == "" || same || (!i.locked() && (podsRun == nil || !podsRun(i.Name))) {
 		return nil
 	}
 	return fmt.Errorf("instance %s is %w, with its state in %s; give that --state-dir, or another --name", i.Name,

@@ -72,7 +72,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	}
 	added = c.Nodes[free]
 	for i, a := range added.Addrs {
-		if network := c.Families[i].NodeCIDR; a == network.Addr() || a.Is4() && !network.Contains(a.Next()) {
+		if network := c.Families[i].NodeCIDR; a == network.Addr() || (a.Is4() && !network.Contains(a.Next())) {
 			return c, n, fmt.Errorf("%s stands for the whole network %s; give node %s another address, as NAME=ADDRESS", a,
 				network, n.Name)
 		}

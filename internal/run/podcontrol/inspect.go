@@ -79,7 +79,7 @@ func (p *Process) pools(bgp bool) *report.Pools {
 		return nil
 	}
 	s := p.Node.Snapshot()
-	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || p.Advertised && !bgp }
+	withheld := func(p model.Pool) bool { return p.Object.Kind == "IPAddressPool" || (p.Advertised && !bgp) }
 	l := s.LoadBalancing
 	if l == nil || len(l.Pools) == 0 || slices.ContainsFunc(l.Pools, withheld) {
 		return nil

@@ -77,7 +77,7 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 				continue
 			}
 			e.listed = true
-			if !svc.Proxied || !b.Ready && !b.Serving {
+			if !svc.Proxied || (!b.Ready && !b.Serving) {
 				continue
 			}
 			anywhere, onNode := false, false
@@ -87,10 +87,10 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 					onNode = onNode || other.NodeName == b.NodeName
 				}
 			}
-			e.ready = e.ready || b.Ready && !svc.PublishNotReady
+			e.ready = e.ready || (b.Ready && !svc.PublishNotReady)
 			e.last = e.last || !anywhere
-			e.udp = e.udp || b.Protocol == model.UDP && !forHTTP3(s, b.Addr.Port())
-			e.local = e.local || !onNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
+			e.udp = e.udp || (b.Protocol == model.UDP && !forHTTP3(s, b.Addr.Port()))
+			e.local = e.local || (!onNode && svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local)
 		}
 	}
 	return e
@@ -100,7 +100,7 @@ func findEndpoints(s *model.Snapshot, pod []netip.Addr) (e endpoints) {
 // their requests, and has told the clients to leave.
 func forHTTP3(s *model.Snapshot, port uint16) bool {
 	return port == statuswriter.ProxyServiceTargetPorts.HTTPS ||
-		model.IsGatewayTargetPort(int(port)) && !model.HasUDPStream(s.TakenOverConfigs, port)
+		(model.IsGatewayTargetPort(int(port)) && !model.HasUDPStream(s.TakenOverConfigs, port))
 }
 
 // drainer decides when a pod has drained.
@@ -126,7 +126,7 @@ func (d *drainer) update(now time.Time, e endpoints, arrivals uint64) (drained b
 		least = max(least, balancerTime)
 	}
 	return now.Sub(d.began) >= longestDrain ||
-		now.Sub(d.began) >= least && now.Sub(d.ready) >= proxyTime && now.Sub(d.busy) >= quietTime
+		(now.Sub(d.began) >= least && now.Sub(d.ready) >= proxyTime && now.Sub(d.busy) >= quietTime)
 }
 
 // countingListener counts the connections that it accepts.

@@ -38,7 +38,7 @@ func (w *workload) startLeader(until context.Context) {
 
 // candidates is 0 until the pod has read all that a leader needs. A Deployment has few pods, so all of them stand.
 func (w *workload) candidates() int {
-	if s := w.builder.Current(); s.DNSSynced || s.IngressesSynced || w.Controller != nil && w.pod.Ready() == nil {
+	if s := w.builder.Current(); s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
 		return 1
 	}
 	return 0

@@ -198,7 +198,7 @@ func (o *Objects) add(doc []byte, in source.Input) error {
 	}
 	setDefaults(object)
 	if in.IsOneOf(source.ServiceKind, source.IngressKind) ||
-		in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI() {
+		(in.IsCustomResource() && in.IsNamespaced() && in.IsGatewayAPI()) {
 		o.implyNamespace(object.GetNamespace())
 	}
 	o.entries = append(o.entries, &entry{kind: in.Name, object: object})

@@ -100,7 +100,7 @@ func (j *join) routeConditions(found findings, refusal *problem, unresolved prob
 
 // parentOf looks up the parent of a route. The result is never nil.
 func (j *join) parentOf(ref model.ParentRef) *parent {
-	if ref.Group != model.GatewayGroup || ref.Kind != model.KindGateway && ref.Kind != model.KindListenerSet {
+	if ref.Group != model.GatewayGroup || (ref.Kind != model.KindGateway && ref.Kind != model.KindListenerSet) {
 		return &parent{unserved: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
 			qualified(ref.Group, ref.Kind), ref.ObjectName)}
 	}
@@ -124,7 +124,7 @@ func (j *join) attach(p *model.RouteParent, of *parent) (taking []admission, ref
 	var reasons []string
 	suits := func(l admission) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
 	for _, l := range of.listeners {
-		if ref.Section != "" && ref.Section != l.ref.Name || ref.Port != 0 && ref.Port != l.port {
+		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
 		}
 		selected = append(selected, l)

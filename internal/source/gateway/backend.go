@@ -107,7 +107,7 @@ func (b *backends) chooseProtocol(backend *model.RouteBackend, port model.Port) 
 	application := strings.ToLower(port.AppProtocol)
 	http := b.Ref.Kind != model.KindTLSRoute
 	http2 := b.Ref.Kind == model.KindGRPCRoute ||
-		http && slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, application)
+		(http && slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, application))
 	if http2 {
 		u.Protocol = model.GRPC
 	}

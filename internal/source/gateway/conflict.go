@@ -69,7 +69,7 @@ func conflict(l, other *listener) *problem {
 	switch {
 	case other == nil || other == l || other.socket() != l.socket():
 		return nil
-	case l.Protocol != other.Protocol && (!l.secure() || !other.secure()) || !l.Protocol.IsProxied():
+	case (l.Protocol != other.Protocol && (!l.secure() || !other.secure())) || !l.Protocol.IsProxied():
 		return problemf(v1.ListenerReasonProtocolConflict, "%s has port %d for the protocol %s", other.Ref, l.Port,
 			other.Protocol)
 	case l.Hostname == other.Hostname:

@@ -146,7 +146,7 @@ func (j *join) joinGateway() *model.Gateway {
 // ours reports whether a Gateway is meant for minato. Files often lack the class. g may be nil.
 func ours(g *model.Gateway) bool {
 	return g != nil && (g.Controller == model.GatewayController ||
-		g.Controller == "" && g.Class == model.DefaultGatewayClass)
+		(g.Controller == "" && g.Class == model.DefaultGatewayClass))
 }
 
 // unserved says why this process does not serve a Gateway.

@@ -14,7 +14,7 @@ func (j *join) joinPorts(g *model.Gateway) (claimed []model.ObjectRef) {
 	for _, l := range g.AllListeners() {
 		at := socket{l.Port, l.Protocol.Transport()}
 		p := model.GatewayPort{Number: at.port, Protocol: at.protocol, Proxied: l.Protocol.IsProxied()}
-		if seen[at] || !l.Valid && (!l.MissingCertificate || j.target(p) == 0) {
+		if seen[at] || (!l.Valid && (!l.MissingCertificate || j.target(p) == 0)) {
 			continue
 		}
 		seen[at] = true
@@ -52,8 +52,8 @@ func offerHTTP3(j *join, g *model.Gateway) {
 	}
 	secure, taken := map[uint16]bool{}, map[uint16]bool{}
 	for _, l := range g.AllListeners() {
-		secure[l.Port] = secure[l.Port] || l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate)
-		taken[l.Port] = taken[l.Port] || l.Protocol == model.ListenUDP && l.Valid
+		secure[l.Port] = secure[l.Port] || (l.Protocol == model.ListenHTTPS && (l.Valid || l.MissingCertificate))
+		taken[l.Port] = taken[l.Port] || (l.Protocol == model.ListenUDP && l.Valid)
 	}
 	g.Parameters = new(*g.Parameters) // they may be those of the last snapshot
 	j.read(model.ObjectRef{Kind: KindStreams})
@@ -83,7 +83,7 @@ func (j *join) wins(claim model.ObjectRef, port uint16) bool {
 		return j.HasProxyEndpoint(front, port)
 	}
 	rivals := slices.DeleteFunc(j.all(claim), func(v *vertex) bool { return v == j.vertex })
-	return len(rivals) == 0 || leads(j.vertex) && !slices.ContainsFunc(rivals, leads)
+	return len(rivals) == 0 || (leads(j.vertex) && !slices.ContainsFunc(rivals, leads))
 }
 
 // target returns the targetPort that the Service in front has for a port; 0 if it has no valid one.

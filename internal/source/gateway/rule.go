@@ -225,7 +225,7 @@ func qualified(group, kind string) string {
 }
 
 func (r *ruleReader) timeouts(api *v1.HTTPRouteTimeouts, p *model.RoutePolicy) {
-	if api == nil || api.Request == nil && api.BackendRequest == nil {
+	if api == nil || (api.Request == nil && api.BackendRequest == nil) {
 		return
 	}
 	p.Timeout, p.AttemptTimeout = r.duration(api.Request), r.duration(api.BackendRequest)

@@ -87,7 +87,7 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 	logs := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
 	p.targets = slices.DeleteFunc(p.targets, func(t vendorTarget) bool {
 		// The mesh itself enforces a policy for a Service.
-		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || istio && (logs || t.Kind == KindService)
+		return cmp.Or(t.Namespace, ref.Namespace) != ref.Namespace || (istio && (logs || t.Kind == KindService))
 	})
 	return p
 }
@@ -96,7 +96,7 @@ func readVendorPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *vendor
 func isOn(u *unstructured.Unstructured, field string) bool {
 	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, strings.Split("spec."+field, ".")...)
 	if part, ok := value.(map[string]any); ok {
-		return len(part) != 1 || part["defaultAction"] != "Allow" && (part["disable"] == nil || part["disable"] == false)
+		return len(part) != 1 || (part["defaultAction"] != "Allow" && (part["disable"] == nil || part["disable"] == false))
 	}
 	return value != nil && value != false && value != ""
 }

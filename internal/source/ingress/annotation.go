@@ -72,10 +72,10 @@ func demanded(key, value string) (kind demandKind, foreign bool) {
 	}
 	foreign = controllerDomain.MatchString(domain)
 	for _, d := range demands {
-		if d.only && !foreign || !MatchesAny(d.names, name) {
+		if (d.only && !foreign) || !MatchesAny(d.names, name) {
 			continue
 		}
-		if isOff(value) && (!d.named || value == "") || d.open != nil && d.open(value) {
+		if (isOff(value) && (!d.named || value == "")) || (d.open != nil && d.open(value)) {
 			return demandNothing, foreign
 		}
 		return d.kind, true
@@ -171,8 +171,8 @@ func ignoredByNginx(
 	for key, value := range annotations {
 		domain, name, _ := strings.Cut(key, "/")
 		kind, _ := demanded(key, value)
-		mayBeRead := domain+"/" == nginx.AnnotationPrefix || !usual && !vendorDomain.MatchString(domain)
-		if known[key] || kind == demandNothing || mayBeRead && (kind == demandCanary || MatchesAny(nginxProtects, name)) {
+		mayBeRead := domain+"/" == nginx.AnnotationPrefix || (!usual && !vendorDomain.MatchString(domain))
+		if known[key] || kind == demandNothing || (mayBeRead && (kind == demandCanary || MatchesAny(nginxProtects, name))) {
 			continue
 		}
 		known[key], ignored = true, append(ignored, key)

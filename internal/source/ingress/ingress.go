@@ -155,7 +155,7 @@ func annotations(out *model.Ingress, class *nginx.GlobalConfig, w *model.Warning
 	useless := ignoredByNginx(all, n.Handled, class)
 	for _, name := range demandsOf(out, all, n.Handled) {
 		kind, _ := demanded(name, all[name])
-		if kind != demandNothing || nginx.IsUnsupported(name) && !isOff(all[name]) {
+		if kind != demandNothing || (nginx.IsUnsupported(name) && !isOff(all[name])) {
 			unsupported = append(unsupported, name)
 		} else {
 			useless = append(useless, name)

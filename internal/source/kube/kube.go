@@ -107,7 +107,7 @@ func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
 	defer running.Wait()
 	for _, in := range inputs {
 		switch {
-		case in.Omitted || in.IsCustomResource() && DynamicClient(w.client) == nil:
+		case in.Omitted || (in.IsCustomResource() && DynamicClient(w.client) == nil):
 			w.queue.push(false, func(b *source.Batch) { in.StoreAll(b, nil) })
 		case in.DiffRefs != nil:
 			running.Go(func() { w.followNames(ctx, b, in) })

@@ -27,7 +27,7 @@ func ConvertNetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, e
 	p := model.NetworkPolicy{
 		Namespace: o.Namespace, Name: o.Name, Pods: r.selector(&o.Spec.PodSelector),
 		Ingress: slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
-		Egress:  slices.Contains(types, networkingv1.PolicyTypeEgress) || len(types) == 0 && len(o.Spec.Egress) > 0,
+		Egress:  slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(o.Spec.Egress) > 0),
 	}
 	for _, t := range types {
 		if t != networkingv1.PolicyTypeIngress && t != networkingv1.PolicyTypeEgress {

@@ -34,7 +34,7 @@ func DiagnosePod(o *corev1.Pod) NotReadyCause {
 		if s.Ready {
 			continue
 		}
-		if t := containerTrouble(o, s); first.Message == "" || t.Stuck && !first.Stuck {
+		if t := containerTrouble(o, s); first.Message == "" || (t.Stuck && !first.Stuck) {
 			t.Message = "container " + s.Name + " " + t.Message
 			first = t
 		}

@@ -33,7 +33,7 @@ func (r *restorable) List(ctx context.Context, o metav1.ListOptions) (runtime.Ob
 func (r *restorable) Watch(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
 	if o.SendInitialEvents != nil {
 		o = r.startOver(ctx, o)
-	} else if isVersion(o.ResourceVersion) && (r.outage || !r.due.IsZero() && time.Since(r.due).Abs() > punctual) {
+	} else if isVersion(o.ResourceVersion) && (r.outage || (!r.due.IsZero() && time.Since(r.due).Abs() > punctual)) {
 		err = r.mayResume(ctx, o.ResourceVersion)
 	}
 	if err == nil {

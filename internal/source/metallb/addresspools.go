@@ -185,7 +185,7 @@ type poolChoice struct {
 
 func (o *poolChoice) selects(p *PoolObject) bool {
 	return len(o.pools)+len(o.selectors) == 0 || slices.Contains(o.pools, p.pool.Name) ||
-		len(o.selectors) > 0 && o.selectors.Match(p.labels)
+		(len(o.selectors) > 0 && o.selectors.Match(p.labels))
 }
 
 // problemIn joins the errors among some notes.

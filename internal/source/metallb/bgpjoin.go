@@ -191,7 +191,7 @@ func (c *Configuration) leaveOutDuplicates(o *BGPObject, nodes map[model.ObjectN
 		older := &c.bgp.joined[i]
 		a, b := &p.Session, &older.Session
 		if a.Addr != b.Addr || a.Port != b.Port || a.Interface != b.Interface || a.VRF != b.VRF || a.Source != b.Source ||
-			len(p.Nodes)+len(older.Nodes) > 0 && !selectsAny(older.Nodes, own()) {
+			(len(p.Nodes)+len(older.Nodes) > 0 && !selectsAny(older.Nodes, own())) {
 			continue
 		}
 		p.Nodes = subtract(p.Nodes, older.Nodes)

@@ -137,9 +137,9 @@ func (c *Configuration) conflict(a *model.BGPAdvertisement, p *model.Pool,
 	own := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
 	for i := range p.BGP {
 		b := &p.BGP[i]
-		if a.LocalPref == b.LocalPref && a.Prepend == b.Prepend || len(a.Services)+len(b.Services) > 0 ||
-			!(a.Length4 == b.Length4 && p.HasFamily(false) || a.Length6 == b.Length6 && p.HasFamily(true)) ||
-			len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, own()) {
+		if (a.LocalPref == b.LocalPref && a.Prepend == b.Prepend) || len(a.Services)+len(b.Services) > 0 ||
+			!((a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))) ||
+			(len(a.Nodes)+len(b.Nodes) > 0 && !selectsAny(b.Nodes, own())) {
 			continue
 		}
 		for _, peer := range c.bgp.joined {

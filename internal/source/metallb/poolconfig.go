@@ -40,7 +40,7 @@ type PoolConfig struct {
 // replaces reports whether c takes the place of the configuration in force; each may be nil. A mistake in an entry for
 // BGP must not end its session, so c then replaces no configuration that is free of errors.
 func (c *PoolConfig) replaces(valid *PoolConfig) bool {
-	return c == nil || c.Err == nil && (len(c.BGPErrors) == 0 || valid == nil || len(valid.BGPErrors) > 0)
+	return c == nil || (c.Err == nil && (len(c.BGPErrors) == 0 || valid == nil || len(valid.BGPErrors) > 0))
 }
 
 func (c *PoolConfig) object() model.ConfigObject {

@@ -34,7 +34,7 @@ func isEmpty(n *yaml.Node) bool {
 		return true
 	}
 	n = resolved(n)
-	return n.Tag == "!!null" || n.Kind != yaml.ScalarNode && len(n.Content) == 0
+	return n.Tag == "!!null" || (n.Kind != yaml.ScalarNode && len(n.Content) == 0)
 }
 
 // keyInMessage shortens an unknown key. If the space after a colon is missing, it includes the value, which may be a

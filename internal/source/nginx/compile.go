@@ -113,7 +113,7 @@ func (c *compiler) block(all []nginxconf.Directive, at place) *model.Snippet {
 			s.FailClosedReason = cmp.Or(s.FailClosedReason,
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
-		if d.HasBlock || d.Name != "expires" && ignored == len(c.needless)+len(c.lacking) {
+		if d.HasBlock || (d.Name != "expires" && ignored == len(c.needless)+len(c.lacking)) {
 			c.steps++
 		}
 	}
@@ -200,7 +200,7 @@ var locationHead = regexp.MustCompile(`(?s)^(=|\^~|~\*|~|) ?(.+)$`)
 func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 	m := locationHead.FindStringSubmatch(strings.Join(d.Args, " "))
 	switch {
-	case m == nil || len(d.Args) == 2 && d.Args[0] != m[1]:
+	case m == nil || (len(d.Args) == 2 && d.Args[0] != m[1]):
 		return errors.New("it needs a path")
 	case m[1] == "" && strings.HasPrefix(m[2], "@"): // only directives that minato lacks lead there
 		c.lacking = append(c.lacking, "location "+m[2])
@@ -240,7 +240,7 @@ func (c *compiler) condition(s *model.Snippet, d nginxconf.Directive, at place) 
 	if words[0] == "" {
 		words = words[1:]
 	}
-	if len(words) != 1 && len(words) != 3 || variableName(words[0]) == "" {
+	if (len(words) != 1 && len(words) != 3) || variableName(words[0]) == "" {
 		return errors.New("its condition must begin with a variable")
 	}
 	subject, err := c.text(words[0], at)

@@ -183,7 +183,7 @@ const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelem
 
 // ignore records a key that nobody has read.
 func (g *GlobalConfig) ignore(key, value string) {
-	if on, err := strconv.ParseBool(value); !listed(unsupportedKeys, key) || err == nil && !on {
+	if on, err := strconv.ParseBool(value); !listed(unsupportedKeys, key) || (err == nil && !on) {
 		g.IgnoredKeys = append(g.IgnoredKeys, key)
 		return
 	}

@@ -46,12 +46,13 @@ func isOff(d nginxconf.Directive) bool { return slices.Equal(d.Args, []string{"o
 
 // tunes reports whether minato needs nothing in place of a directive.
 func tunes(d nginxconf.Directive) bool {
-	return tuning.MatchString(d.Name) || isOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body")
+	return tuning.MatchString(d.Name) ||
+		(isOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body"))
 }
 
 // lacking reports whether requests may be served without a directive, although somebody may notice.
 func lacking(d nginxconf.Directive) bool {
-	return visible.MatchString(d.Name) || isOff(d) && optional.MatchString(d.Name)
+	return visible.MatchString(d.Name) || (isOff(d) && optional.MatchString(d.Name))
 }
 
 // passesCookie reports whether a directive does what minato does anyway: it passes all cookies of auth-url on.
@@ -167,7 +168,7 @@ func (c *compiler) pathSetting(name, value string) (err error) {
 		c.buffering = value
 	case "satisfy":
 		c.satisfy = value
-		if value != "any" && value != "all" || c.r.configMap != "" {
+		if (value != "any" && value != "all") || c.r.configMap != "" {
 			return errUnknown
 		}
 		if value == "any" {
@@ -226,7 +227,7 @@ func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error
 		switch {
 		case failure != nil:
 			err = failure
-		case !headerName.MatchString(start) || wildcard && (value != "" || h.Add), input && (ofProxy || h.Name == "Host"):
+		case !headerName.MatchString(start) || (wildcard && (value != "" || h.Add)), input && (ofProxy || h.Name == "Host"):
 			err = errArguments
 		case !ofProxy:
 			all = append(all, h)
@@ -241,7 +242,7 @@ func (c *compiler) headers(d nginxconf.Directive) (all []model.Header, err error
 		return all, err
 	}
 	lines, only, err := headerOptions(d.Args)
-	if err != nil || input && only != nil {
+	if err != nil || (input && only != nil) {
 		return nil, errArguments
 	}
 	for _, line := range lines {

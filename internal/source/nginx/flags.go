@@ -142,7 +142,7 @@ func (g *GlobalConfig) readFlags(args []string) {
 func parseBuckets(list string) (all []float64, err error) {
 	for _, text := range elements(list) {
 		bound, err := strconv.ParseFloat(text, 64)
-		if err != nil || math.IsNaN(bound) || len(all) > 0 && bound <= all[len(all)-1] {
+		if err != nil || math.IsNaN(bound) || (len(all) > 0 && bound <= all[len(all)-1]) {
 			return nil, fmt.Errorf("%q is not a list of growing numbers", list)
 		}
 		all = append(all, bound)

@@ -201,7 +201,7 @@ func meantKey(keys, key string) string {
 	}
 	for known := range strings.FieldsSeq(keys) {
 		if key == strings.ReplaceAll(known, "-", "") || // without separators
-			typo.IsSimilar(key, known) && !listed("use-http2 use-geoip", key) { // these are keys of ingress-nginx
+			(typo.IsSimilar(key, known) && !listed("use-http2 use-geoip", key)) { // these are keys of ingress-nginx
 			return known
 		}
 	}
@@ -215,14 +215,14 @@ const guardKeys = "main-snippet stream-snippet modsecurity-snippet configuration
 // mayProtect reports whether a key looks like one that keeps requests out. It does not parse the value, which may be
 // a tenant's, and costly to compile.
 func mayProtect(key, value string) bool {
-	if key == model.InternalParameter || value == "" && meantKey(model.InternalParameter, key) != "" {
+	if key == model.InternalParameter || (value == "" && meantKey(model.InternalParameter, key) != "") {
 		return !isFalse(value)
 	}
 	if listed(parameterKeys, key) { // it is barred, so only its writer's trust or limit is lost
 		return false
 	}
 	dashed := camelCase.ReplaceAllString(key, "$1-$2")
-	return looksProtecting(key, value) || dashed != key && looksProtecting(dashed, value)
+	return looksProtecting(key, value) || (dashed != key && looksProtecting(dashed, value))
 }
 
 func isFalse(value string) bool {

@@ -28,7 +28,7 @@ const maxPasses = 100
 // pass compiles the proxy_pass of a block, with the directives that are only for it. It returns the others.
 func (c *compiler) pass(s *model.Snippet, all []nginxconf.Directive, at place) ([]nginxconf.Directive, error) {
 	n := slices.IndexFunc(all, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
-	if n < 0 || c.r.class == nil || at != inLocation && at != inIf {
+	if n < 0 || c.r.class == nil || (at != inLocation && at != inIf) {
 		return all, nil
 	}
 	p, err := parsePass(all[n].Args)

@@ -128,7 +128,7 @@ func (r *reader) applyToPaths(c compiled) {
 	p.Upstream.ReadTimeout = cmp.Or(c.read, p.Upstream.ReadTimeout)
 	p.Upstream.SendTimeout = cmp.Or(c.send, p.Upstream.SendTimeout)
 	p.SkipAccessLog = p.SkipAccessLog ||
-		c.Snippet != nil && c.SkipAccessLog
+		(c.Snippet != nil && c.SkipAccessLog)
 	if len(c.errorRedirects) > 0 {
 		all := maps.Clone(c.errorRedirects)
 		maps.Copy(all, p.ErrorRedirects) // the first one counts
@@ -163,7 +163,7 @@ func (r *reader) addAddresses(rules []model.AddressRule, satisfy string) {
 		r.Policy.Access = &a
 	}
 	if g := r.class; g != nil && len(rules) > 0 {
-		if len(g.Allow)+len(g.FailClosed.Allow) > 0 || len(a.Deny) == 0 && len(g.FailClosed.Deny) > 0 {
+		if len(g.Allow)+len(g.FailClosed.Allow) > 0 || (len(a.Deny) == 0 && len(g.FailClosed.Deny) > 0) {
 			return // Inherit adds a list after which no rule counts, or closes the Ingress
 		}
 		if len(a.Deny) == 0 {

@@ -67,7 +67,7 @@ func (c *compiler) answer(words []string, at place) (*model.StaticResponse, erro
 }
 
 func (c *compiler) rewrite(words []string) (*model.SnippetRewrite, error) {
-	if len(words) != 2 && len(words) != 3 || words[1] == "" || oneLine(words[1]) != words[1] {
+	if (len(words) != 2 && len(words) != 3) || words[1] == "" || oneLine(words[1]) != words[1] {
 		return nil, errArguments
 	}
 	pattern, err := c.expression(words[0], false)

@@ -28,7 +28,7 @@ func (g *GlobalConfig) readEdge(keys *reader) {
 	g.TrustedProxies = model.TrustedProxies{
 		Ranges:              []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
 		ProxyProtocol:       proxyProtocol,
-		UseRealIP:           forwarded || realIP && !proxyProtocol,
+		UseRealIP:           forwarded || (realIP && !proxyProtocol),
 		TrustForwarded:      forwarded,
 		ForwardedForHeader:  keys.headerName("forwarded-for-header", "X-Forwarded-For"),
 		ForwardedHostHeader: keys.headerName("forwarded-host-header", "X-Forwarded-Host"),

@@ -74,7 +74,7 @@ func (fs *fronts) proxies(s *model.Snapshot, have *model.Service, p model.Gatewa
 	}
 	had := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
-		had[b.NodeName] = had[b.NodeName] || b.Ready && b.Addr.Port() == p.TargetPort
+		had[b.NodeName] = had[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)
 	}
 	nodes := new(model.BackendSlice)
 	for _, n := range proxyservice.ProxyNodes(s, had, func(node string) (bool, bool) {

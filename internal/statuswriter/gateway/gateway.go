@@ -158,12 +158,12 @@ func (w *Writer) reconcileSet(ctx context.Context, api *model.GatewayAPI, ref mo
 // current reports whether there is nothing to write.
 func (o *listenerOwner) current(api *model.GatewayAPI) bool {
 	have, _ := api.Reported.Get(o.Ref)
-	return have == nil || conditionsCurrent(have.Conditions, o.want.Conditions, o.Generation) &&
+	return have == nil || (conditionsCurrent(have.Conditions, o.want.Conditions, o.Generation) &&
 		slices.Equal(have.Addresses, o.want.Addresses) && have.AttachedListenerSets == o.want.AttachedListenerSets &&
 		slices.EqualFunc(have.Listeners, o.want.Listeners, func(a, b model.ReportedListener) bool {
 			return a.Name == b.Name && a.AttachedRoutes == b.AttachedRoutes && slices.Equal(a.Kinds, b.Kinds) &&
 				conditionsCurrent(a.Conditions, b.Conditions, o.Generation)
-		})
+		}))
 }
 
 func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI, o *listenerOwner) error {

@@ -70,7 +70,7 @@ func (fs *fronts) judgeAddresses(s *model.Snapshot, g *model.Gateway, f *frontSt
 	}
 	given := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, fs.cfg.FormerNetworks, a)
-		return stranded || len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a)
+		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
 	})
 	r.addresses = model.Strings(given)
 	if len(g.Addresses) == 0 {

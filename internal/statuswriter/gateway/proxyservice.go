@@ -195,7 +195,7 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	}
 	if own := s.Service(fs.cfg.ProxyService); own != nil && own.Type == model.TypeLoadBalancer {
 		author := own.LoadBalancer.StatusAuthor
-		nodePorts = len(own.LoadBalancerAddrs) == 0 || author != model.AuthorMinato && author != model.AuthorMetalLB
+		nodePorts = len(own.LoadBalancerAddrs) == 0 || (author != model.AuthorMinato && author != model.AuthorMetalLB)
 		class = own.LoadBalancer.Class
 	}
 	svc := &corev1.Service{

@@ -137,7 +137,7 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	}
 	changes := model.Diff(w.last, s)
 	all := changes.LoadBalancing || w.cfg.forwards(w.last) != w.cfg.forwards(s) ||
-		changes.Nodes && w.cfg.ProxyService == model.ServiceName{}
+		(changes.Nodes && w.cfg.ProxyService == model.ServiceName{})
 	for _, c := range changes.Services {
 		all = all || c.Name == w.cfg.ProxyService
 		if n, ok := w.parents[serviceRef(c.Name)]; ok {

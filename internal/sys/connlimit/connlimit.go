@@ -117,7 +117,7 @@ type group struct {
 func (g *group) enter(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for g.open >= g.limit || client.IsValid() && g.clients[client] >= g.limit/2 {
+	for g.open >= g.limit || (client.IsValid() && g.clients[client] >= g.limit/2) {
 		if c := g.evict(client); c != nil {
 			g.evicted++
 			g.mu.Unlock()

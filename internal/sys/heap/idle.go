@@ -66,7 +66,7 @@ func (c *idleCollector) due(allocated, live uint64) bool {
 	c.waited = c.waited + tick
 	c.burst = c.burst || !idle
 	garbage := allocated-c.atCollection >= live/garbageShare && (early || c.burst)
-	if !idle || !garbage && c.waited < longestWait {
+	if !idle || (!garbage && c.waited < longestWait) {
 		return false
 	}
 	c.atCollection = allocated

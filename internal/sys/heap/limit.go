@@ -26,7 +26,7 @@ func MemoryLimit() int64 {
 	limit(total, 1024)
 	for line := range strings.Lines(read("proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(fields) < 3 || fields[1] != "" && fields[1] != "memory" {
+		if len(fields) < 3 || (fields[1] != "" && fields[1] != "memory") {
 			continue
 		}
 		file := "memory.max"

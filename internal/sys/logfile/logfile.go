@@ -26,11 +26,11 @@ const (
 // file, which loses no line. If none does, the log is trimmed.
 func Rotate(path string, descriptors ...int) error {
 	fi, err := os.Stat(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < MaxSize {
+	if (err != nil && !errors.Is(err, fs.ErrNotExist)) || (err == nil && fi.Size() < MaxSize) {
 		return err
 	}
 	own := writingTo(path, descriptors)
-	if len(own) == 0 || err == nil && fi.Size() > 2*MaxSize {
+	if len(own) == 0 || (err == nil && fi.Size() > 2*MaxSize) {
 		return Trim(path)
 	}
 	if err == nil { // otherwise somebody has deleted the log
@@ -67,7 +67,7 @@ func writingTo(path string, descriptors []int) (own []int) {
 // another process appends to the log, and on a full disk. A line that is written at that very moment can be lost.
 func Trim(path string) error {
 	fi, err := os.Stat(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && fi.Size() < MaxSize {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < MaxSize) {
 		return nil
 	}
 	if err != nil {

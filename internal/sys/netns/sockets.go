@@ -37,7 +37,7 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (yes bool, err error)
 				return err
 			}
 			for _, s := range sockets {
-				yes = yes || s.State == state && s.ID.SourcePort == at.Port() && covers(s.ID.Source, family, at.Addr())
+				yes = yes || (s.State == state && s.ID.SourcePort == at.Port() && covers(s.ID.Source, family, at.Addr()))
 			}
 		}
 		return nil

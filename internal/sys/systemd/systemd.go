@@ -143,7 +143,7 @@ func stopIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serv
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
 		s.argv, _ = commands[0][1].([]string)
 	}
-	if state := unit["ActiveState"]; state != "active" && state != "activating" || !matches(s) {
+	if state := unit["ActiveState"]; (state != "active" && state != "activating") || !matches(s) {
 		return false, nil
 	}
 	if _, err := conn.StopUnitContext(ctx, name, jobMode, nil); err != nil {

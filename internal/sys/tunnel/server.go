@@ -64,7 +64,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	}
 	port, err := strconv.ParseUint(q.Get("port"), 10, 16)
 	t.Port = uint16(port)
-	if err != nil || t.Protocol != "tcp" && t.Protocol != "udp" ||
+	if err != nil || (t.Protocol != "tcp" && t.Protocol != "udp") ||
 		r.Header.Get("Upgrade") != upgrade {
 		return ErrBadRequest
 	}

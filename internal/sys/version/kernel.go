@@ -17,5 +17,5 @@ func IsOlder(version, than string) bool {
 		return false
 	}
 	_, _ = fmt.Sscanf(than, "%d.%d", &thanMajor, &thanMinor) // one of our constants
-	return major < thanMajor || major == thanMajor && minor < thanMinor
+	return major < thanMajor || (major == thanMajor && minor < thanMinor)
 }

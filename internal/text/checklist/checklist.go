@@ -31,7 +31,7 @@ type Result struct {
 func WorstLevel(all []Result) Level {
 	worst := OK
 	for _, f := range all {
-		if f.Level == Fail || f.Level == Warn && worst == OK {
+		if f.Level == Fail || (f.Level == Warn && worst == OK) {
 			worst = f.Level
 		}
 	}

@@ -160,6 +160,6 @@ func (c *comparison) lua(code string) string {
 	c.take(code, depth == 0 && !luaRest.MatchString(bare))
 	after := strings.TrimLeft(c.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
-	c.failed = c.failed || strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n")
+	c.failed = c.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
 	return code
 }

@@ -46,7 +46,7 @@ func hideUserinfo(address string) string {
 // query. In doubt, more is taken for the password.
 func userinfoEnd(address string) int {
 	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
-	if isPath || startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address) {
+	if isPath || (startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address)) {
 		return -1
 	}
 

@@ -113,7 +113,7 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 		return kubernetes.PutResponse{}, err
 	}
 	old := m.values[key]
-	if old == nil && expected != 0 || old != nil && old.ModRevision != expected {
+	if (old == nil && expected != 0) || (old != nil && old.ModRevision != expected) {
 		return kubernetes.PutResponse{KV: old, Revision: m.revision}, nil
 	}
 	m.unsaved[key] = true
@@ -183,7 +183,7 @@ func set(values map[string]*mvccpb.KeyValue, key string, kv *mvccpb.KeyValue) {
 }
 
 // inRange reports whether a key is in etcd's range from first to end. Without an end, the range is one key.
-func inRange(key, first, end string) bool { return key == first || key > first && key < end }
+func inRange(key, first, end string) bool { return key == first || (key > first && key < end) }
 
 // mirrorReader answers the reads of a Mirror's client.
 type mirrorReader struct {

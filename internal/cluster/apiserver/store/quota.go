@@ -62,7 +62,7 @@ func (m *meter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcd
 			return m.refusal(size)
 		}
 		growth := len(put.Value) - len(old.Kvs[0].Value)
-		if growth > smallGrowth || growth > 0 && size > m.ceiling {
+		if growth > smallGrowth || (growth > 0 && size > m.ceiling) {
 			return m.refusal(size)
 		}
 		if growth < -smallGrowth {

@@ -76,7 +76,7 @@ func (f *HostsDir) diagnose(ctx context.Context, image string, login authn.Basic
 	var unchecked string
 	missing := p.method == http.MethodHead // stays true if containerd is right
 	for _, h := range append(settings.hosts, settings.server) {
-		if !h.can("pull") || digest == "" && !h.can("resolve") {
+		if !h.can("pull") || (digest == "" && !h.can("resolve")) {
 			continue
 		}
 		err := p.send(ctx, h)

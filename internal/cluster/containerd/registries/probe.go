@@ -72,7 +72,7 @@ func (p probe) send(ctx context.Context, h host) error {
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 	direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
 		TLSHandshakeTimeout: probeTimeout, TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: h.certificates,
-			InsecureSkipVerify: local || h.SkipVerify != nil && *h.SkipVerify}}
+			InsecureSkipVerify: local || (h.SkipVerify != nil && *h.SkipVerify)}}
 	inner := withHeader{direct, http.Header{}, u}
 	for key, list := range h.Header {
 		inner.header[key] = list
@@ -80,7 +80,7 @@ func (p probe) send(ctx context.Context, h host) error {
 	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(accepted)}}}
 	response, err := client.Do(request.Clone(ctx))
-	if local && (errors.Is(err, http.ErrSchemeMismatch) || err != nil && u.Port() == "") {
+	if local && (errors.Is(err, http.ErrSchemeMismatch) || (err != nil && u.Port() == "")) {
 		u.Scheme = "http"
 		response, err = client.Do(request.Clone(ctx))
 	}

@@ -186,7 +186,7 @@ func (h *host) addDockerFiles(dir string) error {
 // check returns an error for every setting that would make containerd ignore the file.
 func (h *host) check() error {
 	if h.url != "" {
-		if u, err := h.parseURL(); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		if u, err := h.parseURL(); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 			return fmt.Errorf("%q is not a URL such as https://registry.example.com:5000", redact.URL(h.url))
 		}
 	}

@@ -33,7 +33,7 @@ func NewMeter() (Meter, error) {
 	}
 	var m Meter
 	for _, h := range roots {
-		if h.controls("cpuacct.usage") && !h.version2 || h.version2 && h.controls("cpu.stat") {
+		if (h.controls("cpuacct.usage") && !h.version2) || (h.version2 && h.controls("cpu.stat")) {
 			m.cpu = h
 		}
 		if h.controls("memory.stat") {

@@ -136,7 +136,7 @@ func (p Prober) grpc(ctx context.Context, spec *v1.Probe, c Container, timeout t
 		return probe.Failure,
 			fmt.Sprintf("error: this server does not implement the grpc health protocol (grpc.health.v1.Health): %s",
 				status.Convert(err).Message()), nil
-	case status.Code(err) == codes.DeadlineExceeded || status.Code(err) == codes.Unavailable && ctx.Err() != nil:
+	case status.Code(err) == codes.DeadlineExceeded || (status.Code(err) == codes.Unavailable && ctx.Err() != nil):
 		return probe.Failure, fmt.Sprintf("timeout: failed to connect service %q within %v: %v", address, timeout, err), nil
 	case err != nil:
 		return probe.Failure, fmt.Sprintf("error: health rpc probe failed: %v", err), nil

@@ -219,7 +219,7 @@ func fail(w http.ResponseWriter, err error) {
 // pod returns the pod that the path names. If the path has a UID, it must be the pod's.
 func (s Server) pod(r *http.Request) (*v1.Pod, error) {
 	pod, ok := s.Pods.Pod(r.PathValue("namespace"), r.PathValue("pod"))
-	if uid := r.PathValue("uid"); !ok || uid != "" && uid != string(pod.UID) {
+	if uid := r.PathValue("uid"); !ok || (uid != "" && uid != string(pod.UID)) {
 		return nil, fmt.Errorf("pod %s/%s: %w", r.PathValue("namespace"), r.PathValue("pod"), errNotFound)
 	}
 	return pod, nil

@@ -131,7 +131,7 @@ func (v Volumes) projected(pod *v1.Pod, src env.Sources, volume *v1.Volume) (fil
 // fsGroup gets access later, when the owner of the volume is changed.
 func privateFile(pod *v1.Pod, content []byte, mode int32) volumeutil.FileProjection {
 	user := volumeutil.FsUserFrom(pod)
-	if user != nil || pod.Spec.SecurityContext != nil && pod.Spec.SecurityContext.FSGroup != nil {
+	if user != nil || (pod.Spec.SecurityContext != nil && pod.Spec.SecurityContext.FSGroup != nil) {
 		mode = 0o600
 	}
 	return volumeutil.FileProjection{Data: content, Mode: mode, FsUser: user}

@@ -126,12 +126,12 @@ func (e *Evaluator) chain(name string) (o Outcome) {
 				o.dropper = inner.dropper
 			}
 			o.accepts = o.accepts || inner.accepts
-			o.returns = o.returns || v.Code == nfnl.Goto && inner.returns
+			o.returns = o.returns || (v.Code == nfnl.Goto && inner.returns)
 			ends = v.Code == nfnl.Goto || !inner.returns
 		default:
 			o.accepts = true
 		}
-		if o.accepts || ends && certain {
+		if o.accepts || (ends && certain) {
 			return o
 		}
 	}
@@ -300,7 +300,7 @@ func (e *Evaluator) match(x nfnl.Expr) (matches, known bool) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
-		matches = wanted&e.state() != 0 || e.Translated && wanted&xtables.StateDNAT != 0
+		matches = wanted&e.state() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false
@@ -322,7 +322,7 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 		return false
 	}
 	for i := range min(int(info[1]), most) {
-		if at := ports + 2*i; between(at, at) || info[isRange+i] != 0 && between(at, at+2) {
+		if at := ports + 2*i; between(at, at) || (info[isRange+i] != 0 && between(at, at+2)) {
 			return false
 		}
 	}

@@ -206,8 +206,8 @@ func nextID[V any](last *uint32, taken map[uint32]V) uint32 {
 // value.
 func (a *assignment) count(p *assigned, want *nftables.Pool) {
 	for v, has := range a.previous.pool(p.id).counts {
-		if v := model.Verdict(v); !has && (v == want.Class.Verdict || v == model.Drop && len(p.clients) > 0 ||
-			v == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0) {
+		if v := model.Verdict(v); !has && (v == want.Class.Verdict || (v == model.Drop && len(p.clients) > 0) ||
+			(v == model.NoBackendVerdict(want.Key.Protocol) && want.Class.Unserved > 0)) {
 			a.add(StepPrepare, rules.Element{Set: rules.SetCount, Pool: p.id, Verdict: v})
 		}
 	}

@@ -78,7 +78,7 @@ func FailClosed(previous *State, plan Plan) (c Change, exposed []nftables.Key) {
 		now, exists := previous.frontends[f.Key]
 		p := previous.pool(now.Pool)
 		if !exists || len(f.SourceRanges) == 0 ||
-			p.of != nil && p.of.name != plan.Name && plan.WantsFrontend(p.of.name, f.Key) {
+			(p.of != nil && p.of.name != plan.Name && plan.WantsFrontend(p.of.name, f.Key)) {
 			continue
 		}
 		if !now.Class.HasSourceRanges || !model.PrefixesCover(admitted, slices.Collect(maps.Keys(p.allow))) {

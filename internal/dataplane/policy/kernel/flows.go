@@ -97,7 +97,7 @@ func (a *Applier) findProxies(all []flow) {
 		if f.ofNode {
 			f.socket = a.socketOf(tuple{protocol, f.Src, f.Dst})
 		}
-		if f.socket != nil || f.ofNode && f.ReplyDst.Addr() == proxy { // the latter may be of the replaced process
+		if f.socket != nil || (f.ofNode && f.ReplyDst.Addr() == proxy) { // the latter may be of the replaced process
 			f.from = proxy
 			f.ofNode = false
 			proxies[tuple{protocol, f.ReplyDst, f.ReplySrc}] = proxy
@@ -115,6 +115,6 @@ func (f flow) allowedBy(plan *policy.Plan) bool {
 	if f.pods.Contains(f.from) && !byProxy && !plan.Allows(netpol.Egress, f.from, to, protocol, f.to.Port()) {
 		return false
 	}
-	judged := f.pods.Contains(to) && !f.ofNode || byProxy && plan.HasPod(to)
+	judged := (f.pods.Contains(to) && !f.ofNode) || (byProxy && plan.HasPod(to))
 	return !judged || plan.Allows(netpol.Ingress, to, f.from, protocol, f.to.Port())
 }

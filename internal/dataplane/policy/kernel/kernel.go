@@ -88,7 +88,7 @@ func (a *Applier) Update(c policy.Changes) error {
 	mayFit := false
 	for name, p := range c.Policies {
 		a.narrowed = true
-		mayFit = mayFit || len(a.crowded) > 0 && a.policies[name] != nil
+		mayFit = mayFit || (len(a.crowded) > 0 && a.policies[name] != nil)
 		delete(a.tooLarge, name)
 		delete(a.crowded, name)
 		if p == nil {
@@ -247,7 +247,7 @@ func (a *Applier) prepare(wereCrowded map[model.ObjectName]string) (*policy.Plan
 		}
 		heaviest, most := plan.LargestPolicies(round)
 		if len(heaviest) == 0 ||
-			fits && (most <= harmless || !errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)) {
+			(fits && (most <= harmless || (!errors.Is(err, unix.ENOMEM) && !errors.Is(err, unix.EMSGSIZE)))) {
 			return nil, err
 		}
 		var again []*model.NetworkPolicy

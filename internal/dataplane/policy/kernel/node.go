@@ -151,7 +151,7 @@ func (n *node) apply(step policy.Step) error {
 // encode yields the elements of this table that stand for one of the plan, each with its set.
 func (l layout) encode(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
-		if l.fence || e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6() {
+		if l.fence || (e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()) {
 			return
 		}
 		addr := e.Addrs.Addr().AsSlice()

@@ -138,7 +138,7 @@ func (d *Document) Header() Header {
 // IsObject reports whether the document is meant as a Kubernetes object, even if it cannot be read.
 func (d *Document) IsObject() bool {
 	_, problem := d.JSON()
-	return problem != nil || d.Header().APIVersion != "" && d.Header().Kind != ""
+	return problem != nil || (d.Header().APIVersion != "" && d.Header().Kind != "")
 }
 
 var errUnrendered = errors.New(ReasonUnrendered)

@@ -118,8 +118,8 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 // lasts is false for the objects that exist only during a test, an installation or a removal.
 func lasts(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
-	return hook == "" || h.Kind != "Job" && h.Kind != "Pod" && strings.Contains(hook, "-install") &&
-		!strings.Contains(h.Metadata.Annotations["helm.sh/hook-delete-policy"], "hook-succeeded")
+	return hook == "" || (h.Kind != "Job" && h.Kind != "Pod" && strings.Contains(hook, "-install") &&
+		!strings.Contains(h.Metadata.Annotations["helm.sh/hook-delete-policy"], "hook-succeeded"))
 }
 
 // UnrenderedProblem is the Problem of a release without a Renderer.

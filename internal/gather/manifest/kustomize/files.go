@@ -46,7 +46,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if generated && filepath.Base(path) == konfig.DefaultKustomizationFileName() {
 		return b.serve(path, nil, &Kustomization{Resources: b.Resources}, own)
 	}
-	if generated && IsKustomizationFile(path) || !document.IsFile(path) {
+	if (generated && IsKustomizationFile(path)) || !document.IsFile(path) {
 		return nil, fs.ErrNotExist
 	}
 	text, err := b.read(path)

@@ -122,7 +122,7 @@ func (r *rendered) closest(o document.Header, files ...string) (best *document.D
 			name := d.Header().Metadata.Name
 			if d.Header().Kind == o.Kind && strings.Contains(o.Metadata.Name, name) &&
 				(best == nil || len(name) > len(best.Header().Metadata.Name) ||
-					name == best.Header().Metadata.Name && d.Header().Metadata.Namespace == o.Metadata.Namespace) {
+					(name == best.Header().Metadata.Name && d.Header().Metadata.Namespace == o.Metadata.Namespace)) {
 				best = d
 			}
 		}

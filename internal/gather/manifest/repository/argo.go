@@ -89,11 +89,11 @@ func application(value []byte, at *place) (all []deployer) {
 		}
 		field := map[bool]string{true: "spec.source", false: fmt.Sprintf("spec.sources[%d]", i)}[single]
 		switch folder := at.find(s.Path, s.isAt); {
-		case s.Chart != "" || strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == ".":
+		case s.Chart != "" || (strings.HasPrefix(s.RepoURL, "oci://") && path.Clean(s.Path) == "."):
 			d.chart = s.release(value, field, "", at)
 			d.part = field
-		case folder != "" && (!helm.IsChart(folder) || hasKustomization(folder) &&
-			!bytes.Contains(written, []byte(`"helm":`))):
+		case folder != "" && (!helm.IsChart(folder) || (hasKustomization(folder) &&
+			!bytes.Contains(written, []byte(`"helm":`)))):
 			d.folder = folder
 		case folder != "" && s.Plugin == nil:
 			d.chart = s.release(value, field, folder, at)

@@ -39,7 +39,7 @@ func (s argoSource) release(application []byte, field, folder string, at *place)
 		for _, entry := range h.ValueFiles {
 			switch file := valuesFile(entry, folder, at); {
 			case file != "" && all.addValues(rel, at.bound(), file), entry == "values.yaml": // the chart's own
-			case file == "" || document.IsFile(file) || entry[0] == '$' && !isOwnSource(application, entry, at):
+			case file == "" || document.IsFile(file) || (entry[0] == '$' && !isOwnSource(application, entry, at)):
 				rel.AddMissingValuesFile(entry)
 			case !h.IgnoreMissingValueFiles:
 				rel.Failf("there is no file %s", all.name(file))
@@ -70,7 +70,7 @@ func valuesFile(entry, chart string, at *place) string {
 	switch {
 	case entry == "" || strings.Contains(entry, "://") || strings.Contains(entry, "$ARGOCD_") ||
 		strings.ContainsAny(entry, "{*?["):
-	case strings.HasPrefix(entry, "$") || chart != "" && path.IsAbs(entry): // another source, or the top of the own one
+	case strings.HasPrefix(entry, "$") || (chart != "" && path.IsAbs(entry)): // another source, or the top of the own one
 		if folder := at.find(path.Dir(below), isOwn); folder != "" {
 			return filepath.Join(folder, path.Base(below))
 		}

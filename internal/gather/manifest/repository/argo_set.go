@@ -66,8 +66,8 @@ func applicationSet(value []byte, at *place) (all []deployer) {
 	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
 	for _, generator := range s.Generators {
 		generated := s.generate(generator, at)
-		if placing.MatchString(s.TemplatePatch) || bytes.Contains(generator, []byte(`"template":`)) &&
-			placing.Match(generator) {
+		if placing.MatchString(s.TemplatePatch) || (bytes.Contains(generator, []byte(`"template":`)) &&
+			placing.Match(generator)) {
 			generated = nil
 		}
 		for _, p := range selected(generated, generator) {
@@ -184,7 +184,7 @@ func (s argoSet) files(top string, patterns []argoPattern, at *place) (all []par
 		start := filepath.Join(top, path.Dir(fixed+"x"))
 		pattern := glob(path.Clean(include.Path))
 		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) ||
-			start == top && top != document.GitRoot(at.file) {
+			(start == top && top != document.GitRoot(at.file)) {
 			continue
 		}
 		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the walk returns no error

@@ -82,7 +82,7 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 // addValues reports whether it could read a file of values.
 func (d *deployment) addValues(rel *helm.Release, top, file string) bool {
 	found := rel.AddValuesFile(top, file, d.name(file))
-	d.deployed[file] = d.deployed[file] || found && !slices.ContainsFunc(d.read[file], (*document.Document).IsObject)
+	d.deployed[file] = d.deployed[file] || (found && !slices.ContainsFunc(d.read[file], (*document.Document).IsObject))
 	return found
 }
 

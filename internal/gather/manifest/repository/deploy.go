@@ -337,7 +337,7 @@ func (d *deployment) manifestsIn(by deployer) []string {
 		below := filepath.ToSlash(strings.TrimPrefix(file, by.folder+string(filepath.Separator)))
 		switch {
 		case err != nil || file == by.folder:
-		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || by.plain != nil && !by.plain(below, true)):
+		case entry.IsDir() && (entry.Name()[0] == '.' || helm.IsChart(file) || (by.plain != nil && !by.plain(below, true))):
 			return fs.SkipDir
 		case entry.IsDir() && by.plain == nil && hasKustomization(file):
 			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
@@ -346,7 +346,7 @@ func (d *deployment) manifestsIn(by deployer) []string {
 			return fs.SkipDir
 		case !HasManifestName(file) || !document.IsFile(file):
 		case kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)):
-		case by.plain != nil && !by.plain(below, false) || by.plain == nil && strings.HasSuffix(file, ".json"):
+		case (by.plain != nil && !by.plain(below, false)) || (by.plain == nil && strings.HasSuffix(file, ".json")):
 		case slices.ContainsFunc(d.documents(file), (*document.Document).IsObject):
 			all = append(all, file)
 		}

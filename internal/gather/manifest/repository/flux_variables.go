@@ -22,7 +22,7 @@ type settings map[named][]*document.Document
 
 func (s settings) note(d *document.Document) {
 	h := d.Header()
-	if h.APIVersion == "v1" && (h.Kind == "ConfigMap" || h.Kind == "Secret") ||
+	if (h.APIVersion == "v1" && (h.Kind == "ConfigMap" || h.Kind == "Secret")) ||
 		strings.HasPrefix(h.APIVersion, sourceGroup) {
 		name := named{Kind: h.Kind, Name: h.Metadata.Name}
 		s[name] = append(s[name], d)
@@ -104,7 +104,7 @@ func (v *variables) apply(d *document.Document, s settings) (*document.Document,
 		switch {
 		case value != nil && (*value != "" || parts[2] == nil):
 			return []byte(*value)
-		case defined && value == nil || !complete || parts[1] == nil:
+		case (defined && value == nil) || !complete || parts[1] == nil:
 		case parts[2] != nil:
 			return parts[3]
 		case len(values) > 0 && undefined[string(written)] == "": // without any variable, Flux replaces nothing

@@ -59,7 +59,7 @@ func Read(in Input) (*Repository, error) {
 	}
 	r := &Repository{plain: &Root{}}
 	for _, e := range s.entries() {
-		if !s.deployed[e.files[0]] || e.kustomization && s.paths[e.path].only {
+		if !s.deployed[e.files[0]] || (e.kustomization && s.paths[e.path].only) {
 			r.roots = append(r.roots, deploy(s, e)...)
 		}
 	}

@@ -152,12 +152,12 @@ func (s *survey) walk(p *argument, flat bool) error {
 		case err != nil:
 			return fmt.Errorf("read manifests: %w", err)
 		case e.IsDir() && file != p.real && (flat || name[0] == '.' || name == "node_modules" ||
-			slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent)):
+			(slices.Contains([]string{"templates", "charts", "ci", "tests"}, name) && helm.IsChart(parent))):
 			return fs.SkipDir
 		case name == helm.ChartFile:
 			s.charts = append(s.charts, entry{files: []string{file}, chart: true, path: len(s.paths) - 1})
-		case e.IsDir() || name[0] == '.' || !HasManifestName(name) && !kustomize.IsKustomizationFile(name):
-		case strings.HasPrefix(name, "values") && helm.IsChart(parent) || !document.IsFile(file):
+		case e.IsDir() || name[0] == '.' || (!HasManifestName(name) && !kustomize.IsKustomizationFile(name)):
+		case (strings.HasPrefix(name, "values") && helm.IsChart(parent)) || !document.IsFile(file):
 		default:
 			if _, known := index[parent]; !known {
 				index[parent], p.folders = len(p.folders), append(p.folders, folder{path: parent})

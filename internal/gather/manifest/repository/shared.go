@@ -64,7 +64,7 @@ func (r *Root) borrow(offers []offer) {
 	for _, o := range offers {
 		value := o.terms()
 		name := nameOf(o.Document)
-		disputed[name] = disputed[name] || contents[name] != nil && !bytes.Equal(contents[name], value)
+		disputed[name] = disputed[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
 		contents[name] = value
 	}
 	for _, o := range offers {

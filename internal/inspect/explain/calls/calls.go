@@ -86,7 +86,7 @@ func report(all []outcome, r *check.Report) {
 			f.Name = o.ConfigMap
 			f.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(all), o.To, o.finding.Text)
 		}
-		if !o.alarms || works && f.Code == model.PolicyBlocks {
+		if !o.alarms || (works && f.Code == model.PolicyBlocks) {
 			f.Severity = check.Note
 			r.Notes = append(r.Notes, f)
 		} else {

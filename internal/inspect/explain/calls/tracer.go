@@ -94,14 +94,14 @@ func (t tracer) follow(from model.Pod, c facts.Call) (r explain.Result, ok bool)
 		t.amend(&r)
 	}
 	inside := r.Service != "" || len(r.Backends) > 0 || r.Code == model.DNSUnused
-	return r, !c.Guessed || inside || r.Code == model.NameMistaken && c.Port != 0
+	return r, !c.Guessed || inside || (r.Code == model.NameMistaken && c.Port != 0)
 }
 
 // madeUp reports whether only a cluster could say who has an address.
 func (t tracer) madeUp(a netip.Addr) bool {
 	s := t.ServiceByAddr(a)
 	return t.FromManifests && (t.InServiceRange(a) || t.InPodRange(a) ||
-		s != nil && !slices.Contains(s.LoadBalancer.Addrs, a))
+		(s != nil && !slices.Contains(s.LoadBalancer.Addrs, a)))
 }
 
 // judge gives an outcome its finding, if the mistake may be in the call. A Service that is broken has its own.

@@ -84,7 +84,7 @@ func (c *Cluster) BackendAt(a netip.Addr) *model.Backend {
 		c.backends = map[netip.Addr]*model.Backend{}
 		for s := range c.Snapshot.Services() {
 			for b := range s.AllBackends() {
-				if old := c.backends[b.Addr.Addr()]; old == nil || old.Pod == "" && b.Pod != "" {
+				if old := c.backends[b.Addr.Addr()]; old == nil || (old.Pod == "" && b.Pod != "") {
 					c.backends[b.Addr.Addr()] = b
 				}
 			}

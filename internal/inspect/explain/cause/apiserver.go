@@ -20,7 +20,7 @@ func (c *Cluster) APIServerOrigins() (all []explain.Origin) {
 			all = append(all, o)
 		}
 	}
-	if c.PolicyEngine != nil || c.LocalDNS && !c.Snapshot.AgentsKnown() { // `minato up` uses the first node that runs
+	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) { // `minato up` uses the first node that runs
 		for n := range c.Snapshot.Nodes() {
 			if n.Ready {
 				add(explain.NodeOrigin(n))

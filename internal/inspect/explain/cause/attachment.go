@@ -24,7 +24,7 @@ const NoParentsReason, NoParentsAdvice = "it has no parentRefs", "name a Gateway
 // Services.
 func IsMeshParent(p model.RouteParent) bool {
 	return p.Ref.Kind != "" && (p.Ref.Group != model.GatewayGroup ||
-		p.Ref.Kind != model.KindGateway && p.Ref.Kind != model.KindListenerSet)
+		(p.Ref.Kind != model.KindGateway && p.Ref.Kind != model.KindListenerSet))
 }
 
 // DiagnoseAttachment says why a parent has not taken a route; empty if it has.

@@ -159,8 +159,8 @@ func (d diagnosis) withoutSelector() {
 		for _, name := range slices.Sorted(maps.Keys(labels)) {
 			label := labels[name]
 			exists := d.Snapshot.Service(model.ServiceName{Namespace: d.s.Name.Namespace, Name: label}) != nil
-			similar := strings.HasPrefix(name, d.s.Name.Name+"-") || name == d.s.Name.Name || label != "" &&
-				typo.IsSimilar(label, d.s.Name.Name)
+			similar := strings.HasPrefix(name, d.s.Name.Name+"-") || name == d.s.Name.Name || (label != "" &&
+				typo.IsSimilar(label, d.s.Name.Name))
 			switch {
 			case exists || !similar || len(d.r.Advice) >= explain.MaxAdvice:
 			case label == "":
@@ -303,7 +303,7 @@ func instead(requirements []string, labels map[string]string) string {
 		return k + "=" + have
 	}
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
-		if labels[other] == v || typo.IsSimilar(other, k) && typo.IsSimilar(labels[other], v) {
+		if labels[other] == v || (typo.IsSimilar(other, k) && typo.IsSimilar(labels[other], v)) {
 			return other + "=" + labels[other]
 		}
 	}

@@ -151,7 +151,7 @@ func (a Gateways) MatchScore(g *model.Gateway, to explain.Destination) (fit int)
 	attached := false
 	for _, r := range a.ChildRoutes(g.Ref.ObjectName) {
 		named = named || HasHost(r, host)
-		attached = attached || l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host))
+		attached = attached || (l != nil && route.IsAttached(r, l.Ref) && (len(r.Hostnames) == 0 || HasHost(r, host)))
 	}
 	switch {
 	case !named && attached:

@@ -29,7 +29,7 @@ const UseAnnotationPort = "use-annotation"
 // DiagnoseUnclaimed says why no controller seems to serve an Ingress; empty if one does. A controller writes its
 // address into the status, but some do so only with a flag.
 func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []string, certain bool) {
-	if in.FromManifests || len(i.Addrs)+len(i.Hostnames) > 0 || !in.APIOnly && i.Served {
+	if in.FromManifests || len(i.Addrs)+len(i.Hostnames) > 0 || (!in.APIOnly && i.Served) {
 		return "", nil, false
 	}
 	if !in.APIOnly {
@@ -45,7 +45,7 @@ func (in Ingresses) DiagnoseUnclaimed(i *model.Ingress) (why string, advice []st
 	}
 	switch {
 	// minato warns of missing classes too
-	case in.IngressClasses == nil || len(advice) > 0 && (exists || in.ProxyService.Name == ""):
+	case in.IngressClasses == nil || (len(advice) > 0 && (exists || in.ProxyService.Name == "")):
 		return "no controller has given it an address", advice, false
 	case len(in.IngressClasses) == 0:
 		return "the cluster has no IngressClass, and no controller has given it an address",
@@ -116,7 +116,7 @@ func (c *Cluster) FindServiceNamespace(service string) string {
 // SimilarBackendAdvice advises on the Services that may be meant in place of a missing one; empty if there is none.
 func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
 	var longer, withPort []string
-	isMeant := func(p model.Port) bool { return p.Port == port.Port || port.Name != "" && p.Name == port.Name }
+	isMeant := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
 	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {
 		if typo.IsSimilar(s.Name.Name, name.Name) {
 			return fmt.Sprintf("did you mean Service %s?", s.Name.Name)
@@ -201,7 +201,7 @@ func (in Ingresses) IsProxyService(s *model.Service) bool {
 func (in Ingresses) UnreadDependencies(i *model.Ingress) (all model.Findings) {
 	a := cmp.Or(i.Policy().Access, new(model.AccessControl))
 	if in.APIOnly && (len(i.Policy().TLS.Secrets()) > 0 || a.Basic != nil ||
-		a.External != nil && a.External.HeadersConfigMap.Name != "") {
+		(a.External != nil && a.External.HeadersConfigMap.Name != "")) {
 		all.Add(model.UncheckedObject.Findingf("the Secrets and ConfigMaps with which annotations protect Ingresses: " +
 			"with an invalid one, all requests are refused"))
 	}

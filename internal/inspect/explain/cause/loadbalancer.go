@@ -230,7 +230,7 @@ func orBGPNotes(l *model.LoadBalancing, other ...string) []string {
 // ReachesLAN reports whether a node announces an address that also has routes, and machines on the LAN ask for it.
 func (lb LoadBalancers) ReachesLAN(s *model.Service, a *announce.Announcement) bool {
 	if networks := lb.Snapshot.LoadBalancing.Networks; a.Node == "" ||
-		networks != nil && !model.PrefixesContain(networks, a.Addr) {
+		(networks != nil && !model.PrefixesContain(networks, a.Addr)) {
 		return false
 	}
 	why, _, _ := lb.DiagnoseUnreachable(s, a)

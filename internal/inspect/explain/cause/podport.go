@@ -46,7 +46,7 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 		return PortState{Listening: !c.FromManifests && p.NotReadyReason == ""}
 	}
 	if usual := stockPorts[p.StockImage]; usual != 0 && protocol == model.TCP && !c.FromManifests {
-		if usual == port || usual == 80 && port == 443 {
+		if usual == port || (usual == 80 && port == 443) {
 			return PortState{}
 		}
 		return PortState{doubt: fmt.Sprintf("the image %s listens at port %d, not %d", p.StockImage, usual, port),
@@ -96,7 +96,7 @@ func unprobed(s *model.Service, p *model.Pod, port uint16) (l PortState) {
 		return l
 	}
 	alone := len(p.Containers) == 1 && len(s.Ports) == 1 && slices.Contains(webPorts, probed)
-	return PortState{Unprobed: true, WeakDoubt: !alone || !main && len(p.Ports) > 0, ports: []uint16{probed},
+	return PortState{Unprobed: true, WeakDoubt: !alone || (!main && len(p.Ports) > 0), ports: []uint16{probed},
 		doubt: fmt.Sprintf("the probes go to port %d, and the targetPort is %d", probed, port)}
 }
 
@@ -185,7 +185,7 @@ func (l *PortCheck) servedAlready(w *Cluster, p *model.Pod) string {
 // UsesOtherObjects reports whether Advice depends on other objects, which the sockets of one pod do not show.
 func (l *PortCheck) UsesOtherObjects() bool {
 	return !l.FirstSuspect.LoopbackOnly && (l.served != "" ||
-		l.Service != nil && l.Service.Selector != "" && len(l.SuspectPods) < l.Pods)
+		(l.Service != nil && l.Service.Selector != "" && len(l.SuspectPods) < l.Pods))
 }
 
 // Code is the kind of the Problem.

@@ -32,11 +32,11 @@ func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16
 	// Some programs take several protocols at one port, so any sign for the one that is sent is enough. Only TLS tells a
 	// client's HTTP from gRPC, and many servers of HTTP/1 also speak HTTP/2.
 	fits := func(e expectation) bool {
-		return e.wire == h.Protocol || e.wire != explain.TLS && (h.Protocol == explain.H2C ||
-			h.Protocol == explain.PlainHTTP && h.Sender == explain.SenderClient)
+		return e.wire == h.Protocol || (e.wire != explain.TLS && (h.Protocol == explain.H2C ||
+			(h.Protocol == explain.PlainHTTP && h.Sender == explain.SenderClient)))
 	}
 	e := all[0]
-	if fits(e) || !e.certain && slices.ContainsFunc(all, fits) {
+	if fits(e) || (!e.certain && slices.ContainsFunc(all, fits)) {
 		return d, false
 	}
 	place := fmt.Sprintf("port %d of the backend", port)
@@ -158,5 +158,5 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 func (in Ingresses) IsNginxCompatible(i *model.Ingress) (known, likely bool) {
 	controller := in.IngressClasses[i.Class].Controller
 	known = !in.APIOnly || strings.Contains(controller, "ingress-nginx") || strings.Contains(controller, "minato")
-	return known, known || controller == "" && i.Class == "nginx" && !i.HasNginxOrgAnnotations
+	return known, known || (controller == "" && i.Class == "nginx" && !i.HasNginxOrgAnnotations)
 }

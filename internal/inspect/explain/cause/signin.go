@@ -18,7 +18,7 @@ func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, asked *url.URL) (d m
 		return d
 	}
 	e := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
-	if e.DirectResponse || e.Host == "" && page.Hostname() != asked.Hostname() {
+	if e.DirectResponse || (e.Host == "" && page.Hostname() != asked.Hostname()) {
 		return d
 	}
 	if next := signInPage(e.Rule, page); next != nil && next.Host == page.Host && next.Path == page.Path {

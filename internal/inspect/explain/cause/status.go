@@ -45,7 +45,7 @@ func (a Conditions) ParentConditions(r *model.Route, p model.RouteParent) (all m
 	for _, entry := range a.ReportedStatus(r.Ref).Parents {
 		ofClass := g == nil || g.Controller == "" || g.Controller == entry.Controller
 		// The section of a made-up Gateway is not the one that the route has in the API.
-		same := entry.Ref == p.Ref || entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized
+		same := entry.Ref == p.Ref || (entry.Ref.ObjectRef == p.Ref.ObjectRef && a.Assumptions[p.Ref.ObjectRef].Synthesized)
 		if same && ofClass && !all.IsTrue(model.Accepted) {
 			all = entry.Conditions
 		}

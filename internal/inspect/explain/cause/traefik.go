@@ -95,7 +95,7 @@ func atEntryPoint(r *facts.TraefikRoute, u *url.URL) (a netpol.Tristate) {
 	for _, name := range r.EntryPoints {
 		if name == own && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
-		} else if name == own || name != "web" && name != "websecure" {
+		} else if name == own || (name != "web" && name != "websecure") {
 			a = netpol.Unknown
 		}
 	}
@@ -221,7 +221,7 @@ func (t Traefik) BackendPort(
 		problem.Finding = model.BackendMissing.Finding("there is no Service "+b.Service.String(), fix)
 	default:
 		for i, p := range s.Ports {
-			if p.Port == b.Port || b.PortName != "" && p.Name == b.PortName {
+			if p.Port == b.Port || (b.PortName != "" && p.Name == b.PortName) {
 				port = &s.Ports[i]
 				if p.Protocol == r.Protocol() {
 					break

@@ -30,7 +30,7 @@ func (c *checker) objectAnnotations(o model.ObjectMeta) {
 // infrastructureMistakes returns the mistakes in the annotations that minato copies from a Gateway to its Service.
 // Another controller creates a Service of its own, which gets the findings instead.
 func infrastructureMistakes(g *model.Gateway) model.Findings {
-	if g.IgnoredAnnotations == nil || g.Controller != "" && g.Controller != model.GatewayController {
+	if g.IgnoredAnnotations == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
 		return nil
 	}
 	return g.IgnoredAnnotations.Infrastructure

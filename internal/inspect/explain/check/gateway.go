@@ -127,7 +127,7 @@ func (c gatewayCheck) route(r *model.Route) {
 	own := false
 	for i, p := range r.Parents {
 		g := a.All.Gateway(p.Gateway)
-		own = own || g != nil && a.IsManaged(g)
+		own = own || (g != nil && a.IsManaged(g))
 		c.parent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
 	}
 	c.displacements(r)
@@ -170,7 +170,7 @@ func (c gatewayCheck) parent(r *model.Route, p model.RouteParent, field string) 
 		c.unchecked(fmt.Sprintf("%s at its parent %s, which is no Gateway", r.Ref, p.Ref))
 	case assumed.Synthesized:
 		c.unchecked(assumed.Unchecked...)
-	case why == "" || g != nil && !g.Served && g.Controller != "":
+	case why == "" || (g != nil && !g.Served && g.Controller != ""):
 	case g != nil && slices.ContainsFunc(g.Listeners, func(l *model.Listener) bool {
 		return a.IsThirdPartyListener(g, l)
 	}):

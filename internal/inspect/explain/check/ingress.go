@@ -161,9 +161,9 @@ func (c ingressCheck) ingressNotes(i *model.Ingress, all model.Findings) {
 			listed = false // they are no mere notes
 		case model.PathTaken: // in another cluster, one table stands for the controllers of all classes
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
-			listed = listed || older != nil && older.Class == i.Class
+			listed = listed || (older != nil && older.Class == i.Class)
 		case model.SettingIgnored: // ingress-nginx too lets the main Ingress decide for a canary
-			listed = listed || i.Canary != nil && f.Cause.Kind == "Ingress"
+			listed = listed || (i.Canary != nil && f.Cause.Kind == "Ingress")
 		case model.CanaryUnused, model.ValueInvalid:
 			listed = true
 		}

@@ -42,7 +42,7 @@ func (c *checker) closedPort(s *model.Service, index int) {
 
 // closedBackend reports a backend that NetworkPolicies close to an Ingress or a route. own says that minato serves it.
 func (c *checker) closedBackend(by model.ObjectRef, field string, name model.ServiceName, port *model.Port, own bool) {
-	if c.policies == nil || port == nil || c.PolicyEngine != nil && !own {
+	if c.policies == nil || port == nil || (c.PolicyEngine != nil && !own) {
 		return
 	}
 	switch p := c.policies.ServicePort(c.Snapshot.Service(name), *port); {
@@ -57,7 +57,7 @@ func (c *checker) closedBackend(by model.ObjectRef, field string, name model.Ser
 func (c *checker) mayHaveProxy(by model.ObjectRef, namespace string) bool {
 	if r, ok := c.Snapshot.GatewayAPI.Routes.Get(by); ok && slices.ContainsFunc(r.Parents, func(p model.RouteParent) bool {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
-		return g == nil || p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g)
+		return g == nil || (p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g))
 	}) {
 		return true
 	}

@@ -139,7 +139,7 @@ func (r *Report) Merge(other Report, root string) {
 		for _, f := range more {
 			i := slices.IndexFunc((*all)[:earlier], func(e Entry) bool {
 				return e.Position == f.Position && e.Code == f.Code && e.Field == f.Field && e.Severity == f.Severity &&
-					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || e.Call != nil && e.Call.To == f.Call.To)
+					(f.Field != "" || e.Reason == f.Reason) && (f.Call == nil || (e.Call != nil && e.Call.To == f.Call.To))
 			})
 			f.Roots = roots
 			if i >= 0 {

@@ -43,7 +43,7 @@ func (c *serviceCheck) service(s *model.Service) {
 	for _, conflict := range c.conflicts[s.Name] {
 		c.found(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
-	if c.LocalDNS && s.Name == c.DNSService || !c.hasBackends(s) { // the nodes answer for DNS themselves
+	if (c.LocalDNS && s.Name == c.DNSService) || !c.hasBackends(s) { // the nodes answer for DNS themselves
 		return
 	}
 	for i := range s.Ports {
@@ -84,7 +84,7 @@ func (c *serviceCheck) hasBackends(s *model.Service) bool {
 	some := false
 	for b := range s.AllBackends() {
 		some = true
-		if b.Ready || b.Serving && !s.Headless {
+		if b.Ready || (b.Serving && !s.Headless) {
 			return true
 		}
 	}
@@ -115,7 +115,7 @@ func (c *serviceCheck) port(s *model.Service, index int) {
 	l, pods, ready := cause.PortCheck{Service: s, Protocol: p.Protocol}, c.PodLookup(s), false
 	added := map[string]bool{} // a pod has a backend for each family
 	for b := range s.Backends(p.Name, p.Protocol) {
-		if !b.Ready && !b.Serving || b.Addr.Port() == 0 || added[b.Pod] {
+		if (!b.Ready && !b.Serving) || b.Addr.Port() == 0 || added[b.Pod] {
 			continue
 		}
 		ready = true

@@ -69,7 +69,7 @@ func (l *lookup) stoppedByCorefile(name string, a dns.Resolution) bool {
 		l.r.Advise("hosts and template pass other names on only with `fallthrough`, and the block needs `kubernetes`")
 	case name != found.Name || !l.isOutside(name):
 		return false
-	case a.RewrittenName != "" && !a.NeedsUpstream || a.AnsweredBy != "":
+	case (a.RewrittenName != "" && !a.NeedsUpstream) || a.AnsweredBy != "":
 		l.r.FailLookup(model.NameOverridden, "the Corefile decides about %s: %s", name,
 			found.Steps[len(found.Steps)-1].Answer)
 		mistake{l}.blameService(strings.TrimSuffix(a.RewrittenName, "."))
@@ -82,12 +82,12 @@ func (l *lookup) stoppedByCorefile(name string, a dns.Resolution) bool {
 
 // cannotAsk ends at a name whose answer is known only to servers that explain cannot ask. It returns false otherwise.
 func (l *lookup) cannotAsk(name string, a dns.Resolution) bool {
-	meant := a.CNAME != "" && strings.Contains(name, ".") || l.isOutside(l.r.Lookup.Name) && a.CNAME == ""
+	meant := (a.CNAME != "" && strings.Contains(name, ".")) || (l.isOutside(l.r.Lookup.Name) && a.CNAME == "")
 	// a stub domain
 	private := l.APIOnly && len(a.Upstreams) > 0 && !slices.Equal(a.Upstreams, l.query("invalid").Upstreams)
 	// Upstream servers hardly know a name that the search path has made, unless they are those of its stub domain.
 	made := a.CNAME == "" && a.RewrittenName == "" && name != l.r.Lookup.Name
-	if !meant || !l.asksNobody() && !private || made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain)) {
+	if !meant || (!l.asksNobody() && !private) || (made && (!private || strings.HasSuffix(name, "."+l.Zone.Domain))) {
 		return false
 	}
 	own := "." + l.from.Namespace + ".svc." + l.domain

@@ -42,10 +42,10 @@ func ResolvesInCluster(c *cause.Cluster, from explain.Origin, name string) bool 
 	l := lookup{Cluster: c, from: from, r: new(explain.Result)}
 	res := resolverOf(c.World, from)
 	addrs, _ := hosts(c.World, from, name)
-	return len(addrs) > 0 || res.cluster && slices.ContainsFunc(res.searched(name), func(full string) bool {
+	return len(addrs) > 0 || (res.cluster && slices.ContainsFunc(res.searched(name), func(full string) bool {
 		a := l.query(full)
 		return !a.NeedsUpstream && len(a.Addrs) > 0
-	})
+	}))
 }
 
 func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
@@ -70,7 +70,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	}
 	if domain := l.Zone.MatchDomain(found.Name); domain != l.domain {
 		if a := l.query(found.Name); l.NamespaceFromFQDN(found.Name) != "" ||
-			!a.NeedsUpstream && a.AnsweredBy == "" && a.RewrittenName == "" {
+			(!a.NeedsUpstream && a.AnsweredBy == "" && a.RewrittenName == "") {
 			l.domain = domain
 		}
 	}
@@ -102,7 +102,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 			}
 			return found.Chosen, nil
 		}
-		if !a.NeedsUpstream || a.CNAME == "" && name != found.Name {
+		if !a.NeedsUpstream || (a.CNAME == "" && name != found.Name) {
 			continue
 		}
 		if addr := l.ingressAddr(cmp.Or(a.CNAME, name)); addr.IsValid() {

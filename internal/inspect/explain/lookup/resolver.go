@@ -60,8 +60,8 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 		if s := w.Snapshot.Service(w.DNSService); s != nil {
 			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)
-				return slices.Contains(s.ClusterIPs, a) || w.FromManifests && usualServer.MatchString(text) ||
-					w.APIOnly && a.IsLinkLocalUnicast() // NodeLocal DNSCache
+				return slices.Contains(s.ClusterIPs, a) || (w.FromManifests && usualServer.MatchString(text)) ||
+					(w.APIOnly && a.IsLinkLocalUnicast()) // NodeLocal DNSCache
 			})
 		}
 	case policy == "Default":
@@ -122,7 +122,7 @@ func hosts(w *explain.World, o explain.Origin, name string) (addrs []netip.Addr,
 	}
 	own := cmp.Or(p.Hostname, p.Name)
 	if full := own + "." + w.ServiceFQDN(model.ServiceName{Namespace: p.Namespace, Name: p.Subdomain}); !p.HostNetwork &&
-		(name == own || name == full && p.Subdomain != "") {
+		(name == own || (name == full && p.Subdomain != "")) {
 		return []netip.Addr{p.Addr}, "the pod's own name"
 	}
 	return p.HostAliases[name], "hostAliases of the pod"

@@ -39,7 +39,7 @@ func (l mistake) explain(steps []explain.LookupStep) (headless *model.Service) {
 		return s
 	}
 	why, ok := dns.Explain(l.Snapshot, l.Zone, meant)
-	if !ok || len(why.Advice) == 0 && l.isOutside(l.r.Lookup.Name) {
+	if !ok || (len(why.Advice) == 0 && l.isOutside(l.r.Lookup.Name)) {
 		l.unknown(l.r.Lookup.Name)
 		return nil
 	}
@@ -103,7 +103,7 @@ func (l mistake) blameName(namespace, meant string) {
 		name := s.Name.Name
 		names = append(names, name)
 		hasPort := explain.ParsePort(l.to.Port) != 0 && l.fits(s)
-		if name != meant && (typo.ContainsWords(name, meant) || hasPort && typo.ContainsWords(meant, name)) {
+		if name != meant && (typo.ContainsWords(name, meant) || (hasPort && typo.ContainsWords(meant, name))) {
 			longer = append(longer, name)
 			if hasPort && l.r.Code == model.NameMissing {
 				l.r.Code = model.NameMistaken
@@ -228,7 +228,7 @@ func (l mistake) podName(name string) bool {
 		return false
 	}
 	namespace, host := labels[len(labels)-1], labels[0]
-	if len(labels) == 2 && l.ServiceByFQDN(name) != nil || !l.Snapshot.HasNamespace(namespace) {
+	if (len(labels) == 2 && l.ServiceByFQDN(name) != nil) || !l.Snapshot.HasNamespace(namespace) {
 		return false
 	}
 	pods := l.Pods.PodsInNamespace(namespace)

@@ -31,7 +31,7 @@ func (x *fix) add(w flow, j judgement) {
 			ciliumPeer(peer, j.direction), j.port)
 	case j.direction == netpol.Ingress:
 		views = x.sources(w, j)
-	case peer.AssumedRange == netpol.Public || peer.Name != "" && !peer.Addrs.IsSingleIP():
+	case peer.AssumedRange == netpol.Public || (peer.Name != "" && !peer.Addrs.IsSingleIP()):
 		x.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", j.port, peer.name)
 	}
 	for _, v := range views {
@@ -141,8 +141,8 @@ func (f *Evaluator) masquerading(to party, port uint16, protocol model.Protocol)
 		f.doors = map[door]*model.Service{}
 		for s := range f.world.Snapshot.Services() {
 			for _, p := range s.Ports {
-				if f.world.MasqueradesAll() || isExternal(s) &&
-					(f.world.PolicyEngine == nil || s.ExternalTrafficPolicy != model.Local || s.HasShares(p.Name)) {
+				if f.world.MasqueradesAll() || (isExternal(s) &&
+					(f.world.PolicyEngine == nil || s.ExternalTrafficPolicy != model.Local || s.HasShares(p.Name))) {
 					for b := range s.ReachableBackends(p.Name, p.Protocol) {
 						f.doors[door{b.Addr, p.Protocol}] = s
 					}

@@ -149,7 +149,7 @@ func (f *Evaluator) withoutDNS(namespace string) (all []Misconfiguration) {
 			return j.Allowed != netpol.No || j.missingLabel(model.UDP).Text != "" // that has its own finding
 		}
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, passes) ||
-			f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS) {
+			(f.world.PolicyEngine == nil && slices.ContainsFunc(j.Policies, hasOtherDNS)) {
 			continue
 		}
 		if i := slices.IndexFunc(j.Policies, needsNames); i >= 0 {
@@ -214,10 +214,10 @@ func needsNames(p model.NetworkPolicy) bool {
 func hasOtherDNS(p model.NetworkPolicy) bool {
 	return slices.ContainsFunc(p.EgressRules, func(r model.PolicyRule) bool {
 		return hasPort(r, 5353) || slices.ContainsFunc(r.Peers, func(peer model.PolicyPeer) bool {
-			return hasPort(r, 53) && netip.MustParsePrefix("169.254.0.0/16").Contains(peer.CIDR.Addr()) ||
-				len(peer.Pods) > 0 && peer.Pods.Matches(map[string]string{model.DNSLabel: "node-local-dns"}) && hasPort(r, 53) ||
-				peer.Namespaces != nil && len(*peer.Namespaces) == 1 && slices.Contains((*peer.Namespaces)[0].Values,
-					"openshift-dns")
+			return (hasPort(r, 53) && netip.MustParsePrefix("169.254.0.0/16").Contains(peer.CIDR.Addr())) ||
+				(len(peer.Pods) > 0 && peer.Pods.Matches(map[string]string{model.DNSLabel: "node-local-dns"}) && hasPort(r, 53)) ||
+				(peer.Namespaces != nil && len(*peer.Namespaces) == 1 && slices.Contains((*peer.Namespaces)[0].Values,
+					"openshift-dns"))
 		})
 	})
 }

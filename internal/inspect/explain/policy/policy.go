@@ -97,7 +97,7 @@ func (p *policyCheck) queries(client party) {
 func (p *policyCheck) toDNS(from party, protocol model.Protocol) (denials []*denial) {
 	s := p.Snapshot.Service(p.DNSService)
 	if len(p.policies(p.r.From.Namespace))+len(p.policies(p.DNSService.Namespace)) == 0 ||
-		p.Brief && protocol != model.UDP {
+		(p.Brief && protocol != model.UDP) {
 		return nil // the usual case, which needs no list of pods
 	}
 	if s == nil || len(s.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
@@ -327,7 +327,7 @@ func (p *policyCheck) advise(advice string) {
 		p.r.Advise("to allow the connection%s, %s", map[bool]string{false: " in such a cluster"}[p.PoliciesEnforced], advice)
 	}
 	switch d := p.blamed; {
-	case d == nil || advice == "" || d.mistake.Fix != "" && p.report.NoFixReason != "":
+	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):
 	case d.mistake.Fix != "":
 		p.r.Fix += ", or " + advice
 	case p.report.NoFixReason+p.report.NeedsLocalPolicy != "":

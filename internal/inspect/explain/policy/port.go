@@ -148,7 +148,7 @@ func (p ServicePort) DeniesExistingPods() Outage {
 			return slices.ContainsFunc(pods, func(pod model.Pod) bool { return selects(peer.Pods, pod.Labels) })
 		})
 	}
-	if some(model.Selector.Matches) || !p.world.FromManifests && !some(nearlySelects) {
+	if some(model.Selector.Matches) || (!p.world.FromManifests && !some(nearlySelects)) {
 		return Outage{}
 	}
 	policies := p.admits(v, v.port).Policies
@@ -210,7 +210,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 // DeniesExternalClients reports the port of a load balancer or a NodePort, or with routed that of a TCPRoute or
 // UDPRoute, whose pods admit no client from outside of the cluster.
 func (p ServicePort) DeniesExternalClients(routed bool) Outage {
-	if len(p.pods) == 0 || !routed && !isExternal(p.service) {
+	if len(p.pods) == 0 || (!routed && !isExternal(p.service)) {
 		return Outage{}
 	}
 	masqueraded := routed || p.service.ExternalTrafficPolicy != model.Local

@@ -44,7 +44,7 @@ func misspelledFor(s model.Selector, labels map[string]string) string {
 	key, value := missed[0][0], missed[0][1]
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
 		numbered := strings.Trim(labels[k], "0123456789") == strings.Trim(value, "0123456789") // as v1 and v2 are
-		if k == key && typo.IsSimilar(labels[k], value) && !numbered || labels[k] == value && typo.IsSimilar(k, key) {
+		if (k == key && typo.IsSimilar(labels[k], value) && !numbered) || (labels[k] == value && typo.IsSimilar(k, key)) {
 			return k + "=" + labels[k]
 		}
 	}

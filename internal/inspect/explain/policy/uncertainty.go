@@ -21,7 +21,7 @@ func (p *policyCheck) settle() string {
 // doubtAllowed notes why a direction that no policy is known to deny may be denied all the same. It matters only if the
 // connection is delivered.
 func (p *policyCheck) doubtAllowed(step string, j judgement, protocol model.Protocol) {
-	if step == explain.StepDNS && protocol != model.UDP || len(j.policies) == 0 {
+	if (step == explain.StepDNS && protocol != model.UDP) || len(j.policies) == 0 {
 		return
 	}
 	what := fmt.Sprintf("%s from %s to %s at %d/%s", j.direction, j.from.name, j.to.name, j.port, protocol)

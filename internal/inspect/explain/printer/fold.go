@@ -159,7 +159,7 @@ func (f folder) endpoints(label string, all []explain.Backend, left []explain.Ex
 	for _, l := range left {
 		unused = append(unused, leftOutText(l, false))
 	}
-	if len(left) > fewLines || len(left) > 1 && slices.ContainsFunc(all, answers) {
+	if len(left) > fewLines || (len(left) > 1 && slices.ContainsFunc(all, answers)) {
 		unused = listed(summed(left, func(l explain.ExcludedBackend) (_, _ string, _ float64) { return "", l.Reason, 0 }),
 			func(g group) string { return plural.Count(g.endpoints, "endpoint") + ": " + g.rest })
 	}

@@ -58,7 +58,7 @@ func (p printer) steps(r explain.Result) {
 }
 
 // proxied reports whether r.Backends are proxies.
-func proxied(r explain.Result) bool { return r.HTTP != nil || r.Gateway != nil && r.Gateway.Proxied }
+func proxied(r explain.Result) bool { return r.HTTP != nil || (r.Gateway != nil && r.Gateway.Proxied) }
 
 func (p printer) policy(r explain.Result) {
 	if r.Policy != "" {
@@ -190,8 +190,8 @@ func decisions(r *explain.PolicyReport) (lines []string) {
 	}
 	const most = 8
 	shown := slices.DeleteFunc(slices.Clone(r.Decisions), func(d explain.PolicyDecision) bool {
-		return d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > most) ||
-			d.Step == explain.StepDNS && d.Protocol != "udp"
+		return (d.Verdict == explain.PolicyAllowed && (d.Step == explain.StepDNS || len(r.Decisions) > most)) ||
+			(d.Step == explain.StepDNS && d.Protocol != "udp")
 	})
 	for i, d := range shown {
 		if i == most {

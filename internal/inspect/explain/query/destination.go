@@ -157,7 +157,7 @@ func readHost(d *explain.Destination, s string) error {
 	}
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		s, d.Port = s[:i], s[i+1:]
-		if n, err := strconv.Atoi(d.Port); d.Port == "" || err == nil && (n < 1 || n > 65535) {
+		if n, err := strconv.Atoi(d.Port); d.Port == "" || (err == nil && (n < 1 || n > 65535)) {
 			return explain.InvalidQueryf(
 				"cannot read the port %q: it is a number from 1 to 65535, or the name of a Service's port",
 				d.Port)

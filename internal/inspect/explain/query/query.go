@@ -90,7 +90,7 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 	default:
 		unfit := func(p model.Pod) bool { return !p.Addr.IsValid() || p.NotReadyReason != "" }
 		for _, other := range w.Pods.PodsInNamespace(n.Namespace) {
-			if ownedBy(other, kind, n.Name) && (!found || unfit(p) && !unfit(other)) {
+			if ownedBy(other, kind, n.Name) && (!found || (unfit(p) && !unfit(other))) {
 				p = other
 				found = true
 			}
@@ -98,7 +98,7 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 	}
 	if !found && w.FromManifests && w.Pods != nil {
 		for _, other := range w.Pods.PodsOnNode(w.DefaultNode().Name) { // the pods of manifests are all on one node
-			if kind == "Pod" && other.Name == n.Name || ownedBy(other, kind, n.Name) {
+			if (kind == "Pod" && other.Name == n.Name) || ownedBy(other, kind, n.Name) {
 				return p, explain.InvalidQueryf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
 					n.Namespace)
 			}
@@ -120,8 +120,8 @@ func (w reader) podOf(kind string, n model.ObjectName) (p model.Pod, err error) 
 // ownedBy reports whether a workload has made a pod. A CronJob names its Jobs after itself and a number.
 func ownedBy(p model.Pod, kind, name string) bool {
 	run, ofJob := strings.CutPrefix(p.Owner, "Job "+name+"-")
-	return p.Owner == kind+" "+name || kind == "CronJob" && ofJob && strings.Trim(run, "0123456789") == "" ||
-		kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-")
+	return p.Owner == kind+" "+name || (kind == "CronJob" && ofJob && strings.Trim(run, "0123456789") == "") ||
+		(kind == "ReplicaSet" && strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-"))
 }
 
 // urlOf returns a URL for the first path of an Ingress. For a canary, that is the first path whose requests it shares.

@@ -107,8 +107,8 @@ func (t *trace) admitted(rule *table.Rule) {
 	// Behind a load balancer that explain does not see, the proxy may get another address.
 	t.forbidden = d
 	if len(denied) < len(sources) || edge.ProxyProtocol ||
-		t.APIOnly && denied[0].why != explain.SourceUnchanged && (edge.UseRealIP || t.front != nil &&
-			len(t.front.LoadBalancerHosts) > 0) {
+		(t.APIOnly && denied[0].why != explain.SourceUnchanged && (edge.UseRealIP || (t.front != nil &&
+			len(t.front.LoadBalancerHosts) > 0))) {
 		r.AddDoubt(d)
 		return
 	}

@@ -17,7 +17,7 @@ func (t *trace) routed(s *model.Service, f model.Frontend, a *announce.Announcem
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, r)
 	t.r.Advice = append(t.r.Advice, advice...)
 	usable := r.UsableEntries()
-	r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || a.Node != "" && len(usable) == 0
+	r.OnLAN = t.LoadBalancers().ReachesLAN(s, a) || (a.Node != "" && len(usable) == 0)
 	if r.OnLAN {
 		n = t.announcer(s, f, a)
 		if why != "" {

@@ -94,7 +94,7 @@ func (t *trace) controller(r *table.Rule) bool {
 // proxies records the pods of a controller. It ends the explanation and returns false if none is ready.
 func (t *trace) proxies(front *model.Service) (ready bool) {
 	for b := range front.AllBackends() {
-		ready = ready || b.Ready && (b.Pod != "" || front.GatewayUID != "") // the proxies of `minato up` are no pods
+		ready = ready || (b.Ready && (b.Pod != "" || front.GatewayUID != "")) // the proxies of `minato up` are no pods
 		if b.Ready && b.Pod != "" && !slices.Contains(t.r.HTTP.Proxies, b.Pod) {
 			t.r.HTTP.Proxies = append(t.r.HTTP.Proxies, b.Pod)
 		}

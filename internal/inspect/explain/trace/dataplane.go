@@ -155,7 +155,7 @@ func (t *trace) translatingNode(s *model.Service, f model.Frontend) *model.Node 
 		return t.from.enters
 	}
 	owner := t.Snapshot.NodeByAddr(t.r.Addr.Addr())
-	if f.Kind == model.NodePort || owner != nil && t.from.Kind == explain.FromLAN {
+	if f.Kind == model.NodePort || (owner != nil && t.from.Kind == explain.FromLAN) {
 		return owner
 	}
 	if t.from.Node != "" {

@@ -122,7 +122,7 @@ func (t *trace) leaveOutUnshared(s *model.Service, f model.Frontend) {
 func (t *trace) offerDirect() {
 	r := t.r
 	if r.From.Kind != explain.FromLAN || r.Kind != model.LoadBalancer.String() || r.Fails() || r.Doubt != "" ||
-		r.BGP != nil || t.APIOnly && !(t.AgentsAnnounce && t.kernelAsked) {
+		r.BGP != nil || (t.APIOnly && !(t.AgentsAnnounce && t.kernelAsked)) {
 		return
 	}
 	s, f, ok := t.FrontendAt(r.Addr, t.to.Protocol)

@@ -84,7 +84,8 @@ func (t *trace) follow() error {
 	case t.to.Ingress != nil && t.to.Ingress.Served && t.to.Ingress.Canary != nil &&
 		len(t.Ingresses().ClassesServingHost(t.to)) == 0,
 		(t.ProxyService.Name == "" || t.APIOnly) && t.to.URL != nil &&
-			(t.to.Ingress != nil || t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.ofServiceOnly() ||
+			(t.to.Ingress != nil ||
+				(t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.ofServiceOnly()) ||
 				t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""):
 		t.r.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
 		t.followRequest()

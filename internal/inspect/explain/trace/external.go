@@ -23,7 +23,7 @@ func (t *trace) unallocated(s *model.Service) {
 // fromOutside continues at the address of a Service that is meant for clients outside the cluster. It returns false if
 // the Service has none.
 func (t *trace) fromOutside(s *model.Service) (bool, error) {
-	if s.Type != model.TypeLoadBalancer && s.Type != model.TypeNodePort || t.redirected {
+	if (s.Type != model.TypeLoadBalancer && s.Type != model.TypeNodePort) || t.redirected {
 		return false, nil
 	}
 	t.redirected = true
@@ -181,7 +181,7 @@ func (t *trace) announcer(s *model.Service, f model.Frontend, a *announce.Announ
 
 	why, advice, certain := t.LoadBalancers().DiagnoseUnreachable(s, a)
 	switch {
-	case certain || why != "" && t.routesKnown():
+	case certain || (why != "" && t.routesKnown()):
 		t.r.Drop(model.AddressUnreachable, "%s", why)
 		t.r.Advice = append(t.r.Advice, advice...)
 		return nil

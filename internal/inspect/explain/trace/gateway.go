@@ -54,7 +54,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		t.r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+p.l.Ref.String())})
 		return
 	}
-	if t.r.Verdict != explain.Delivered && !byKernel || !p.accepted() || !p.listens(port) || p.endDisplaced() {
+	if (t.r.Verdict != explain.Delivered && !byKernel) || !p.accepted() || !p.listens(port) || p.endDisplaced() {
 		return
 	}
 	u := cmp.Or(t.to.URL, &url.URL{Host: t.to.Host()})

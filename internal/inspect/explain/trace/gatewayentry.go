@@ -25,7 +25,7 @@ func (t *trace) toGateway() (done bool, err error) {
 	}
 	// With minato's own DNS at hand, the look-up decides. Other names than URLs and those from outside may be Services.
 	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.inCluster() ||
-		t.to.URL == nil && t.from.Kind != explain.FromLAN {
+		(t.to.URL == nil && t.from.Kind != explain.FromLAN) {
 		return false, nil
 	}
 	least := cause.MatchHostname
@@ -123,7 +123,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		adviseInternal(t.r)
 		return nil
 	}
-	followed := front.IsInternalGatewayService() || !t.FromManifests && (!t.APIOnly || byKernel)
+	followed := front.IsInternalGatewayService() || (!t.FromManifests && (!t.APIOnly || byKernel))
 	if a.IsManaged(g) && front != nil && len(cause.ProxyServiceAddrs(front)) > 0 && followed {
 		addr := t.PickAddr(t.from.Origin, cause.ProxyServiceAddrs(front))
 		if t.to.Name != "" {
@@ -273,7 +273,7 @@ func (t *trace) besideService() (done bool) {
 // noteOtherRoutes notes the Gateways and Ingresses that have the host too, and that the connection does not go to.
 func (t *trace) noteOtherRoutes() {
 	a := t.Gateways()
-	if t.r.Gateway == nil && t.r.HTTP == nil && t.r.Service != "" || a.All.Gateways.Len() == 0 {
+	if (t.r.Gateway == nil && t.r.HTTP == nil && t.r.Service != "") || a.All.Gateways.Len() == 0 {
 		return
 	}
 	for i, g := range a.ByHost(t.to, cause.MatchRoute) {

@@ -38,7 +38,7 @@ func (p passage) accepted() bool {
 		if c, refused := cause.FindFalseCondition(all, kind, generation); refused {
 			p.quote(p.l.Ref, all, generation, kind)
 			why := fmt.Sprintf("the controller of %s reports %s", p.l.Ref, cause.FormatCondition(c, 0))
-			if kind == model.Accepted || kind == model.ResolvedRefs && !all.IsTrue(model.Programmed) {
+			if kind == model.Accepted || (kind == model.ResolvedRefs && !all.IsTrue(model.Programmed)) {
 				p.r.Refuse(model.ListenerInvalid, "%s", why)
 				p.r.SetRootCause(model.Finding{Fix: "correct " + p.l.Ref.String()})
 				return false
@@ -131,11 +131,11 @@ func (p passage) notAttached() {
 			continue
 		}
 		named := cause.HasHost(r, host) || r == p.to.Route
-		if !named && (len(r.Hostnames) > 0 || p.l != nil && !slices.Contains(p.l.Protocol.RouteKinds(), r.Ref.Kind)) {
+		if !named && (len(r.Hostnames) > 0 || (p.l != nil && !slices.Contains(p.l.Protocol.RouteKinds(), r.Ref.Kind))) {
 			continue
 		}
 		p.addNotAttached(r, func(parent model.RouteParent) bool {
-			return named || parent.Gateway == p.g.Ref.ObjectName || !parent.Served && parent.Ref.Name == p.g.Ref.Name
+			return named || parent.Gateway == p.g.Ref.ObjectName || (!parent.Served && parent.Ref.Name == p.g.Ref.Name)
 		})
 		if p.path.Route == "" && named {
 			p.attachedElsewhere(r)
@@ -211,7 +211,7 @@ func (t *trace) addNotAttached(r *model.Route, meant func(model.RouteParent) boo
 func (t *trace) toOrphans() bool {
 	t.r.Gateway = &explain.GatewayPath{}
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
-		if r == t.to.Route || t.to.Route == nil && cause.HasHost(r, t.to.Host()) {
+		if r == t.to.Route || (t.to.Route == nil && cause.HasHost(r, t.to.Host())) {
 			t.addNotAttached(r, func(p model.RouteParent) bool { return r == t.to.Route || !cause.IsMeshParent(p) })
 		}
 	}

@@ -32,7 +32,7 @@ func (t *trace) headless(s *model.Service) {
 	unheard := s.DeadNodeFilter(nil, s.AllBackends())
 	for b := range s.AllBackends() {
 		a := b.Addr.Addr()
-		if old := ready[a]; b.Ready && !unheard(b) && (old == nil || old.PortName != named && b.PortName == named) {
+		if old := ready[a]; b.Ready && !unheard(b) && (old == nil || (old.PortName != named && b.PortName == named)) {
 			ready[a] = b
 		}
 	}

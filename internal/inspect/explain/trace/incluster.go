@@ -22,7 +22,7 @@ func (t *trace) staysInside() bool {
 	s := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	switch a := r.Addr.Addr(); {
 	case !a.IsValid():
-		return r.HTTP != nil && len(r.Backends) == 0 || len(r.Backends) > 0 && t.arePods(r.Backends, s, false)
+		return (r.HTTP != nil && len(r.Backends) == 0) || (len(r.Backends) > 0 && t.arePods(r.Backends, s, false))
 	case !a.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	case len(r.Backends) == 0:
@@ -31,7 +31,7 @@ func (t *trace) staysInside() bool {
 	backends := r.Backends
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
 	if r.Kind != "" && s != nil &&
-		(s.Name == t.ProxyService || s.GatewayUID != "" && proxied || t.Snapshot.ClassOfService(s.Name) != "") {
+		(s.Name == t.ProxyService || (s.GatewayUID != "" && proxied) || t.Snapshot.ClassOfService(s.Name) != "") {
 		// minato's proxies run on the nodes.
 		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
 			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
@@ -51,7 +51,7 @@ func (t *trace) arePods(all []explain.Backend, s *model.Service, portOfService b
 		p, ok := pods(c.Pod)
 		a := c.Addr.Addr()
 		selected := portOfService && s != nil && s.Selector != "" && p.Matches(s.Selector)
-		return !ok || p.AddrOfFamily(a.Is6()) != a || p.HostNetwork && !selected
+		return !ok || p.AddrOfFamily(a.Is6()) != a || (p.HostNetwork && !selected)
 	})
 }
 

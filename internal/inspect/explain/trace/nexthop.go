@@ -18,7 +18,7 @@ func (t *trace) onward(n *model.Node, b *model.Backend, kept bool) (v explain.Ve
 	a := b.Addr
 	to := b.Addr.Addr()
 	// Many pod networks ignore the ranges of the Node objects.
-	local := n.IsLocal(to) || t.APIOnly && b.NodeName == n.Name && b.Pod != ""
+	local := n.IsLocal(to) || (t.APIOnly && b.NodeName == n.Name && b.Pod != "")
 	if kept && !local && (!t.APIOnly || b.NodeName == n.Name) && !t.from.startsOn(n) {
 		return explain.Dropped, fmt.Sprintf("it is not on %s, and its replies do not come back through there, because "+
 			"externalTrafficPolicy Local keeps the client's address", n.Name)

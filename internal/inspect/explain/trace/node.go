@@ -13,7 +13,7 @@ const kubeletPort = 10250
 func (t *trace) onNode(n *model.Node) {
 	a := t.r.Addr
 	t.r.Node = n.Name
-	if t.hostPort(n) || model.IsClassTargetPort(int(a.Port())) && t.classTarget(n) {
+	if t.hostPort(n) || (model.IsClassTargetPort(int(a.Port())) && t.classTarget(n)) {
 		return
 	}
 	if t.toProxy(a.Port()) {
@@ -116,7 +116,7 @@ func (t *trace) hostNetwork(n *model.Node) (found bool) {
 
 // toProxy reports whether the Ingress proxy answers at this port of the nodes.
 func (t *trace) toProxy(port uint16) bool {
-	if t.ProxyService.Name == "" || t.ProxiesInPods || t.to.Protocol != model.TCP || port != 80 && port != 443 {
+	if t.ProxyService.Name == "" || t.ProxiesInPods || t.to.Protocol != model.TCP || (port != 80 && port != 443) {
 		return false
 	}
 	return !t.RoutePlan("").Empty()
@@ -174,7 +174,7 @@ func (t *trace) classTarget(n *model.Node) bool {
 	plan := t.RoutePlan("")
 	port := t.r.Addr.Port()
 	for _, class := range plan.Classes() {
-		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || port != at.HTTP && port != at.HTTPS {
+		if at := plan.TargetPorts(class); t.to.Protocol != model.TCP || (port != at.HTTP && port != at.HTTPS) {
 			continue
 		}
 		front := model.ClassService(class)

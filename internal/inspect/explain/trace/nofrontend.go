@@ -126,7 +126,7 @@ func (t *trace) toMachine(source, why string) {
 func (t *trace) toPod(a netip.AddrPort) bool {
 	node := t.NodeByPodIP(a.Addr())
 	b := t.BackendAt(a.Addr())
-	if b == nil || node == nil && b.Pod == "" {
+	if b == nil || (node == nil && b.Pod == "") {
 		b = t.podBehindNothing(a, node)
 	}
 	switch {
@@ -254,7 +254,7 @@ func (t *trace) adviseNodePorts(port uint16) {
 		for s := range services {
 			for _, p := range s.Ports {
 				if len(t.r.Advice) < explain.MaxAdvice && p.NodePort != 0 && (p.Port == port || p.NodePort == port ||
-					t.APIOnly && explain.ParsePort(p.TargetPort) == port) {
+					(t.APIOnly && explain.ParsePort(p.TargetPort) == port)) {
 					t.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
 					t.unallocated(s)
 					if p.Port == port && p.NodePort != port && !t.r.Addr.Addr().IsLoopback() {

@@ -177,7 +177,7 @@ func (ps *programs) protocols(h explain.Hop, s *model.Service, backends []explai
 		if p, ok := pods(c.Pod); ok {
 			pod = &p
 		}
-		ps.h2c = ps.h2c || h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port())
+		ps.h2c = ps.h2c || (h == explain.Hop{Protocol: explain.PlainHTTP} && cause.DeclaresH2C(s, pod, c.Addr.Port()))
 		d, certain := cause.DiagnoseProtocol(h, s, pod, c.Addr.Port())
 		first = cmp.Or(first, d)
 		whole = whole && certain

@@ -213,7 +213,7 @@ func (t *trace) describeHop(plan *route.Plan, e route.Explanation) {
 // literally.
 func (t *trace) literalIngressPaths(plan *route.Plan, e route.Explanation) {
 	h := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
-	if h == nil || e.Rule == nil && !e.NotFound {
+	if h == nil || (e.Rule == nil && !e.NotFound) {
 		return
 	}
 	rules := slices.DeleteFunc(slices.Clone(h.AllRules()), func(r *table.Rule) bool {

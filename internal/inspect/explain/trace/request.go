@@ -74,13 +74,13 @@ func (t *trace) detour() {
 		proxy, _ = settings.ProxyFunc()(u) // nil also for a value that is no URL
 	} else {
 		where = "this shell"
-		if t.FromManifests || t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode ||
+		if t.FromManifests || (t.from.Name != explain.FromLAN && t.from.Kind != explain.FromNode) ||
 			!t.LANClient.UsesHTTPProxy(u) {
 			return
 		}
 	}
-	inside := r.Kind == model.ClusterIP.String() || r.Kind == "" && r.HTTP == nil &&
-		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" })
+	inside := r.Kind == model.ClusterIP.String() || (r.Kind == "" && r.HTTP == nil &&
+		slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Pod != "" }))
 	switch {
 	case proxy != nil && inside:
 		r.Target.HTTPProxy = &url.URL{Scheme: proxy.Scheme, Host: proxy.Host}

@@ -16,7 +16,7 @@ import (
 // toTraefik starts at Traefik if one of its routes names the host of a URL. It returns false for other connections.
 func (t *trace) toTraefik() bool {
 	if t.to.URL == nil || t.to.Gateway != nil || t.to.Ingress != nil || t.to.Route != nil ||
-		t.from.Kind != explain.FromLAN && t.ofServiceOnly() {
+		(t.from.Kind != explain.FromLAN && t.ofServiceOnly()) {
 		return false
 	}
 	routes := t.Traefik().RoutesByHost(t.to.Host())
@@ -40,7 +40,7 @@ func (t *trace) toTraefik() bool {
 // followTraefik follows a request through Traefik's routes. It returns false if an Ingress or a Gateway is more likely
 // to take it.
 func (t *trace) followTraefik() bool {
-	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || t.through != nil && t.through.Selector == "" ||
+	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || (t.through != nil && t.through.Selector == "") ||
 		t.Traefik().IsAbsent() {
 		return false
 	}
@@ -49,8 +49,8 @@ func (t *trace) followTraefik() bool {
 	named := t.Traefik().RoutesByHost(host)
 	rival := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
 	served := rival.Rule != nil || t.hasRoute(host)
-	if !slices.ContainsFunc(all, func(c cause.TraefikCandidate) bool { return c.Matches == netpol.Yes }) && served ||
-		len(all)+len(named) == 0 && t.hasIngresses() {
+	if (!slices.ContainsFunc(all, func(c cause.TraefikCandidate) bool { return c.Matches == netpol.Yes }) && served) ||
+		(len(all)+len(named) == 0 && t.hasIngresses()) {
 		t.doubtCandidates(all)
 		return false
 	}

@@ -31,7 +31,7 @@ func (p *printer) denials() (all []netpol.Denial, missed []string) {
 	all, missed = p.Denials()
 	all = slices.DeleteFunc(all, func(d netpol.Denial) bool {
 		return other(d.Node) ||
-			p.ServiceFilter != model.ServiceName{} && (only == nil || !flows.DenialAffectsService(d, only))
+			(p.ServiceFilter != model.ServiceName{} && (only == nil || !flows.DenialAffectsService(d, only)))
 	})
 	slices.SortFunc(all, func(a, b netpol.Denial) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), a.From.Compare(b.From), a.To.Compare(b.To))

@@ -92,7 +92,7 @@ func (m *machine) stop(pause bool) {
 func (m *machine) accepts(p packet.BFDHeader) bool {
 	down := p.State == packet.StateDown || p.State == packet.StateAdminDown
 	return p.Version == 1 && p.DetectTimeMultiplier != 0 && p.MyDiscriminator != 0 &&
-		(p.YourDiscriminator == m.discriminator || p.YourDiscriminator == 0 && down)
+		(p.YourDiscriminator == m.discriminator || (p.YourDiscriminator == 0 && down))
 }
 
 // receive follows a packet of the peer. It returns an error if the session has failed.

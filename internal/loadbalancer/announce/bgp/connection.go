@@ -145,7 +145,7 @@ func (c *connection) serve(ctx context.Context, bfd func() bool) error {
 		c.notify(err)
 	case how == dying:
 	// A NOTIFICATION would end the routes (RFC 4724). With BFD, they stay only for a successor.
-	case c.gracefulRestart && (how == restarting || how == exiting && !bfd()):
+	case c.gracefulRestart && (how == restarting || (how == exiting && !bfd())):
 	default:
 		c.shutDown(how, closed)
 	}

@@ -88,7 +88,7 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 		case *packet.CapGracefulRestart:
 			t.gracefulRestart = s.GracefulRestart
 		case *packet.CapExtendedNexthop:
-			t.ipv6Hops = t.ipv6Hops || offersIPv6Hops(s, p) && slices.ContainsFunc(c.Tuples, isIPv6HopForIPv4)
+			t.ipv6Hops = t.ipv6Hops || (offersIPv6Hops(s, p) && slices.ContainsFunc(c.Tuples, isIPv6HopForIPv4))
 		}
 	}
 	if len(families) == 0 {

@@ -134,7 +134,7 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 	link := slices.IndexFunc(all, func(a netlink.Addr) bool { return addrOf(a) == p.local })
 	for _, a := range all {
 		remote := net.IP(p.remote.AsSlice())
-		p.direct = p.direct || a.Contains(remote) || a.Peer != nil && a.Peer.Contains(remote)
+		p.direct = p.direct || a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote))
 		const unfit = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE // for IPv4, the first means secondary
 		if link >= 0 && a.LinkIndex == all[link].LinkIndex && a.Flags&unfit == 0 {
 			use(addrOf(a), slices.Contains(own, addrOf(a)))

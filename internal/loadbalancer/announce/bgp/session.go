@@ -157,7 +157,7 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 	}
 	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
 	s.detector.setPath(bfd.Config{Local: p.local, Remote: p.remote, Device: p.device,
-		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || s.settings.IsIBGP() && !p.direct)})
+		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.direct))})
 	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
 	if err != nil {
 		return established, err

@@ -123,7 +123,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 		s.waiting = map[netip.Addr]bool{} // Go maps never shrink, and every round ranges over this one
 	}
 	// If nothing could be programmed, the rules of the last process may still work, and End-of-RIB would end its routes.
-	s.complete = s.complete || next.LoadBalancing != nil && (waited == 0 || len(s.waiting) < waited)
+	s.complete = s.complete || (next.LoadBalancing != nil && (waited == 0 || len(s.waiting) < waited))
 	s.startSessions()
 	s.flush()
 	return nil

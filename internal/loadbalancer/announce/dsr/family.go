@@ -42,7 +42,7 @@ func (f *family) obstacle(a *announce.Announcement) string {
 	case f.link == "":
 		return fmt.Sprintf("its address %s is on no Ethernet interface", f.own)
 	case !model.PrefixesContain(f.subnets, a.Addr) && (model.PrefixesContain(lan.Networks(f.links), a.Addr) ||
-		a.Interfaces != nil && !slices.Contains(a.Interfaces, f.link)):
+		(a.Interfaces != nil && !slices.Contains(a.Interfaces, f.link))):
 		return fmt.Sprintf("the IP is announced on another interface than %s, which has the Node's address", f.link)
 	}
 	return ""

@@ -130,7 +130,7 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 			}
 		}
 	}
-	switch cutOff := loud < silent || loud == silent && !with; {
+	switch cutOff := loud < silent || (loud == silent && !with); {
 	case cutOff:
 		h.own = model.PeerPartitioned
 		h.renew(now)

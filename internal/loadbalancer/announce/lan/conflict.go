@@ -55,7 +55,7 @@ func (s *Speaker) claimed(at *port, a netip.Addr, by MAC, now time.Time) {
 		}
 		s.wake.Notify()
 	}
-	if r.reported || r.isNew(now) || s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:]) {
+	if r.reported || r.isNew(now) || (s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(by[:])) {
 		return
 	}
 	r.reported = true

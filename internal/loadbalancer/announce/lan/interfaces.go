@@ -61,8 +61,8 @@ func (s *Speaker) answersAt(p *port, m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	homes := s.homes(m.Addr)
-	return slices.Contains(homes, p) || s.interfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
-		!slices.ContainsFunc(homes, func(home *port) bool { return model.PrefixesContain(home.Addrs, m.From) })
+	return slices.Contains(homes, p) || (s.interfaces(m.Addr) == nil && m.From.IsGlobalUnicast() &&
+		!slices.ContainsFunc(homes, func(home *port) bool { return model.PrefixesContain(home.Addrs, m.From) }))
 }
 
 // place returns the links on which an address is announced, and reports once if it has none, or is in the network of
@@ -91,7 +91,7 @@ func (s *Speaker) place(a netip.Addr, t *announced) []*port {
 func (s *Speaker) NoInterfaceReason(a netip.Addr) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.addrs[a]; t == nil || !t.misplaced && s.unplugged(a) == "" {
+	if t := s.addrs[a]; t == nil || (!t.misplaced && s.unplugged(a) == "") {
 		return ""
 	}
 	return s.misplacement(a)

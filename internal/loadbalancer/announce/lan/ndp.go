@@ -155,7 +155,7 @@ func parseNDP(b []byte) (m Message, ok bool) {
 	}
 	b = b[:headerLen+length]
 	advertised := b[40] == advertisement
-	if !advertised && b[40] != solicitation || b[41] != 0 || checksum(b) != 0 {
+	if (!advertised && b[40] != solicitation) || b[41] != 0 || checksum(b) != 0 {
 		return m, false
 	}
 	m.From = netip.AddrFrom16([16]byte(b[8:24]))
@@ -164,8 +164,8 @@ func parseNDP(b []byte) (m Message, ok bool) {
 		if len(options) < 2 || options[1] == 0 || len(options) < 8*int(options[1]) {
 			return m, false
 		}
-		if options[1] == 1 && (options[0] == sourceLinkAddress && !advertised || options[0] == targetLinkAddress &&
-			advertised) {
+		if options[1] == 1 && ((options[0] == sourceLinkAddress && !advertised) || (options[0] == targetLinkAddress &&
+			advertised)) {
 			m.MAC = MAC(options[2:8])
 		}
 		options = options[8*int(options[1]):]

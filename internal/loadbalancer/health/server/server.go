@@ -130,7 +130,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 func (s *Server) take(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
-	if len(s.plan.Checks) == 0 || next.Node == nil || len(next.Node.Addrs) == 0 && next.Node.Proxy == nil {
+	if len(s.plan.Checks) == 0 || next.Node == nil || (len(next.Node.Addrs) == 0 && next.Node.Proxy == nil) {
 		return
 	}
 	addrs := s.nodePortAddrs(next.Node)

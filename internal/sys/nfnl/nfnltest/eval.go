@@ -135,7 +135,7 @@ func (m *machine) step(e nfnl.Expr) bool {
 		want := nfnl.Attr(a(unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
 		order := bytes.Compare(m.value(a(unix.NFTA_CMP_SREG), len(want)), want)
 		op := nfnl.CmpOp(nfnl.DecodeU32(a(unix.NFTA_CMP_OP)))
-		return op == nfnl.Equal && order == 0 || op == nfnl.NotEqual && order != 0 || op == nfnl.Less && order < 0
+		return (op == nfnl.Equal && order == 0) || (op == nfnl.NotEqual && order != 0) || (op == nfnl.Less && order < 0)
 	case "bitwise":
 		m.bitwise(a)
 	case "immediate":
@@ -284,7 +284,7 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 		if e.CatchAll || bytes.Compare(e.Key, key) > 0 {
 			continue
 		}
-		if c := bytes.Compare(e.Key, best.Key); !ok || c > 0 || c == 0 && best.IntervalEnd {
+		if c := bytes.Compare(e.Key, best.Key); !ok || c > 0 || (c == 0 && best.IntervalEnd) {
 			best = e
 			ok = true
 		}

@@ -250,7 +250,7 @@ func (s *set) apart(added map[string]bool) bool {
 		return 1
 	})
 	for i, b := range bounds {
-		if b.IntervalEnd != (i%2 == 1) || b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])] {
+		if b.IntervalEnd != (i%2 == 1) || (b.IntervalEnd && added[elementKey(b)] && !added[elementKey(bounds[i-1])]) {
 			return false
 		}
 	}
