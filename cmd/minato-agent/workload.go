@@ -114,13 +114,21 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 		pod.PodAddrs = append(pod.PodAddrs, a)
 	}
 	if cfg.Workload.Name == "dns" {
-		pod.DNS = &workload.DNSConfig{AllowedClients: cfg.DNS.AllowedClients, ClaimQueries: cfg.Workload.ClaimQueries,
-			WatchPods: cfg.Workload.WatchPods}
+		pod.DNS = &workload.DNSConfig{
+			AllowedClients: cfg.DNS.AllowedClients,
+			ClaimQueries:   cfg.Workload.ClaimQueries,
+			WatchPods:      cfg.Workload.WatchPods,
+		}
 		return pod, nil
 	}
-	i := workload.IngressConfig{Class: cfg.Workload.IngressClass, IngressPods: cfg.Workload.IngressPods,
-		IngressPolicy: cfg.IngressPolicy, Settings: cfg.Ingress, EnableGatewayAPI: cfg.EnableGatewayAPI,
-		LoadBalancerClass: cfg.LoadBalancerDefaults.Class}
+	i := workload.IngressConfig{
+		Class:             cfg.Workload.IngressClass,
+		IngressPods:       cfg.Workload.IngressPods,
+		IngressPolicy:     cfg.IngressPolicy,
+		Settings:          cfg.Ingress,
+		EnableGatewayAPI:  cfg.EnableGatewayAPI,
+		LoadBalancerClass: cfg.LoadBalancerDefaults.Class,
+	}
 	if len(elements(i.Class)) != 1 {
 		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", i.Class)
 	}
@@ -137,8 +145,11 @@ func podConfig(cfg agent.Config) (workload.Config, error) {
 }
 
 func controllerConfig(cfg agent.Config) (c *workload.ControllerConfig, err error) {
-	c = &workload.ControllerConfig{NodeName: cfg.NodeName, Dir: agentsecret.Dir(cfg.ControllerDir),
-		MetalLBMetrics: cfg.MetalLBMetrics}
+	c = &workload.ControllerConfig{
+		NodeName:       cfg.NodeName,
+		Dir:            agentsecret.Dir(cfg.ControllerDir),
+		MetalLBMetrics: cfg.MetalLBMetrics,
+	}
 	if cfg.Components.LoadBalancer {
 		c.Pools = &cfg.LoadBalancerDefaults
 	}

@@ -22,7 +22,8 @@ import (
 
 func backupCommand(o *options) *cobra.Command {
 	return &cobra.Command{
-		Use: "backup FILE", Short: "Save the cluster's state to a file",
+		Use:   "backup FILE",
+		Short: "Save the cluster's state to a file",
 		Long: "Works while the cluster runs and while it is stopped. The file contains all objects of the Kubernetes\n" +
 			"API, the certificates and the settings of `minato up`, but no images and no volume data. Keep it\n" +
 			"secret: whoever has it controls the cluster.",
@@ -93,7 +94,8 @@ func checkBackup(file string) (objects int, head backup.Header, err error) {
 func restoreCommand(o *options) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
-		Use: "restore FILE", Short: "Create a cluster from a backup",
+		Use:   "restore FILE",
+		Short: "Create a cluster from a backup",
 		Long: "Start the cluster with `minato up` afterwards. Its pods are created again. Persistent volumes that are\n" +
 			"still in the state directory keep their data; all other volumes are empty. With another --name, the\n" +
 			"backup becomes a second cluster with the same addresses, so only one of the two can run at a time.",

@@ -49,8 +49,12 @@ func doctorCommand(o *options) *cobra.Command {
 func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot string) []doctor.Finding {
 	for i, f := range found {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
-			found[i] = doctor.Finding{Check: f.Check, Level: doctor.Warn, Fix: "run it as root: " + asRoot,
-				Message: "cannot be checked: only root can read the settings in " + inst.StateDir}
+			found[i] = doctor.Finding{
+				Check:   f.Check,
+				Level:   doctor.Warn,
+				Fix:     "run it as root: " + asRoot,
+				Message: "cannot be checked: only root can read the settings in " + inst.StateDir,
+			}
 		}
 	}
 	return found
@@ -58,8 +62,11 @@ func withoutSettings(found []doctor.Finding, inst instance.Instance, asRoot stri
 
 // examine returns the machine that doctor checks, and the requirements of the instance.
 func examine(inst instance.Instance, cfg instance.Config) (doctor.Host, doctor.Options) {
-	return doctor.Host{IPv6: cfg.HasIPv6(), IsNode: cfg.HostIsNode,
-			Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler))},
+	return doctor.Host{
+			IPv6:    cfg.HasIPv6(),
+			IsNode:  cfg.HostIsNode,
+			Network: run.NetworkConfig(inst, cfg, slog.New(slog.DiscardHandler)),
+		},
 		doctor.Options{
 			StateDir:   inst.StateDir,
 			APIPort:    cfg.APIPort,

@@ -14,7 +14,8 @@ import (
 func examplesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "examples [DIRECTORY]",
-		Short: "Write the examples of the manual into a new directory", Args: cobra.MaximumNArgs(1),
+		Short: "Write the examples of the manual into a new directory",
+		Args:  cobra.MaximumNArgs(1),
 		Long: "Write the examples of the manual into a new directory, by default \"examples\". The manual refers to\nthem " +
 			"by this directory, so its commands work without a checkout of minato.",
 		Example: `  minato examples

@@ -51,8 +51,10 @@ func imageCommand(o *options) *cobra.Command {
 func (o *options) listImagesCommand() *cobra.Command {
 	var output string
 	c := &cobra.Command{
-		Use: "list", Short: "List loaded images", Example: "  minato image list\n  minato image list -o json",
-		Args: cobra.NoArgs,
+		Use:     "list",
+		Short:   "List loaded images",
+		Example: "  minato image list\n  minato image list -o json",
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			socket, err := o.Client()
 			if err != nil {
@@ -78,11 +80,14 @@ func (o *options) listImagesCommand() *cobra.Command {
 func (o *options) removeImagesCommand() *cobra.Command {
 	var force bool
 	c := &cobra.Command{
-		Use: "remove NAME...", Aliases: []string{"rm"}, Short: "Remove loaded or pulled images, and free their disk space",
+		Use:     "remove NAME...",
+		Aliases: []string{"rm"},
+		Short:   "Remove loaded or pulled images, and free their disk space",
 		Long: "NAME is written as in a pod, or is the ID of an image. An image with several tags stays until the last\n" +
 			"one is removed. An image that a pod uses is only removed with --force.",
-		Example: "  minato image remove myapp:dev nginx",
-		Args:    cobra.MinimumNArgs(1), ValidArgsFunction: o.imageNames,
+		Example:           "  minato image remove myapp:dev nginx",
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: o.imageNames,
 		RunE: func(c *cobra.Command, args []string) error {
 			socket, err := o.Client()
 			if err != nil {

@@ -30,13 +30,15 @@ func nodeCommand(o *options) *cobra.Command {
 		o.changeCommand("start", "Bring a node back after stop, kill or pause-agent", startText),
 		o.listCommand(),
 		&cobra.Command{
-			Use: "exec NODE -- COMMAND [ARG...]", Short: "Run a command in the network namespace of a node",
+			Use:     "exec NODE -- COMMAND [ARG...]",
+			Short:   "Run a command in the network namespace of a node",
 			Example: "  sudo minato node exec node1 -- ip address",
 			Args:    cobra.MinimumNArgs(2),
 			RunE:    func(c *cobra.Command, args []string) error { return o.execOnNode(c.Context(), args[0], args[1:]) },
 		},
 		&cobra.Command{
-			Use: "shell NODE", Short: "Open a shell in the network namespace of a node",
+			Use:     "shell NODE",
+			Short:   "Open a shell in the network namespace of a node",
 			Example: "  sudo minato node shell node1",
 			Args:    cobra.ExactArgs(1),
 			RunE: func(c *cobra.Command, args []string) error {
@@ -66,8 +68,12 @@ const (
 // changeCommand returns a command that changes the state of a node.
 func (o *options) changeCommand(name, short, long string) *cobra.Command {
 	return &cobra.Command{
-		Use: name + " NODE", Short: short, Long: long, Args: cobra.ExactArgs(1), Example: "  minato node " + name + " node2",
-		RunE: func(c *cobra.Command, args []string) error { return o.changeNode(c, name, args[0], 0) },
+		Use:     name + " NODE",
+		Short:   short,
+		Long:    long,
+		Args:    cobra.ExactArgs(1),
+		Example: "  minato node " + name + " node2",
+		RunE:    func(c *cobra.Command, args []string) error { return o.changeNode(c, name, args[0], 0) },
 	}
 }
 
@@ -99,8 +105,11 @@ func (o *options) changeNode(c *cobra.Command, change, node string, grace time.D
 func (o *options) listCommand() *cobra.Command {
 	var output string
 	c := &cobra.Command{
-		Use: "list", Short: "List the nodes", Example: "  minato node list\n  minato node list -o json", Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error { return o.listNodes(c, output) },
+		Use:     "list",
+		Short:   "List the nodes",
+		Example: "  minato node list\n  minato node list -o json",
+		Args:    cobra.NoArgs,
+		RunE:    func(c *cobra.Command, _ []string) error { return o.listNodes(c, output) },
 	}
 	client.AddOutputFlag(c, &output, controlsocket.OutputText, controlsocket.OutputJSON)
 	return c

@@ -20,7 +20,8 @@ import (
 
 func (o *options) addCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "add [NAME[=ADDRESS[,ADDRESS]]]", Short: "Add a node to the running cluster",
+		Use:   "add [NAME[=ADDRESS[,ADDRESS]]]",
+		Short: "Add a node to the running cluster",
 		Long: "The node gets the first free name, addresses and pod CIDR. A new minato process takes over the\n" +
 			"cluster, as with `minato up --replace`; pods and Services continue.",
 		Example: "  sudo minato node add\n  sudo minato node add edge=172.30.0.50",
@@ -45,7 +46,8 @@ func (o *options) removeCommand() *cobra.Command {
 	var d membership.DrainOptions
 	var grace time.Duration
 	c := &cobra.Command{
-		Use: "remove NODE", Short: "Drain a node, and remove it from the running cluster",
+		Use:   "remove NODE",
+		Short: "Drain a node, and remove it from the running cluster",
 		Long: "Evicts the node's pods as `kubectl drain` does, moves all traffic away as `minato node stop` does, and\n" +
 			"deletes the node. It refuses a node with a persistent volume that no other node can use, even with --force.",
 		Example: "  sudo minato node remove node3",

@@ -229,15 +229,27 @@ func (t *tutorialRun) walk(ctx context.Context, l tutorial.Lesson) error {
 	}
 	t.head(l, host)
 	paint := client.Colorizer(t.out)
-	g := &guide.Guide{Lesson: l, Lang: t.lang, Nodes: nodes, Host: host, Out: t.out, IsTerminal: client.IsTerminal(t.out),
+	g := &guide.Guide{
+		Lesson:      l,
+		Lang:        t.lang,
+		Nodes:       nodes,
+		Host:        host,
+		Out:         t.out,
+		IsTerminal:  client.IsTerminal(t.out),
 		Interactive: !t.yes,
 		Colorize: func(s guide.Style, text string) string {
-			if c := map[guide.Style]client.Color{guide.StyleTitle: client.Bold, guide.StyleCommand: client.Cyan,
-				guide.StyleSuccess: client.Green, guide.StyleFailure: client.Red, guide.StyleDim: client.Dim}[s]; c != "" {
+			if c := map[guide.Style]client.Color{
+				guide.StyleTitle:   client.Bold,
+				guide.StyleCommand: client.Cyan,
+				guide.StyleSuccess: client.Green,
+				guide.StyleFailure: client.Red,
+				guide.StyleDim:     client.Dim,
+			}[s]; c != "" {
 				return paint(c, text)
 			}
 			return text
-		}}
+		},
+	}
 	return t.ended(l, g.Run(ctx))
 }
 
@@ -263,9 +275,11 @@ func (t *tutorialRun) ended(l tutorial.Lesson, err error) error {
 			"\n中断しました。作ったものはそのままです。`minato tutorial %[1]s` で続きから、\n--clean を付けると片付けます。", again)
 		return nil
 	case errors.Is(err, guide.ErrCheckFailed):
-		return &client.ExitError{Code: client.ExitFailed,
+		return &client.ExitError{
+			Code: client.ExitFailed,
 			Err: t.fail("the cluster is not in the state that the step expects; fix it, and continue with `minato tutorial %s`",
-				"直してから `minato tutorial %s` で続けてください", again)}
+				"直してから `minato tutorial %s` で続けてください", again),
+		}
 	case err != nil:
 		return err
 	}

@@ -44,8 +44,14 @@ func explain(s *model.Snapshot, z *zone, name string, aliases int) (r Explanatio
 	if !own {
 		return r, false
 	}
-	x := explaining{s: s, zone: z, domain: domain, name: name, wire: strings.TrimSuffix(wire, domain) + z.domain,
-		aliases: aliases}
+	x := explaining{
+		s:       s,
+		zone:    z,
+		domain:  domain,
+		name:    name,
+		wire:    strings.TrimSuffix(wire, domain) + z.domain,
+		aliases: aliases,
+	}
 	if front != "" {
 		x.labels = strings.Split(front[1:], ".")
 	}

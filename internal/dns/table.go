@@ -51,8 +51,12 @@ func NewTable(z Zone) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{zone: wz, base: model.EmptySnapshot(), overrides: map[model.ServiceName]records{},
-		plans: map[*model.Service]records{}}
+	t := &Table{
+		zone:      wz,
+		base:      model.EmptySnapshot(),
+		overrides: map[model.ServiceName]records{},
+		plans:     map[*model.Service]records{},
+	}
 	t.tree.Store(t.bare().tree)
 	return t, nil
 }

@@ -12,8 +12,11 @@ type tree struct {
 }
 
 func newTree(z *zone) *tree {
-	return &tree{zone: z, names: index[*entry]{seed: maphash.MakeSeed()},
-		addresses: index[*address]{seed: maphash.MakeSeed()}}
+	return &tree{
+		zone:      z,
+		names:     index[*entry]{seed: maphash.MakeSeed()},
+		addresses: index[*address]{seed: maphash.MakeSeed()},
+	}
 }
 
 // edit is a change to a tree which is not yet published. It belongs to one goroutine.

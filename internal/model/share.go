@@ -70,8 +70,12 @@ func SelectShares(s *Service, f Frontend, n *Node) (all []ShareSelection) {
 		if share.Target != nil {
 			target := *share.Target
 			target.DeadNodes = s.DeadNodes
-			sel = Select(&target, Frontend{Addr: f.Addr, Protocol: f.Protocol, Kind: LoadBalancer,
-				PortName: share.PortName}, n, Inside)
+			sel = Select(&target, Frontend{
+				Addr:     f.Addr,
+				Protocol: f.Protocol,
+				Kind:     LoadBalancer,
+				PortName: share.PortName,
+			}, n, Inside)
 		}
 		if share.Weight == 0 {
 			for _, b := range sel.Backends {

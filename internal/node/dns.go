@@ -112,8 +112,13 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 	d.at = netip.AddrPortFrom(c.Addrs[0], c.Port)
 	d.corefile = &corefile.Applier{
-		Env: host, Table: d.table, Server: d.server, Log: cfg.Log, PodExists: cfg.PodExists, PodsSynced: cfg.PodsSynced,
-		Defaults: defaults,
+		Env:        host,
+		Table:      d.table,
+		Server:     d.server,
+		Log:        cfg.Log,
+		PodExists:  cfg.PodExists,
+		PodsSynced: cfg.PodsSynced,
+		Defaults:   defaults,
 	}
 	d.lastGood = lastgood.New(lastgood.Config{File: cfg.StateFile, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
 	if cfg.StateFile == "" {
@@ -152,8 +157,12 @@ func (d *DNS) host() corefile.Environment {
 	if len(d.cfg.Upstreams) == 0 {
 		resolvers.ResolvConf = resolvConf
 	}
-	return corefile.Environment{Domain: d.cfg.Zone.Domain, PodsUnavailable: d.cfg.PodExists == nil, Resolvers: resolvers,
-		InPod: d.cfg.InPod}
+	return corefile.Environment{
+		Domain:          d.cfg.Zone.Domain,
+		PodsUnavailable: d.cfg.PodExists == nil,
+		Resolvers:       resolvers,
+		InPod:           d.cfg.InPod,
+	}
 }
 
 // publishers lists the parts that follow the snapshots. The Corefile comes first, because new options make the table

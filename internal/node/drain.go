@@ -16,8 +16,12 @@ func (n *Node) openDrainer() {
 		c.Tables = append(c.Tables, n.ingress.BackendConns())
 	}
 	if n.proxy != nil {
-		r := reset.New(reset.Config{Netns: n.netns, Dataplane: n.proxy, Excluded: n.cfg.ExcludedServices,
-			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) }})
+		r := reset.New(reset.Config{
+			Netns:         n.netns,
+			Dataplane:     n.proxy,
+			Excluded:      n.cfg.ExcludedServices,
+			ReportProblem: func(problem string) { n.cfg.Board.SetNote(n.Name(), n.drainer.Name(), problem) },
+		})
 		c.Tables = append(c.Tables, r)
 		n.run("resets", r.Run)
 
@@ -47,9 +51,17 @@ func (n *Node) Ended() (all []flows.ConntrackEntry) {
 	}
 	for _, e := range n.drainer.History() {
 		if e.Frontend.IsValid() {
-			all = append(all, flows.ConntrackEntry{Protocol: e.Protocol, Client: e.Client, To: e.Frontend, Backend: e.Backend,
-				SeenAs: e.TranslatedClient, State: flows.Ended, Service: e.Service, Ending: e.ScheduledClose,
-				TTLSeconds: int((drainer.HistoryTTL - time.Since(e.At)).Seconds())})
+			all = append(all, flows.ConntrackEntry{
+				Protocol:   e.Protocol,
+				Client:     e.Client,
+				To:         e.Frontend,
+				Backend:    e.Backend,
+				SeenAs:     e.TranslatedClient,
+				State:      flows.Ended,
+				Service:    e.Service,
+				Ending:     e.ScheduledClose,
+				TTLSeconds: int((drainer.HistoryTTL - time.Since(e.At)).Seconds()),
+			})
 		}
 	}
 	return all

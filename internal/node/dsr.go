@@ -22,8 +22,13 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 		commit = n.Commit
 	}
 
-	path, err := pass.New(pass.Config{Node: cfg.Node, Commit: commit, SetSupportsDSR: cfg.LoadBalancer.SetSupportsDSR,
-		OnObstacleChange: n.reportObstacle, Log: cfg.Log})
+	path, err := pass.New(pass.Config{
+		Node:             cfg.Node,
+		Commit:           commit,
+		SetSupportsDSR:   cfg.LoadBalancer.SetSupportsDSR,
+		OnObstacleChange: n.reportObstacle,
+		Log:              cfg.Log,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -35,16 +40,29 @@ func (n *Node) openPassing() (*relay.Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := relay.New(relay.Config{Node: cfg.Node.Name, Netns: n.netns, Addr: cfg.Node.Addrs[0], Path: path,
-		HasPredecessor: existed && cfg.Sockets.HasPredecessor(), Warn: n.warn("RelayUnavailable"), Log: cfg.Log})
+	r, err := relay.New(relay.Config{
+		Node:           cfg.Node.Name,
+		Netns:          n.netns,
+		Addr:           cfg.Node.Addrs[0],
+		Path:           path,
+		HasPredecessor: existed && cfg.Sockets.HasPredecessor(),
+		Warn:           n.warn("RelayUnavailable"),
+		Log:            cfg.Log,
+	})
 	if err != nil {
 		return nil, err
 	}
 	n.close = append(n.close, r.Close)
 
-	n.direct, err = dsr.New(dsr.Config{Node: cfg.Node, Commit: commit, Path: path,
-		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil, PredecessorDone: cfg.Sockets.PredecessorDone(),
-		Warn: n.warn("DirectServerReturnUnavailable"), Log: cfg.Log})
+	n.direct, err = dsr.New(dsr.Config{
+		Node:            cfg.Node,
+		Commit:          commit,
+		Path:            path,
+		SendsHeartbeats: cfg.LoadBalancer.SetSupportsDSR != nil,
+		PredecessorDone: cfg.Sockets.PredecessorDone(),
+		Warn:            n.warn("DirectServerReturnUnavailable"),
+		Log:             cfg.Log,
+	})
 	if err != nil {
 		return nil, err
 	}

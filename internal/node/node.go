@@ -221,22 +221,40 @@ func (n *Node) connect() error {
 	if cfg.HealthOnAllAddrs {
 		healthAddrs = nil
 	}
-	health := healthserver.New(healthserver.Config{Netns: n.netns, Sockets: cfg.Sockets, Addrs: healthAddrs,
-		MetricsAddrs: cfg.MetricsAddrs, Progress: progress, Log: cfg.Log, Collectors: metrics, CheckReady: cfg.CheckReady,
-		Port: cfg.HealthPort, BindEagerly: cfg.Dataplane != nil, SkipServicePorts: cfg.Dataplane == nil,
+	health := healthserver.New(healthserver.Config{
+		Netns:            n.netns,
+		Sockets:          cfg.Sockets,
+		Addrs:            healthAddrs,
+		MetricsAddrs:     cfg.MetricsAddrs,
+		Progress:         progress,
+		Log:              cfg.Log,
+		Collectors:       metrics,
+		CheckReady:       cfg.CheckReady,
+		Port:             cfg.HealthPort,
+		BindEagerly:      cfg.Dataplane != nil,
+		SkipServicePorts: cfg.Dataplane == nil,
 		OnListenError: func(service model.ServiceName, port uint16, err error) {
 			cfg.RecordWarning(service, "FailedToStartServiceHealthcheck",
 				fmt.Sprintf("node %s failed to start healthcheck %q on port %d: %v", cfg.Node.Name, service, port, err))
-		}})
+		},
+	})
 	n.health = health
 	n.serve("health checks", health.Run)
 	publishers = append(publishers, health)
 	if n.loopback != nil {
 		publishers = append(publishers, n.loopback)
 	}
-	n.run("data path", apply.New(apply.Config{Source: cfg.Source, Node: cfg.Node, Board: cfg.Board, Log: cfg.Log,
-		Progress: progress, Programmers: programmers, Publishers: publishers, Plan: n.planner(),
-		Paused: n.muted.Load}).Run)
+	n.run("data path", apply.New(apply.Config{
+		Source:      cfg.Source,
+		Node:        cfg.Node,
+		Board:       cfg.Board,
+		Log:         cfg.Log,
+		Progress:    progress,
+		Programmers: programmers,
+		Publishers:  publishers,
+		Plan:        n.planner(),
+		Paused:      n.muted.Load,
+	}).Run)
 	return nil
 }
 

@@ -62,8 +62,15 @@ func NewPod(cfg Config) (*Pod, error) {
 	}
 	p.metrics = promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
 	n.serve("probes and metrics", p.serveHTTP)
-	n.run("data path", apply.New(apply.Config{Source: cfg.Source, Node: cfg.Node, Board: cfg.Board, Log: cfg.Log,
-		Progress: &p.progress, Publishers: append(publishers, readiness{p}), Plan: n.planner()}).Run)
+	n.run("data path", apply.New(apply.Config{
+		Source:     cfg.Source,
+		Node:       cfg.Node,
+		Board:      cfg.Board,
+		Log:        cfg.Log,
+		Progress:   &p.progress,
+		Publishers: append(publishers, readiness{p}),
+		Plan:       n.planner(),
+	}).Run)
 	return p, nil
 }
 

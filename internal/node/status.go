@@ -121,8 +121,12 @@ func (n *Node) WaitForRelease() {
 
 // ExplainInput is what this node knows for an explanation. A caller that knows more, such as the pods, adds it.
 func (n *Node) ExplainInput() explain.World {
-	w := explain.World{Snapshot: n.cfg.Source.Current(), NodeSearchPath: searchPath(resolvConf),
-		ProxyService: statuswriter.ProxyService, Now: time.Now()}
+	w := explain.World{
+		Snapshot:       n.cfg.Source.Current(),
+		NodeSearchPath: searchPath(resolvConf),
+		ProxyService:   statuswriter.ProxyService,
+		Now:            time.Now(),
+	}
 	if p := n.cfg.Dataplane; p != nil {
 		w.ServiceCIDRs = p.ServiceCIDRs
 	}
@@ -184,8 +188,14 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 }
 
 func heldBy(a kernel.LookupResult, found bool) nftables.ObservedFrontend {
-	return nftables.ObservedFrontend{Found: found, Verdict: a.Verdict, Affinity: a.Affinity, Endpoints: a.Endpoints,
-		Unserved: a.Unserved, Masquerade: a.Masquerade}
+	return nftables.ObservedFrontend{
+		Found:      found,
+		Verdict:    a.Verdict,
+		Affinity:   a.Affinity,
+		Endpoints:  a.Endpoints,
+		Unserved:   a.Unserved,
+		Masquerade: a.Masquerade,
+	}
 }
 
 // searchPath returns the search path in a resolv.conf: the last "search" or "domain" counts (resolv.conf(5)). Without
@@ -224,17 +234,26 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 }
 
 func (n *Node) show(view string, only model.ServiceName) (show.View, error) {
-	absent := map[string]bool{"nftables": n.proxy == nil, "connections": n.proxy == nil, "routes": n.ingress == nil,
-		"dns": n.cfg.DNS == nil}
+	absent := map[string]bool{
+		"nftables":    n.proxy == nil,
+		"connections": n.proxy == nil,
+		"routes":      n.ingress == nil,
+		"dns":         n.cfg.DNS == nil,
+	}
 	if absent[view] {
 		return show.View{}, fmt.Errorf("minato does not do this work here, so there are no %s to show", view)
 	}
-	w := show.World{Snapshot: n.Snapshot(), NodeLocalServices: n.cfg.ExcludedServices, Connections: n.connections,
-		Sessions: n.cfg.Board.BGPSessions(), DSR: n.DSRStatus,
+	w := show.World{
+		Snapshot:          n.Snapshot(),
+		NodeLocalServices: n.cfg.ExcludedServices,
+		Connections:       n.connections,
+		Sessions:          n.cfg.Board.BGPSessions(),
+		DSR:               n.DSRStatus,
 		KernelState: func(k nftables.Key) (nftables.ObservedFrontend, error) {
 			answer, _, found, err := n.proxy.LookupInKernel(k, netip.Addr{})
 			return heldBy(answer, found), err
-		}}
+		},
+	}
 	w.Ingress = n.RoutePlan()
 	if n.cfg.DNS != nil {
 		w.Names = n.cfg.DNS.table.View()
@@ -266,8 +285,14 @@ func (n *Node) connections(only model.ServiceName) ([]show.ConnectionCounters, e
 	rows := []show.ConnectionCounters{}
 	for _, p := range pools {
 		r := show.ConnectionCounters{
-			Service: p.Service.String(), Port: p.Port, Protocol: p.Protocol.String(), Family: "IPv4", Policy: p.Policy.String(),
-			Forwarded: p.Forwarded, Refused: p.Refused, Dropped: p.Dropped,
+			Service:   p.Service.String(),
+			Port:      p.Port,
+			Protocol:  p.Protocol.String(),
+			Family:    "IPv4",
+			Policy:    p.Policy.String(),
+			Forwarded: p.Forwarded,
+			Refused:   p.Refused,
+			Dropped:   p.Dropped,
 		}
 		if p.IPv6 {
 			r.Family = "IPv6"
@@ -321,7 +346,15 @@ func (n *Node) WatchFlows(ctx context.Context, yield func(event string, t flows.
 
 func (n *Node) tracked(f nfnl.Flow) flows.ConntrackEntry {
 	spread, _ := n.spread(f.Dst)
-	return flows.ConntrackEntry{Protocol: model.Protocol(f.Protocol), Client: f.Src, To: f.Dst, Backend: f.ReplySrc,
-		SeenAs: f.ReplyDst, State: f.State, TTLSeconds: int(f.TTL / time.Second), Closed: nfnl.IsClosedState(f.State),
-		DSR: spread != nil && model.Protocol(f.Protocol) == model.TCP}
+	return flows.ConntrackEntry{
+		Protocol:   model.Protocol(f.Protocol),
+		Client:     f.Src,
+		To:         f.Dst,
+		Backend:    f.ReplySrc,
+		SeenAs:     f.ReplyDst,
+		State:      f.State,
+		TTLSeconds: int(f.TTL / time.Second),
+		Closed:     nfnl.IsClosedState(f.State),
+		DSR:        spread != nil && model.Protocol(f.Protocol) == model.TCP,
+	}
 }

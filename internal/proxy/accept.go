@@ -147,8 +147,13 @@ func (a *acceptor) open(socket net.Conn, secure bool) (c opened, err error) {
 	cfg := &a.server.cfg
 	peer := wire.ToAddrPort(socket.RemoteAddr())
 	local := wire.ToAddrPort(socket.LocalAddr())
-	c.about = &message.Conn{Peer: peer.Addr(), PeerPort: peer.Port(), LocalPort: local.Port(),
-		Gateway: a.gateway, SocketAddr: peer.Addr().WithZone("")}
+	c.about = &message.Conn{
+		Peer:       peer.Addr(),
+		PeerPort:   peer.Port(),
+		LocalPort:  local.Port(),
+		Gateway:    a.gateway,
+		SocketAddr: peer.Addr().WithZone(""),
+	}
 	if err := a.admit(c.about.SocketAddr, func() bool { return translated(socket) }); err != nil {
 		return c, err
 	}

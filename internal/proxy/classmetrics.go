@@ -60,9 +60,11 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			s.plan = s.plan.ClassView(class.Class)
 		}
 		hostname, _ := os.Hostname() // without one, the label is empty
-		collectWith(out, s.collectController, prometheus.Labels{"controller_class": controller,
+		collectWith(out, s.collectController, prometheus.Labels{
+			"controller_class":     controller,
 			"controller_namespace": cmp.Or(os.Getenv("POD_NAMESPACE"), "default"),
-			"controller_pod":       cmp.Or(os.Getenv("POD_NAME"), hostname)})
+			"controller_pod":       cmp.Or(os.Getenv("POD_NAME"), hostname),
+		})
 		collectWith(out, s.collectCertificates, prometheus.Labels{"class": controller})
 	}
 }

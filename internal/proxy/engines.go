@@ -77,8 +77,14 @@ func (a *acceptor) enginesFor(c model.ClientTimeouts) *engines {
 		a.atEnd(e, func(linger time.Duration, awaitAdded func()) { e.standard.Shutdown(a.life, linger, awaitAdded) })
 		return e
 	}
-	e.http1 = &http1.Server{Handler: chain, ReadHeaderTimeout: head, IOTimeout: silence, IdleTimeout: idle, Log: cfg.Log,
-		Rejections: a.refusals()}
+	e.http1 = &http1.Server{
+		Handler:           chain,
+		ReadHeaderTimeout: head,
+		IOTimeout:         silence,
+		IdleTimeout:       idle,
+		Log:               cfg.Log,
+		Rejections:        a.refusals(),
+	}
 	e.http2 = &http2.Server{
 		Handler:           chain,
 		ReadHeaderTimeout: head,

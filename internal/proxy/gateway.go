@@ -63,8 +63,15 @@ type targetUse struct {
 }
 
 func gatewayUse(p *table.Port) *targetUse {
-	return &targetUse{secure: p.TLS, gateway: message.GatewayPort{Name: p.Owner, Target: p.Number, Public: p.Public,
-		PublicString: strconv.Itoa(int(p.Public))}}
+	return &targetUse{
+		secure: p.TLS,
+		gateway: message.GatewayPort{
+			Name:         p.Owner,
+			Target:       p.Number,
+			Public:       p.Public,
+			PublicString: strconv.Itoa(int(p.Public)),
+		},
+	}
 }
 
 func (u targetUse) String() string {
@@ -84,8 +91,13 @@ type targetSocket struct {
 }
 
 func newTargetPorts(s *Server, changes socketChanges) *targetPorts {
-	return &targetPorts{server: s, changed: wake.New(), changes: changes, sockets: map[uint16]*targetSocket{},
-		problems: map[uint16]string{}}
+	return &targetPorts{
+		server:   s,
+		changed:  wake.New(),
+		changes:  changes,
+		sockets:  map[uint16]*targetSocket{},
+		problems: map[uint16]string{},
+	}
 }
 
 // run follows the plans until ctx ends, and returns when no connection is left.

@@ -138,9 +138,18 @@ func (a *acceptor) admitQUIC(ctx context.Context, twin *udpTwin, peer netip.Addr
 		IdleTimeout:       cmp.Or(settings.Idle, s.cfg.Timeouts.Idle),
 		DescribeConn: func(state tls.ConnectionState) *message.Conn {
 			slot.FinishHandshake(time.Now())
-			about := &message.Conn{SocketAddr: from, Peer: peer.Addr(), PeerString: peer.Addr().String(), PeerPort: peer.Port(),
-				LocalPort: twin.at.Port(), Gateway: a.gateway, TLS: true, HTTP2: true, HasHTTP3: &twin.open,
-				LimitSlot: &slot.Slot}
+			about := &message.Conn{
+				SocketAddr: from,
+				Peer:       peer.Addr(),
+				PeerString: peer.Addr().String(),
+				PeerPort:   peer.Port(),
+				LocalPort:  twin.at.Port(),
+				Gateway:    a.gateway,
+				TLS:        true,
+				HTTP2:      true,
+				HasHTTP3:   &twin.open,
+				LimitSlot:  &slot.Slot,
+			}
 			hello.describe(about, &state)
 			return about
 		},

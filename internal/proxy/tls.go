@@ -30,15 +30,19 @@ type terminator struct {
 
 func newTerminator(plan func() *route.Plan, fallback *tls.Certificate, staples *stapler) *terminator {
 	t := &terminator{plan: plan, staples: staples}
-	t.config = &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites,
-		NextProtos: []string{"h2", "http/1.1"}, GetConfigForClient: t.decide,
+	t.config = &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		CipherSuites:       cipherSuites,
+		NextProtos:         []string{"h2", "http/1.1"},
+		GetConfigForClient: t.decide,
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			c := plan().Port(route.IngressPort(true)).Certificate(table.NormalizeHost(hello.ServerName))
 			if c == nil {
 				return fallback, nil
 			}
 			return &tls.Certificate{Certificate: c.Chain, PrivateKey: c.Key.Reveal()}, nil
-		}}
+		},
+	}
 	return t
 }
 
@@ -125,8 +129,14 @@ type helloConn struct {
 // describe records the result of the handshake.
 func (c *helloConn) describe(about *message.Conn, state *tls.ConnectionState) {
 	about.ServerName = table.NormalizeHost(state.ServerName)
-	about.Session = &message.TLSSession{Version: state.Version, CipherSuite: state.CipherSuite, Curve: state.CurveID,
-		Resumed: state.DidResume, CertRequested: c.asked, PeerCertificates: state.PeerCertificates}
+	about.Session = &message.TLSSession{
+		Version:          state.Version,
+		CipherSuite:      state.CipherSuite,
+		Curve:            state.CurveID,
+		Resumed:          state.DidResume,
+		CertRequested:    c.asked,
+		PeerCertificates: state.PeerCertificates,
+	}
 	if chains := state.VerifiedChains; len(chains) > 0 {
 		about.ClientCA = chains[0][len(chains[0])-1].Raw
 	}

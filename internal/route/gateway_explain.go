@@ -196,8 +196,12 @@ func (p *Plan) poolOf(b model.RouteBackend, protocol model.Protocol) *Pool {
 	for _, port := range s.Ports {
 		for _, a := range families(s) {
 			if port.Port == b.Port && port.Protocol == protocol && len(pool.Backends) == 0 {
-				f := model.Frontend{Addr: netip.AddrPortFrom(a, b.Port), Protocol: protocol, Kind: model.LoadBalancer,
-					PortName: port.Name}
+				f := model.Frontend{
+					Addr:     netip.AddrPortFrom(a, b.Port),
+					Protocol: protocol,
+					Kind:     model.LoadBalancer,
+					PortName: port.Name,
+				}
 				sel := model.Select(s, f, &model.Node{}, model.Inside)
 				pool.Backends = sel.Backends
 				pool.Excluded = sel.Excluded

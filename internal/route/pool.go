@@ -93,8 +93,12 @@ func planPoolFor(n table.PoolName, protocol model.Protocol, s *model.Snapshot) *
 		return p
 	}
 	for _, anyAddr := range families(svc) {
-		f := model.Frontend{Addr: netip.AddrPortFrom(anyAddr, port.Port), Protocol: protocol, Kind: model.ClusterIP,
-			PortName: port.Name}
+		f := model.Frontend{
+			Addr:     netip.AddrPortFrom(anyAddr, port.Port),
+			Protocol: protocol,
+			Kind:     model.ClusterIP,
+			PortName: port.Name,
+		}
 		if s.Node != nil && s.Node.Name == "" {
 			f.Kind = model.LoadBalancer // no traffic policy applies to it from inside
 		}

@@ -33,8 +33,12 @@ func (p *Plan) Streams(last []*Stream) (all []*Stream) {
 					continue
 				}
 			}
-			next.Pool = planPoolFor(table.PoolName{Service: stream.Service, Port: stream.ServicePort,
-				PortName: stream.PortName, NoExternalNames: class.Flags.NoExternalNames}, stream.Protocol, s)
+			next.Pool = planPoolFor(table.PoolName{
+				Service:         stream.Service,
+				Port:            stream.ServicePort,
+				PortName:        stream.PortName,
+				NoExternalNames: class.Flags.NoExternalNames,
+			}, stream.Protocol, s)
 			if next.service == nil {
 				next.Pool.fail(model.BackendMissing, "there is no Service %s; create it, or name another one", stream.Service)
 			}

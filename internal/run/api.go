@@ -28,13 +28,23 @@ func (u *up) startAPI() error {
 	warn := func(text string) { u.Printf("  warning: %s", text) }
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: u.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(u.Context(), apiserver.Config{
-		Dir: u.inst.StateDir, Listeners: append([]net.Listener{u.apiLoopback, forNodes}, u.published.APIListeners...),
-		AdvertiseAddr: u.apiAddr(),
-		ServiceCIDRs:  u.cfg.ServiceCIDRs(), DNSAddrs: u.cfg.DNSAddrs(), ClusterDomain: u.cfg.ClusterDomain,
-		MachineAddrs:  u.machineAddrs,
-		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767}, Dial: u.dial, Log: u.opt.Log,
-		CertificateLifetime: u.cfg.CertificateLifetime, EventTTL: u.cfg.EventTTL, Notify: warn, Seed: gateways.Seed,
-		PolicyWarning: u.policies.policyWarning, InstanceHandler: u.gate, Services: u.gate,
+		Dir:                 u.inst.StateDir,
+		Listeners:           append([]net.Listener{u.apiLoopback, forNodes}, u.published.APIListeners...),
+		AdvertiseAddr:       u.apiAddr(),
+		ServiceCIDRs:        u.cfg.ServiceCIDRs(),
+		DNSAddrs:            u.cfg.DNSAddrs(),
+		ClusterDomain:       u.cfg.ClusterDomain,
+		MachineAddrs:        u.machineAddrs,
+		NodePortRange:       apiserver.PortRange{First: 30000, Last: 32767},
+		Dial:                u.dial,
+		Log:                 u.opt.Log,
+		CertificateLifetime: u.cfg.CertificateLifetime,
+		EventTTL:            u.cfg.EventTTL,
+		Notify:              warn,
+		Seed:                gateways.Seed,
+		PolicyWarning:       u.policies.policyWarning,
+		InstanceHandler:     u.gate,
+		Services:            u.gate,
 	})
 	if err != nil {
 		return err

@@ -34,8 +34,10 @@ func (u *up) followCertificates(ctx context.Context) error {
 				written = cert
 			} else {
 				pause = 10 * time.Second
-				found = append(found, status.Observation{Part: "certificates",
-					Text: "a kubeconfig lacks the renewed certificate: " + err.Error()})
+				found = append(found, status.Observation{
+					Part: "certificates",
+					Text: "a kubeconfig lacks the renewed certificate: " + err.Error(),
+				})
 			}
 		}
 		u.board.SetFindings("certificates", found...)

@@ -55,8 +55,14 @@ func (u *up) startCluster() error {
 	u.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, u.builder, kube.WatchAll) })
 	events, stop := statuswriter.StartEventRecorder(client)
 	u.OnClose(stop)
-	writers := statuswriter.API{Client: client, Source: u.builder, Board: u.board, Log: u.opt.Log, Events: events,
-		FormerNetworks: u.cfg.Nodes[0].PreviousAddrs}
+	writers := statuswriter.API{
+		Client:         client,
+		Source:         u.builder,
+		Board:          u.board,
+		Log:            u.opt.Log,
+		Events:         events,
+		FormerNetworks: u.cfg.Nodes[0].PreviousAddrs,
+	}
 	if err := u.openPolicies(writers); err != nil {
 		return err
 	}
@@ -163,7 +169,10 @@ func (u *up) startServices(api statuswriter.API) error {
 	if err != nil {
 		return err
 	}
-	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: api, Changed: proxies, HostPorts: hostPorts,
+	ingresses := statuswriter.NewIngressWriter(statuswriter.IngressConfig{
+		API:       api,
+		Changed:   proxies,
+		HostPorts: hostPorts,
 		ProxyPorts: func(name string) (ports route.Ports, known bool) {
 			n, err := u.fleet.LookupNode(name)
 			if err != nil {
@@ -171,7 +180,8 @@ func (u *up) startServices(api statuswriter.API) error {
 			}
 			return n.Services.IngressPorts()
 		},
-		ListensOnTargetPort: u.servesTarget, ProxyPlan: u.fleet.Nodes[0].Services.RoutePlan,
+		ListensOnTargetPort: u.servesTarget,
+		ProxyPlan:           u.fleet.Nodes[0].Services.RoutePlan,
 	})
 	u.Run("ingress status", ingresses.Run)
 	u.Run("gateway status",
@@ -186,8 +196,10 @@ func (u *up) hostIngress() nodes.IngressExposure {
 		return nodes.IngressExposure{}
 	}
 	front := u.builder.Current().Service(model.IngressService)
-	return nodes.IngressExposure{Ports: [2]uint16{ports.HTTP, ports.HTTPS},
-		HasLoadBalancer: front != nil && len(front.LoadBalancerAddrs) > 0}
+	return nodes.IngressExposure{
+		Ports:           [2]uint16{ports.HTTP, ports.HTTPS},
+		HasLoadBalancer: front != nil && len(front.LoadBalancerAddrs) > 0,
+	}
 }
 
 // servesTarget reports whether the proxy of a node listens at a target port of Gateways.
@@ -224,9 +236,12 @@ func (u *up) nodeConfig(n *fleet.Node, api statuswriter.API, events *statuswrite
 		},
 		DNS: n.DNS,
 
-		LoadBalancer: &node.LoadBalancerConfig{SingleNode: u.cfg.HostIsNode, OnSessionChange: events.RecordBGPSession,
-			AwaitTurn: u.fleet.AcquireBGPReset,
-			IsNodeMAC: NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNodeMAC},
+		LoadBalancer: &node.LoadBalancerConfig{
+			SingleNode:      u.cfg.HostIsNode,
+			OnSessionChange: events.RecordBGPSession,
+			AwaitTurn:       u.fleet.AcquireBGPReset,
+			IsNodeMAC:       NetworkConfig(u.inst, u.cfg, u.opt.Log).IsNodeMAC,
+		},
 		Ingress: &node.IngressConfig{
 			Settings:               u.cfg.Ingress,
 			SharedNetns:            u.cfg.HostIsNode,
@@ -295,22 +310,40 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	core := api.Informers().Core().V1()
 	dir := u.inst.NodeDir(n.Name)
 	n.Kubelet, err = kubelet.New(kubelet.Config{
-		NodeName: n.Name, Addresses: n.Addrs, Netns: ns, PodCIDRs: podCIDRs,
+		NodeName:  n.Name,
+		Addresses: n.Addrs,
+		Netns:     ns,
+		PodCIDRs:  podCIDRs,
 		Listen: func(ctx context.Context, address string) (net.Listener, error) {
 			return u.sockets.Listener("tcp/"+n.Name+"/"+address,
 				func() (net.Listener, error) { return ns.Listen(ctx, "tcp", address) })
 		},
-		Client: client, Services: core.Services().Lister(), ServicesSynced: core.Services().Informer().HasSynced,
-		ConfigMaps: core.ConfigMaps().Informer(), Secrets: core.Secrets().Informer(),
-		Runtime: runtime, Images: images, WatchExits: u.containerd.WatchExits, Registries: u.containerd.Registries,
-		WaitPodWithdrawn: u.fleet.AwaitPodWithdrawn, WaitDataplaneSynced: u.fleet.AwaitApplied,
-		ClusterDNS: u.cfg.DNSAddrs()[:1], ClusterDomain: u.cfg.ClusterDomain,
-		ServingCert: serving, ClientCA: api.ClientCA(), VolumeDir: localpv.Dir(u.inst.VolumesDir()),
-		StateDir: dir, PodLogsDir: filepath.Join(dir, "logs"),
-		SeccompDir: filepath.Join(u.inst.StateDir, "seccomp"), CgroupRoot: u.inst.CgroupRoot(), Evictor: evictor,
-		OnStartCheck: func(err error) { u.reportStarts(n.Name, err) },
-		RuntimeDirs:  u.containerd.PodDirs(), RuntimeBinaries: u.containerd.PodBinaries(),
-		LeaseInterval: leaseInterval, Log: u.opt.Log,
+		Client:              client,
+		Services:            core.Services().Lister(),
+		ServicesSynced:      core.Services().Informer().HasSynced,
+		ConfigMaps:          core.ConfigMaps().Informer(),
+		Secrets:             core.Secrets().Informer(),
+		Runtime:             runtime,
+		Images:              images,
+		WatchExits:          u.containerd.WatchExits,
+		Registries:          u.containerd.Registries,
+		WaitPodWithdrawn:    u.fleet.AwaitPodWithdrawn,
+		WaitDataplaneSynced: u.fleet.AwaitApplied,
+		ClusterDNS:          u.cfg.DNSAddrs()[:1],
+		ClusterDomain:       u.cfg.ClusterDomain,
+		ServingCert:         serving,
+		ClientCA:            api.ClientCA(),
+		VolumeDir:           localpv.Dir(u.inst.VolumesDir()),
+		StateDir:            dir,
+		PodLogsDir:          filepath.Join(dir, "logs"),
+		SeccompDir:          filepath.Join(u.inst.StateDir, "seccomp"),
+		CgroupRoot:          u.inst.CgroupRoot(),
+		Evictor:             evictor,
+		OnStartCheck:        func(err error) { u.reportStarts(n.Name, err) },
+		RuntimeDirs:         u.containerd.PodDirs(),
+		RuntimeBinaries:     u.containerd.PodBinaries(),
+		LeaseInterval:       leaseInterval,
+		Log:                 u.opt.Log,
 	})
 	if err != nil {
 		return err
@@ -324,8 +357,11 @@ func (u *up) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 func (u *up) reportStarts(node string, cause error) {
 	var found []status.Observation
 	if cause != nil {
-		found = append(found, status.Observation{Part: "pods", Broken: true,
-			Text: "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " ")})
+		found = append(found, status.Observation{
+			Part:   "pods",
+			Broken: true,
+			Text:   "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
+		})
 	}
 	u.board.SetFindings("pods of "+node, found...)
 }
@@ -336,25 +372,42 @@ func (u *up) startControl(pods func(context.Context) *podlookup.Lookup) error {
 	if err != nil {
 		return err
 	}
-	loader := &unpack.Loader{Store: u.images, Runtime: unpacked, Log: u.opt.Log,
+	loader := &unpack.Loader{
+		Store:               u.images,
+		Runtime:             unpacked,
+		Log:                 u.opt.Log,
 		RemoveCorruptImages: u.containerd.RemoveCorruptImages,
 		OnLoad: func(refs []string) {
 			for _, n := range u.fleet.Nodes {
 				n.Kubelet.NotifyImagesLoaded(refs)
 			}
-		}}
+		},
+	}
 	u.Run("loaded images", loader.Run)
 	if err := u.startRegistry(loader); err != nil {
 		return err
 	}
-	answers := control.NewBackend(control.Config{Instance: u.inst, Settings: u.cfg, Source: u.builder, Board: u.board,
-		Fleet: u.fleet, Network: u.network, ExcludedServices: map[model.ServiceName]bool{model.DNSService: true}, Pods: pods,
-		Policies: u.policies.Enforcer, Log: u.opt.Log})
+	answers := control.NewBackend(control.Config{
+		Instance:         u.inst,
+		Settings:         u.cfg,
+		Source:           u.builder,
+		Board:            u.board,
+		Fleet:            u.fleet,
+		Network:          u.network,
+		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
+		Pods:             pods,
+		Policies:         u.policies.Enforcer,
+		Log:              u.opt.Log,
+	})
 	answers.PausePodSync = u.holdKubelets
 	answers.Images = loader.ListImages
 	answers.LoadImages = loader.Load
-	answers.RemoveImage = imagegc.Remover{Store: u.images, Runtime: runtime, Images: unpacked,
-		Untag: u.containerd.Untag}.Remove
+	answers.RemoveImage = imagegc.Remover{
+		Store:   u.images,
+		Runtime: runtime,
+		Images:  unpacked,
+		Untag:   u.containerd.Untag,
+	}.Remove
 	answers.Backup = func(ctx context.Context, w io.Writer) error {
 		return backup.WriteObjects(w, u.inst, u.cfg, u.api.Load().DumpObjects(ctx))
 	}

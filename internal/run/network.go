@@ -99,8 +99,14 @@ func (u *up) of(n *fleet.Node, start node.StartFunc) node.StartFunc {
 }
 
 func (u *up) makeFleet(conditions map[string]string) error {
-	c := fleet.Config{Source: u.builder, Board: u.board, Conditions: conditions, SaveConditions: u.inst.SaveNodeConditions,
-		SetLinkUp: u.network.SetConnected, DialAPI: u.dialAPI}
+	c := fleet.Config{
+		Source:         u.builder,
+		Board:          u.board,
+		Conditions:     conditions,
+		SaveConditions: u.inst.SaveNodeConditions,
+		SetLinkUp:      u.network.SetConnected,
+		DialAPI:        u.dialAPI,
+	}
 	if !u.cfg.HostIsNode {
 		c.WitnessAddr = u.cfg.HostAddrs()[0]
 	}
@@ -144,8 +150,12 @@ func (u *up) dnsConfig(n *fleet.Node) node.DNSConfig {
 		Node:    n.Node,
 		Sockets: u.sockets,
 		Log:     u.opt.Log.With("node", n.Name),
-		Zone: dns.Zone{Domain: u.cfg.ClusterDomain, ReverseCIDRs: append(u.cfg.ServiceCIDRs(), u.cfg.PodCIDRs()...),
-			Addrs: u.cfg.DNSAddrs(), Service: model.DNSService},
+		Zone: dns.Zone{
+			Domain:       u.cfg.ClusterDomain,
+			ReverseCIDRs: append(u.cfg.ServiceCIDRs(), u.cfg.PodCIDRs()...),
+			Addrs:        u.cfg.DNSAddrs(),
+			Service:      model.DNSService,
+		},
 		AllowedClients: slices.Concat(u.cfg.PodCIDRs(), u.cfg.NodeCIDRs(), u.cfg.ServiceCIDRs()),
 		Upstreams:      u.cfg.UpstreamDNS,
 		SharedNetns:    u.cfg.HostIsNode,
@@ -174,8 +184,13 @@ func (u *up) probe() error {
 // NetworkConfig is the network of an instance.
 func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger) nodes.Config {
 	c := nodes.Config{
-		Name: inst.Name, StateDir: inst.StateDir, HostPorts: []uint16{cfg.APIPort}, LANAccess: cfg.LANAccess, Log: log,
-		RangesFixed: established(inst, cfg), Resolvers: resolvers(cfg),
+		Name:        inst.Name,
+		StateDir:    inst.StateDir,
+		HostPorts:   []uint16{cfg.APIPort},
+		LANAccess:   cfg.LANAccess,
+		Log:         log,
+		RangesFixed: established(inst, cfg),
+		Resolvers:   resolvers(cfg),
 	}
 	_, c.DNSZonePort = cfg.Zone()
 	for _, f := range cfg.Families {
@@ -186,9 +201,11 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		c.Families = append(c.Families, family)
 	}
 	if cfg.HostIsNode {
-		c.DataPath = nodes.DataPath{Addrs: cfg.DNSAddrs(),
+		c.DataPath = nodes.DataPath{
+			Addrs: cfg.DNSAddrs(),
 			Tables: append([]string{kernel.DefaultTable, listen.RedirectTable, reset.TableName, reset.InheritedTableName},
-				policykernel.TableNames()...)}
+				policykernel.TableNames()...),
+		}
 	}
 	for i, n := range cfg.Nodes {
 		c.Nodes = append(c.Nodes, nodes.Node{

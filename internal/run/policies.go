@@ -84,9 +84,12 @@ func (u *up) openPolicies(writers statuswriter.API) (err error) {
 		})
 	})
 	for _, n := range u.fleet.Nodes {
-		c.Nodes = append(c.Nodes, kernel.Node{Name: n.Name, Netns: netns.FromPath(n.Netns),
+		c.Nodes = append(c.Nodes, kernel.Node{
+			Name:     n.Name,
+			Netns:    netns.FromPath(n.Netns),
 			Families: policyFamilies(n.PodCIDRs, u.cfg.DNSAddrs()),
-			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) }})
+			Commit:   func(b *nfnl.Batch) error { return n.Services.Commit(b) },
+		})
 	}
 	u.policies.Enforcer, err = policies.New(c)
 	return err

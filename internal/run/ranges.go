@@ -85,8 +85,11 @@ func (u *up) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 	var failed []status.Observation
 	for _, n := range u.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
-			failed = append(failed, status.Observation{Part: "host", Broken: true,
-				Text: fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err)})
+			failed = append(failed, status.Observation{
+				Part:   "host",
+				Broken: true,
+				Text:   fmt.Sprintf("cannot guard the Service ranges on node %s: %v", n.Name, err),
+			})
 		}
 	}
 	u.board.SetFindings("Service ranges", failed...)

@@ -118,8 +118,15 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	if err := inst.MakeDirs(); err != nil {
 		return nil, err
 	}
-	u := &up{inst: inst, cfg: cfg, opt: opt, Reporter: progress.New(opt.Progress), builder: source.NewBuilder(),
-		board: new(status.Board), limits: connlimit.New(opt.Log, baseMemory)}
+	u := &up{
+		inst:     inst,
+		cfg:      cfg,
+		opt:      opt,
+		Reporter: progress.New(opt.Progress),
+		builder:  source.NewBuilder(),
+		board:    new(status.Board),
+		limits:   connlimit.New(opt.Log, baseMemory),
+	}
 	u.policies.ready = make(chan struct{})
 	u.spool = spool.New(inst.StateDir, spool.Limits{Files: u.limits.Budget.SpareFiles}, opt.Log)
 	u.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
@@ -203,8 +210,14 @@ func (u *up) start() error {
 		return err
 	}
 	u.published.Forward(lan)
-	names := zone.Server{Instance: u.inst, Settings: u.cfg, Source: u.builder, Sockets: u.sockets, Board: u.board,
-		Log: u.opt.Log}
+	names := zone.Server{
+		Instance: u.inst,
+		Settings: u.cfg,
+		Source:   u.builder,
+		Sockets:  u.sockets,
+		Board:    u.board,
+		Log:      u.opt.Log,
+	}
 	if err := names.Start(u.Process, waitLimit); err != nil {
 		return err
 	}

@@ -50,8 +50,13 @@ func (u *up) startRuntime() (err error) {
 		return err
 	}
 	u.runHTTP("pod attachment", socket,
-		cni.Handler(attach.Attacher{Network: u.network, APIAddr: u.apiAddr(), HostIsNode: u.cfg.HostIsNode,
-			ServiceRanges: u.cfg.ServiceCIDRs(), WaitForEnforcer: u.policies.await}, u.opt.Log))
+		cni.Handler(attach.Attacher{
+			Network:         u.network,
+			APIAddr:         u.apiAddr(),
+			HostIsNode:      u.cfg.HostIsNode,
+			ServiceRanges:   u.cfg.ServiceCIDRs(),
+			WaitForEnforcer: u.policies.await,
+		}, u.opt.Log))
 	c := u.containerdConfig()
 	c.RegistryHostsDir = u.cfg.RegistryHostsDir
 	c.MirrorURL = "http://" + mirror.Addr().String()
@@ -68,8 +73,13 @@ func (u *up) startRuntime() (err error) {
 }
 
 func (u *up) containerdConfig() containerd.Config {
-	return containerd.Config{Dir: u.inst.ContainerdDir(), RunDir: u.inst.ContainerdRunDir(), PauseImage: images.PauseImage,
-		CgroupRoot: u.inst.CgroupRoot(), Log: u.opt.Log}
+	return containerd.Config{
+		Dir:        u.inst.ContainerdDir(),
+		RunDir:     u.inst.ContainerdRunDir(),
+		PauseImage: images.PauseImage,
+		CgroupRoot: u.inst.CgroupRoot(),
+		Log:        u.opt.Log,
+	}
 }
 
 // startRegistry starts the image registry for development tools, if there is one, and announces it.
@@ -131,9 +141,12 @@ func (u *up) startEvictor() (*kubelet.Evictor, error) {
 		return nil, err
 	}
 	collector := &imagegc.Collector{
-		Runtime: runtime, Images: unpacked, Log: u.opt.Log,
-		PinnedRefs: u.images.PinnedRefs, OnRemove: u.images.Remove,
-		StatDisk: func() (imagegc.DiskStats, error) { return imagegc.StatDisk(u.inst.ContainerdDir()) },
+		Runtime:    runtime,
+		Images:     unpacked,
+		Log:        u.opt.Log,
+		PinnedRefs: u.images.PinnedRefs,
+		OnRemove:   u.images.Remove,
+		StatDisk:   func() (imagegc.DiskStats, error) { return imagegc.StatDisk(u.inst.ContainerdDir()) },
 	}
 	u.Run("garbage of images", collector.Run)
 	return kubelet.NewEvictor(u.inst.StateDir, collector, u.opt.Log)

@@ -31,10 +31,14 @@ func addressRequest(o *corev1.Service, own annotation.Values, w *model.Warnings)
 		return model.AddressRequest{}
 	}
 	r := model.AddressRequest{
-		Pool: metalLBAnnotation(o, "address-pool"), SharingKey: metalLBAnnotation(o, "allow-shared-ip"),
-		PreferLast: own.Enabled(model.LastAddressAnnotation), Class: ptr.Deref(o.Spec.LoadBalancerClass, ""),
-		Labels: o.Labels, IgnoredAnnotations: unreadAnnotations(o), StatusAuthor: statusAuthor(o),
-		LastResort: own.Enabled(model.LastResortAnnotation),
+		Pool:               metalLBAnnotation(o, "address-pool"),
+		SharingKey:         metalLBAnnotation(o, "allow-shared-ip"),
+		PreferLast:         own.Enabled(model.LastAddressAnnotation),
+		Class:              ptr.Deref(o.Spec.LoadBalancerClass, ""),
+		Labels:             o.Labels,
+		IgnoredAnnotations: unreadAnnotations(o),
+		StatusAuthor:       statusAuthor(o),
+		LastResort:         own.Enabled(model.LastResortAnnotation),
 	}
 	r.Addrs, r.Problem = askedAddrs(o.Spec.LoadBalancerIP, metalLBAnnotation(o, "loadBalancerIPs"))
 	if r.Problem != "" {

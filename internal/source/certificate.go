@@ -66,8 +66,10 @@ func ConvertNamedSecret(o *corev1.Secret) *SecretObject {
 			break
 		}
 		out.Certificate = &model.Certificate{
-			Chain: pair.Certificate, Key: model.HidePrivateKey(pair.PrivateKey), NotAfter: pair.Leaf.NotAfter,
-			Names: pair.Leaf.DNSNames,
+			Chain:    pair.Certificate,
+			Key:      model.HidePrivateKey(pair.PrivateKey),
+			NotAfter: pair.Leaf.NotAfter,
+			Names:    pair.Leaf.DNSNames,
 		}
 		if cn := pair.Leaf.Subject.CommonName; len(pair.Leaf.DNSNames) == 0 && cn != "" {
 			out.Certificate.Names = []string{cn}

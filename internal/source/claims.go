@@ -150,8 +150,14 @@ func (c *claims) conflicts() []model.Conflict {
 			continue
 		}
 		for _, r := range waiting {
-			all = append(all, model.Conflict{Addr: k.addr, Protocol: k.protocol, Winner: c.holder[k].name, Loser: r.name,
-				ClusterIP: k.isClusterIP(c.holder[k]), Allocated: k.allocation(c.holder[k]) > k.allocation(r)})
+			all = append(all, model.Conflict{
+				Addr:      k.addr,
+				Protocol:  k.protocol,
+				Winner:    c.holder[k].name,
+				Loser:     r.name,
+				ClusterIP: k.isClusterIP(c.holder[k]),
+				Allocated: k.allocation(c.holder[k]) > k.allocation(r),
+			})
 		}
 	}
 	for k, owner := range c.system {

@@ -47,8 +47,11 @@ func ConvertEndpointSlice(o *discoveryv1.EndpointSlice) (out *SliceObject, ok bo
 		return nil, false
 	}
 	sl := &model.BackendSlice{Name: o.Name, IPv6: o.AddressType == discoveryv1.AddressTypeIPv6, ManagedBy: managedBy(o)}
-	out = &SliceObject{Service: model.ServiceName{Namespace: o.Namespace, Name: svc}, Slice: sl,
-		Headless: keptFromProxies(o)}
+	out = &SliceObject{
+		Service:  model.ServiceName{Namespace: o.Namespace, Name: svc},
+		Slice:    sl,
+		Headless: keptFromProxies(o),
+	}
 	if o.AddressType == discoveryv1.AddressTypeFQDN {
 		out.Unusable = true
 		out.Findings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: it holds names "+

@@ -145,8 +145,12 @@ func closedUnread(o *networkingv1.Ingress) (closed *model.Ingress, instead strin
 		return ingress.FailClosedPaths(i), pathsClosed
 	}
 	if i == nil {
-		i = &model.Ingress{Name: model.NameOf(o), UID: string(o.UID), Created: o.CreationTimestamp.Time,
-			Class: ingress.ClassName(o)}
+		i = &model.Ingress{
+			Name:    model.NameOf(o),
+			UID:     string(o.UID),
+			Created: o.CreationTimestamp.Time,
+			Class:   ingress.ClassName(o),
+		}
 		for _, r := range o.Spec.Rules[:min(maxHosts, len(o.Spec.Rules))] {
 			i.Rules = append(i.Rules, model.IngressRule{Host: strings.ToLower(r.Host)})
 		}

@@ -28,8 +28,12 @@ type HeadersObject struct {
 // MissingHeadersConfigMap stands for a ConfigMap that does not exist, or that minato may not read. Then refused is the
 // API's answer.
 func MissingHeadersConfigMap(name model.ObjectName, refused error) *HeadersObject {
-	return &HeadersObject{Name: name, problem: whyMissing(refused, missingConfigMap), missing: true,
-		refused: refused != nil}
+	return &HeadersObject{
+		Name:    name,
+		problem: whyMissing(refused, missingConfigMap),
+		missing: true,
+		refused: refused != nil,
+	}
 }
 
 // ConvertHeadersConfigMap converts a ConfigMap whose keys are names of headers.

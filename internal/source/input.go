@@ -109,15 +109,18 @@ func every[O Object, T any](convert func(O) T, place func(*Batch) *Objects[T]) c
 // untyped makes a Converter for a custom resource. The error of convert names the fields that do not fit; the object
 // counts all the same, unless the result is nil.
 func untyped[T any](convert func(*unstructured.Unstructured) (*T, error), place func(*Batch) *Objects[*T]) Converter {
-	return converter[*T]{place: place, read: func(o Object) Conversion[*T] {
-		var misfit error
-		r := Convert(o, func(o Object) (v *T, ok bool) {
-			v, misfit = convert(o.(*unstructured.Unstructured))
-			return v, v != nil
-		})
-		r.err = cmp.Or(r.err, misfit)
-		return r
-	}}
+	return converter[*T]{
+		place: place,
+		read: func(o Object) Conversion[*T] {
+			var misfit error
+			r := Convert(o, func(o Object) (v *T, ok bool) {
+				v, misfit = convert(o.(*unstructured.Unstructured))
+				return v, v != nil
+			})
+			r.err = cmp.Or(r.err, misfit)
+			return r
+		},
+	}
 }
 
 // or adds the stand-in that Substitute and Names need.

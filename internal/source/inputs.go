@@ -32,15 +32,20 @@ func Inputs(j Components, p AdminRestrictions, balancing LoadBalancerDefaults) [
 	nodes := NodeInput("")
 	nodes.Omitted = !j.Nodes
 	// DNS needs the names of namespaces. Pools and listeners select them by their labels.
-	namespaces := Input{Kind: NamespaceKind,
-		Converter: every(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces })}
+	namespaces := Input{
+		Kind:      NamespaceKind,
+		Converter: every(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
+	}
 	if !j.DNS && !j.LoadBalancing {
 		namespaces.Omitted = !j.Gateways
 		namespaces.OnForbidden = ForbiddenIgnore
 	}
 	all := []Input{
 		{Kind: ServiceKind, Converter: every(ConvertService, func(b *Batch) *Objects[*ServiceObject] { return &b.Services })},
-		{Kind: EndpointSliceKind, Converter: some(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices })},
+		{
+			Kind:      EndpointSliceKind,
+			Converter: some(ConvertEndpointSlice, func(b *Batch) *Objects[*SliceObject] { return &b.Slices }),
+		},
 		nodes, namespaces,
 	}
 	if j.DNS {
@@ -75,19 +80,29 @@ func LookupInput(t schema.GroupVersionKind) (in Input, ok bool) {
 
 // NodeInput returns the Input of the Node with a name, or of all Nodes if the name is empty.
 func NodeInput(name string) Input {
-	return Input{Kind: NodeKind, Query: Query{Name: name}, Converter: every(ConvertNode, func(b *Batch) *Objects[*model.Node] {
-		b.LocalNodeOnly = name != "" // in the same batch as the list
-		return &b.Nodes
-	})}
+	return Input{
+		Kind:  NodeKind,
+		Query: Query{Name: name},
+		Converter: every(ConvertNode, func(b *Batch) *Objects[*model.Node] {
+			b.LocalNodeOnly = name != "" // in the same batch as the list
+			return &b.Nodes
+		}),
+	}
 }
 
 // dnsInputs names each ConfigMap, so that an account needs no right to read the others.
 func dnsInputs() []Input {
 	return []Input{
-		{Kind: ConfigMapKind, Query: QueryByName(mainDNSConfig),
-			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs })},
-		{Kind: ConfigMapKind, Query: QueryByName(customDNSConfig),
-			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs })},
+		{
+			Kind:      ConfigMapKind,
+			Query:     QueryByName(mainDNSConfig),
+			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.DNSConfigs }),
+		},
+		{
+			Kind:      ConfigMapKind,
+			Query:     QueryByName(customDNSConfig),
+			Converter: some(ConvertDNSConfigMap, func(b *Batch) *Objects[*DNSConfigMap] { return &b.CustomDNSConfigs }),
+		},
 	}
 }
 
@@ -108,20 +123,41 @@ func balancingInputs(namespace string) []Input {
 		return o, o.DecodeErr
 	}
 	all := []Input{
-		{Kind: ConfigMapKind, Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
-			Converter: some(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] { return &b.PoolConfigs })},
-		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[0]},
-			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods })},
-		{Kind: PodKind, Query: Query{Namespace: namespace, Labels: rivals[1]}, Omitted: rivals[1] == "",
-			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods })},
-		{Kind: metalLB("IPAddressPool", "ipaddresspools"),
+		{
+			Kind:  ConfigMapKind,
+			Query: Query{Namespace: namespace, Name: metallb.PoolConfigName},
+			Converter: some(metallb.ConfigMapConverter(namespace), func(b *Batch) *Objects[*metallb.PoolConfig] {
+				return &b.PoolConfigs
+			}),
+		},
+		{
+			Kind:      PodKind,
+			Query:     Query{Namespace: namespace, Labels: rivals[0]},
+			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBPods }),
+		},
+		{
+			Kind:      PodKind,
+			Query:     Query{Namespace: namespace, Labels: rivals[1]},
+			Omitted:   rivals[1] == "",
+			Converter: some(ConvertMetalLBPod, func(b *Batch) *Objects[MetalLBPod] { return &b.MetalLBChartPods }),
+		},
+		{
+			Kind: metalLB("IPAddressPool", "ipaddresspools"),
 			Converter: untyped(metallb.DecodeAddressPool,
-				func(b *Batch) *Objects[*metallb.PoolObject] { return &b.AddressPools })},
-		{Kind: metalLB("L2Advertisement", "l2advertisements"),
+				func(b *Batch) *Objects[*metallb.PoolObject] { return &b.AddressPools }),
+		},
+		{
+			Kind: metalLB("L2Advertisement", "l2advertisements"),
 			Converter: untyped(metallb.DecodeL2Advertisement,
-				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.L2Advertisements })},
-		{Kind: SecretKind, Query: secretsOfType(namespace, corev1.SecretTypeBasicAuth), OnForbidden: ForbiddenReport, StartSignal: passwords,
-			Converter: some(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets })},
+				func(b *Batch) *Objects[*metallb.AdvertisementObject] { return &b.L2Advertisements }),
+		},
+		{
+			Kind:        SecretKind,
+			Query:       secretsOfType(namespace, corev1.SecretTypeBasicAuth),
+			OnForbidden: ForbiddenReport,
+			StartSignal: passwords,
+			Converter:   some(metallb.ConvertBGPSecret, func(b *Batch) *Objects[metallb.BGPSecret] { return &b.BGPSecrets }),
+		},
 	}
 	for _, k := range BGPKinds() {
 		all = append(all, Input{Kind: k.Kind, OnForbidden: ForbiddenReport, Converter: untyped(readBGP, k.Objects)})
@@ -157,33 +193,70 @@ func secretsOfType(namespace string, t corev1.SecretType) Query {
 // ingressInputs has no Secrets but those of type kubernetes.io/tls, and those that an Ingress or the settings name.
 func ingressInputs(p AdminRestrictions) []Input {
 	all := []Input{
-		{Kind: IngressKind, Converter: every(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses })},
-		{Kind: IngressClassKind,
-			Converter: every(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses })},
-		{Kind: SecretKind, Query: secretsOfType("", corev1.SecretTypeTLS),
-			Converter: some(ConvertTLSSecret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets })},
-		{Kind: SecretKind, DiffRefs: namedBy(CertificateSecretRefs, ClassSecretRefs), StaticRefs: p.DefaultSecretRefs(), OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] { return &b.NamedSecrets }).or(MissingSecret)},
-		{Kind: SecretKind, DiffRefs: namedBy(PasswordSecretRefs, nil), OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] { return &b.Passwords }).or(MissingPasswordSecret)},
-		{Kind: ConfigMapKind, DiffRefs: namedBy(HeaderConfigMapRefs, ClassConfigMapRefs), OnForbidden: ForbiddenFailClosed,
-			Converter: every(ConvertHeadersConfigMap, func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(MissingHeadersConfigMap)},
+		{
+			Kind:      IngressKind,
+			Converter: every(ingress.Convert, func(b *Batch) *Objects[*model.Ingress] { return &b.Ingresses }),
+		},
+		{
+			Kind:      IngressClassKind,
+			Converter: every(ConvertIngressClass, func(b *Batch) *Objects[*IngressClassObject] { return &b.IngressClasses }),
+		},
+		{
+			Kind:      SecretKind,
+			Query:     secretsOfType("", corev1.SecretTypeTLS),
+			Converter: some(ConvertTLSSecret, func(b *Batch) *Objects[*SecretObject] { return &b.Secrets }),
+		},
+		{
+			Kind:        SecretKind,
+			DiffRefs:    namedBy(CertificateSecretRefs, ClassSecretRefs),
+			StaticRefs:  p.DefaultSecretRefs(),
+			OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertNamedSecret, func(b *Batch) *Objects[*SecretObject] {
+				return &b.NamedSecrets
+			}).or(MissingSecret),
+		},
+		{
+			Kind:        SecretKind,
+			DiffRefs:    namedBy(PasswordSecretRefs, nil),
+			OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertPasswordSecret, func(b *Batch) *Objects[*PasswordObject] {
+				return &b.Passwords
+			}).or(MissingPasswordSecret),
+		},
+		{
+			Kind:        ConfigMapKind,
+			DiffRefs:    namedBy(HeaderConfigMapRefs, ClassConfigMapRefs),
+			OnForbidden: ForbiddenFailClosed,
+			Converter: every(ConvertHeadersConfigMap,
+				func(b *Batch) *Objects[*HeadersObject] { return &b.Headers }).or(MissingHeadersConfigMap),
+		},
 	}
 	for _, q := range p.NginxConfigMapQueries() {
 		matches, _ := q.Matcher() // the selectors are constants
 		convert := func(o *corev1.ConfigMap) (*NginxConfigMap, bool) { return ConvertNginxConfigMap(o), matches(o) }
-		all = append(all, Input{Kind: ConfigMapKind, Query: q, OnForbidden: ForbiddenFailClosed,
-			Converter: some(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).or(refusedMaps)})
+		all = append(all, Input{
+			Kind:        ConfigMapKind,
+			Query:       q,
+			OnForbidden: ForbiddenFailClosed,
+			Converter:   some(convert, func(b *Batch) *Objects[*NginxConfigMap] { return b.NginxConfigMaps(q) }).or(refusedMaps),
+		})
 	}
 	return all
 }
 
 func gatewayInputs() []Input {
-	all := []Input{{Kind: ConfigMapKind, DiffRefs: namedByGateways, OnForbidden: ForbiddenFailClosed,
-		Converter: every(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(MissingCAConfigMap)}}
+	all := []Input{{
+		Kind:        ConfigMapKind,
+		DiffRefs:    namedByGateways,
+		OnForbidden: ForbiddenFailClosed,
+		Converter:   every(ConvertCAConfigMap, func(b *Batch) *Objects[*CAObject] { return &b.CAs }).or(MissingCAConfigMap),
+	}}
 	for _, k := range gateway.AllKinds() {
-		in := Input{Kind: Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions}, OnForbidden: ForbiddenReportIfInstalled,
-			Converter: untyped(readGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] })}
+		in := Input{
+			Kind:        Kind{Group: k.Group, Name: k.Name, Resource: k.Resource, Versions: k.Versions},
+			OnForbidden: ForbiddenReportIfInstalled,
+			Converter:   untyped(readGatewayInput, func(b *Batch) *Objects[*gateway.Object] { return b.GatewayAPI[k.Name] }),
+		}
 		if k.Group == model.GatewayGroup { // only the policies of other vendors close routes
 			in.OnForbidden = ForbiddenIgnore
 		}

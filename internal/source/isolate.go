@@ -140,8 +140,10 @@ func objectsOf(p model.SnapshotPart, good, next *model.Snapshot) (all []model.Co
 	case model.IngressPart:
 		return object("Ingress", p.Name, cmp.Or(next.Ingress(p.Name), &model.Ingress{}).UID), good.Ingress(p.Name) != nil
 	case model.GatewayPart:
-		return []model.ConfigObject{gatewayObject(&model.ObjectMeta{Ref: model.ObjectRef{Kind: p.ObjectKind,
-			ObjectName: p.Name}})}, false
+		return []model.ConfigObject{gatewayObject(&model.ObjectMeta{Ref: model.ObjectRef{
+			Kind:       p.ObjectKind,
+			ObjectName: p.Name,
+		}})}, false
 	case model.DNSPart:
 		for _, name := range []model.ObjectName{mainDNSConfig, customDNSConfig} {
 			if !maps.Equal(filesOf(good.DNS, name), filesOf(next.DNS, name)) {

@@ -54,9 +54,11 @@ func (w *world) joinOrClose(i *model.Ingress) (joined *model.Ingress) {
 		delete(w.unjoined, i.Name)
 		return joined
 	}
-	w.unjoined[i.Name] = model.QuarantinedObject{Failure: bug("look up what it refers to", failure).Error(),
+	w.unjoined[i.Name] = model.QuarantinedObject{
+		Failure:  bug("look up what it refers to", failure).Error(),
 		Object:   model.ConfigObject{APIVersion: apiVersion("Ingress"), Kind: "Ingress", Name: i.Name, UID: i.UID},
-		Fallback: pathsClosed}
+		Fallback: pathsClosed,
+	}
 	closed := ingress.FailClosedPaths(i)
 	closed.TLS = nil
 	return w.joinIngress(closed)
@@ -75,8 +77,11 @@ func (w *world) setAside() (all []model.QuarantinedObject) {
 		}
 	}
 	for o, failure := range w.gateways.Failures {
-		all = append(all, model.QuarantinedObject{Object: gatewayObject(o), Fallback: withoutEffect,
-			Failure: bug("look up what it refers to", failure).Error()})
+		all = append(all, model.QuarantinedObject{
+			Object:   gatewayObject(o),
+			Fallback: withoutEffect,
+			Failure:  bug("look up what it refers to", failure).Error(),
+		})
 	}
 	if w.failure != nil {
 		instead := "all objects were joined anew"

@@ -84,8 +84,10 @@ func HasMetalLBLabel(labels map[string]string) bool {
 // the speaker of a node. It need not be ready: MetalLB's controller changes Services before that.
 func ConvertMetalLBPod(o *corev1.Pod) (r MetalLBPod, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-	r = MetalLBPod{Pod: model.NameOf(o),
-		Idle: o.DeletionTimestamp != nil || !slices.ContainsFunc(o.Status.ContainerStatuses, running)}
+	r = MetalLBPod{
+		Pod:  model.NameOf(o),
+		Idle: o.DeletionTimestamp != nil || !slices.ContainsFunc(o.Status.ContainerStatuses, running),
+	}
 	if o.Labels["component"] == "speaker" || o.Labels["app.kubernetes.io/component"] == "speaker" {
 		r.SpeakerNode = o.Spec.NodeName
 	}
@@ -115,9 +117,15 @@ func (w *world) commitLoadBalancing(e *model.Editor, namespaces, nodes bool) {
 		!w.MetalLBChartPods.listed || (w.metalLB.NeedsSecrets() && !w.BGPSecrets.listed) {
 		return
 	}
-	l := &model.LoadBalancing{Networks: w.LoadBalancing.NodeNetworks, Taken: w.LoadBalancing.ReservedAddrs,
-		Links: w.LoadBalancing.Links, Class: w.LoadBalancing.Class,
-		Advice: w.LoadBalancing.NoPoolHint, Elsewhere: w.elsewhere(), APIAddrs: w.APIAddrs}
+	l := &model.LoadBalancing{
+		Networks:  w.LoadBalancing.NodeNetworks,
+		Taken:     w.LoadBalancing.ReservedAddrs,
+		Links:     w.LoadBalancing.Links,
+		Class:     w.LoadBalancing.Class,
+		Advice:    w.LoadBalancing.NoPoolHint,
+		Elsewhere: w.elsewhere(),
+		APIAddrs:  w.APIAddrs,
+	}
 	if l.Elsewhere != "" {
 		l.TakenOver = w.ownSpeakers
 	}
@@ -176,11 +184,21 @@ func (b *Batch) bgpState() (listed, changed bool) {
 // metalLBObjects returns what the configuration is made of. Afterwards, none of MetalLB's objects counts as changed.
 func (b *Batch) metalLBObjects() *metallb.Objects {
 	namespace := b.LoadBalancing.Namespace()
-	o := &metallb.Objects{Namespace: namespace, Nodes: b.Nodes.known, LocalNodeOnly: b.LocalNodeOnly,
-		ConfigMap:    b.PoolConfigs.all()[model.ObjectName{Namespace: namespace, Name: metallb.PoolConfigName}],
-		AddressPools: b.AddressPools.all(), L2Advertisements: b.L2Advertisements.all(), BGPPeers: b.BGPPeers.all(),
-		BGPAdvertisements: b.BGPAdvertisements.all(), BFDProfiles: b.BFDProfiles.all(), Communities: b.Communities.all(),
-		BGPSecrets: b.BGPSecrets.all(), SecretsForbidden: b.BGPSecrets.refused, AssumeBGPSecrets: b.AssumeBGPSecrets}
+	o := &metallb.Objects{
+		Namespace:         namespace,
+		Nodes:             b.Nodes.known,
+		LocalNodeOnly:     b.LocalNodeOnly,
+		ConfigMap:         b.PoolConfigs.all()[model.ObjectName{Namespace: namespace, Name: metallb.PoolConfigName}],
+		AddressPools:      b.AddressPools.all(),
+		L2Advertisements:  b.L2Advertisements.all(),
+		BGPPeers:          b.BGPPeers.all(),
+		BGPAdvertisements: b.BGPAdvertisements.all(),
+		BFDProfiles:       b.BFDProfiles.all(),
+		Communities:       b.Communities.all(),
+		BGPSecrets:        b.BGPSecrets.all(),
+		SecretsForbidden:  b.BGPSecrets.refused,
+		AssumeBGPSecrets:  b.AssumeBGPSecrets,
+	}
 	o.Namespaces = func(by model.Selectors) (selected []string) {
 		for _, n := range b.Namespaces.known {
 			if by.Match(n.Labels) {

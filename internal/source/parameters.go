@@ -26,8 +26,10 @@ func ClassParametersRef(o *networkingv1.IngressClass) model.ObjectRef {
 	if p == nil {
 		return model.ObjectRef{}
 	}
-	return model.ObjectRef{Kind: schema.GroupKind{Group: ptr.Deref(p.APIGroup, ""), Kind: p.Kind}.String(),
-		ObjectName: model.ObjectName{Namespace: ptr.Deref(p.Namespace, ""), Name: p.Name}}
+	return model.ObjectRef{
+		Kind:       schema.GroupKind{Group: ptr.Deref(p.APIGroup, ""), Kind: p.Kind}.String(),
+		ObjectName: model.ObjectName{Namespace: ptr.Deref(p.Namespace, ""), Name: p.Name},
+	}
 }
 
 // binaryKeys says why a ConfigMap with binaryData cannot be parameters; empty if it has none. kubectl puts a file there
@@ -100,11 +102,15 @@ func (w *world) readParameters(c *IngressClassObject) *model.ProxyConfig {
 		m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: model.InternalParameter, Reason: "it is only for Gateways"})
 		shares := func(class string) bool { return class != c.Name && p.placement(class) == model.AtSharedAddress }
 		if !main {
-			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: nginx.ConnectionKeys,
-				Reason: "class " + DefaultIngressClass + " decides about the connections at the same address"})
+			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
+				Keys:   nginx.ConnectionKeys,
+				Reason: "class " + DefaultIngressClass + " decides about the connections at the same address",
+			})
 		} else if slices.ContainsFunc(p.TakenOverClasses(), shares) {
-			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{Keys: "use-proxy-protocol",
-				Reason: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES"})
+			m.Ignored = append(m.Ignored, nginx.IgnoredKeys{
+				Keys:   "use-proxy-protocol",
+				Reason: "a class that was taken over has the same address; start minato with --proxy-protocol RANGES",
+			})
 		}
 		all = append(all, m)
 	}

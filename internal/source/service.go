@@ -108,8 +108,13 @@ func ports(all []corev1.ServicePort, w *model.Warnings) []model.Port {
 			w.Addf("port %q has an invalid number: %d", p.Name, p.Port)
 			continue
 		}
-		port := model.Port{Name: p.Name, Protocol: protocol, Port: number, TargetPort: p.TargetPort.String(),
-			AppProtocol: ptr.Deref(p.AppProtocol, "")}
+		port := model.Port{
+			Name:        p.Name,
+			Protocol:    protocol,
+			Port:        number,
+			TargetPort:  p.TargetPort.String(),
+			AppProtocol: ptr.Deref(p.AppProtocol, ""),
+		}
 		if p.TargetPort == (intstr.IntOrString{}) {
 			port.TargetPort = strconv.Itoa(int(p.Port))
 		}

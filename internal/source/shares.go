@@ -157,8 +157,11 @@ func (j *shareJoin) port(shares []share, p model.Protocol) (joined []model.Servi
 	}
 	backends := j.backends
 	for _, s := range shares {
-		one := j.share(model.Share{Service: model.ServiceName{Namespace: s.Namespace, Name: s.Service}, Port: s.Port,
-			Weight: s.Weight}, p)
+		one := j.share(model.Share{
+			Service: model.ServiceName{Namespace: s.Namespace, Name: s.Service},
+			Port:    s.Port,
+			Weight:  s.Weight,
+		}, p)
 		if one.Target != nil {
 			for range one.Target.Backends(one.PortName, p) {
 				backends++

@@ -80,11 +80,21 @@ type proxy struct {
 // NewIngressWriter makes an IngressWriter. It does nothing before Run.
 func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 	cfg.ReportDelay = cmp.Or(cfg.ReportDelay, settleTime)
-	return &IngressWriter{cfg: cfg, plan: routes.New(model.EmptySnapshot()), problems: cfg.newRecorder(nil),
-		lostAt: map[string]time.Time{},
-		fronts: ingressFronts{servesTarget: cfg.ListensOnTargetPort, targets: map[string]routes.Ports{},
-			writer: proxyservice.Writer{Client: cfg.Client, FieldManager: frontManager,
-				RateLimiter: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst)}}}
+	return &IngressWriter{
+		cfg:      cfg,
+		plan:     routes.New(model.EmptySnapshot()),
+		problems: cfg.newRecorder(nil),
+		lostAt:   map[string]time.Time{},
+		fronts: ingressFronts{
+			servesTarget: cfg.ListensOnTargetPort,
+			targets:      map[string]routes.Ports{},
+			writer: proxyservice.Writer{
+				Client:       cfg.Client,
+				FieldManager: frontManager,
+				RateLimiter:  flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
+			},
+		},
+	}
 }
 
 // Run writes until ctx ends, and then returns nil.
@@ -226,8 +236,10 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 	all, err := classes.List(ctx, metav1.ListOptions{Limit: 1})
 	if err == nil && len(all.Items) == 0 {
 		_, err = classes.Create(ctx, &networkingv1.IngressClass{
-			ObjectMeta: metav1.ObjectMeta{Name: source.DefaultIngressClass,
-				Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"}},
+			ObjectMeta: metav1.ObjectMeta{
+				Name:        source.DefaultIngressClass,
+				Annotations: map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"},
+			},
 			Spec: networkingv1.IngressClassSpec{Controller: sourceingress.ControllerName},
 		}, metav1.CreateOptions{})
 	}

@@ -81,8 +81,12 @@ func (h *HostPortIndex) of(n proxy) (all []takenPort) {
 			at, err := netip.ParseAddr(p.HostIP)
 			if (err != nil || at.IsUnspecified() || slices.Contains(n.Addrs, at)) &&
 				(p.HostPort == int32(n.ports.HTTP) || p.HostPort == int32(n.ports.HTTPS)) {
-				all = append(all, takenPort{model.ConfigObject{APIVersion: "v1", Kind: "Pod", Name: model.NameOf(pod),
-					UID: string(pod.UID)}, n.Name, p.HostPort})
+				all = append(all, takenPort{model.ConfigObject{
+					APIVersion: "v1",
+					Kind:       "Pod",
+					Name:       model.NameOf(pod),
+					UID:        string(pod.UID),
+				}, n.Name, p.HostPort})
 			}
 		}
 	}

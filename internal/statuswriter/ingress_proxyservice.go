@@ -49,13 +49,16 @@ func createdHere(svc *corev1.Service) bool { return svc.Labels[managedBy] == fro
 func (f ingressFront) initial() *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: f.name.Name, Namespace: f.name.Namespace,
+			Name:        f.name.Name,
+			Namespace:   f.name.Namespace,
 			Labels:      map[string]string{managedBy: frontManager},
 			Annotations: map[string]string{model.LastAddressAnnotation: "true"},
 		},
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
-			AllocateLoadBalancerNodePorts: new(false), IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
+			Type:                          corev1.ServiceTypeLoadBalancer,
+			ExternalTrafficPolicy:         corev1.ServiceExternalTrafficPolicyLocal,
+			AllocateLoadBalancerNodePorts: new(false),
+			IPFamilyPolicy:                new(corev1.IPFamilyPolicyPreferDualStack),
 		},
 	}
 }
@@ -70,8 +73,11 @@ func (f ingressFront) fill(slice *discoveryv1.EndpointSlice) {
 			ports[i].target = n.ports.HTTPS
 		}
 		if a := n.Addr(slice.AddressType == discoveryv1.AddressTypeIPv6); a.IsValid() {
-			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()},
-				NodeName: new(n.Name), Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
+				Addresses:  []string{a.String()},
+				NodeName:   new(n.Name),
+				Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
+			})
 		}
 	}
 	for _, p := range ports {

@@ -34,12 +34,16 @@ const (
 
 // NewEventRecorder makes an EventRecorder. settle is how long a problem must last; 0 means 2 s.
 func NewEventRecorder(api API, settle time.Duration) *EventRecorder {
-	return &EventRecorder{api: api, settle: cmp.Or(settle, settleTime), last: model.EmptySnapshot(),
+	return &EventRecorder{
+		api:    api,
+		settle: cmp.Or(settle, settleTime),
+		last:   model.EmptySnapshot(),
 		problems: api.newRecorder(func(_ model.ConfigObject, p events.Warning) {
 			if p.Reason == setAside {
 				api.Log.Error("an object is set aside", "error", p.Text)
 			}
-		})}
+		}),
+	}
 }
 
 // Warn records an Event about a Service at once, but only one as long as the Service exists. It does not block.

@@ -84,8 +84,10 @@ func NewAddressWriter(cfg AddressConfig) *AddressWriter {
 	cfg.MaxRetryDelay = cmp.Or(cfg.MaxRetryDelay, time.Minute)
 	cfg.ObserveTimeout = cmp.Or(cfg.ObserveTimeout, 10*time.Second)
 	return &AddressWriter{
-		cfg: cfg, limit: flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
-		written: map[model.ServiceName]written{}, backoff: map[model.ServiceName]backoff{},
+		cfg:     cfg,
+		limit:   flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writesBurst),
+		written: map[model.ServiceName]written{},
+		backoff: map[model.ServiceName]backoff{},
 		edited:  map[model.ServiceName]bool{},
 		pending: pendingWrites{all: map[model.ServiceName]*pendingWrite{}, ended: wake.New()},
 		problems: cfg.newRecorder(func(o model.ConfigObject, p events.Warning) {

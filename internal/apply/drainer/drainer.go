@@ -65,9 +65,15 @@ type Drainer struct {
 
 // New returns a Drainer, which ends nothing before Run.
 func New(cfg Config) *Drainer {
-	return &Drainer{cfg: cfg, changed: wake.New(), ended: newCounter(), cpuTime: cputime.Measure,
-		drains: drain.NewTimers(cfg.KeepDeadNodeConns), sweeping: map[string]bool{},
-		budget: budget{namespaces: map[string]time.Time{}}}
+	return &Drainer{
+		cfg:      cfg,
+		changed:  wake.New(),
+		ended:    newCounter(),
+		cpuTime:  cputime.Measure,
+		drains:   drain.NewTimers(cfg.KeepDeadNodeConns),
+		sweeping: map[string]bool{},
+		budget:   budget{namespaces: map[string]time.Time{}},
+	}
 }
 
 // Name names the component in the status.

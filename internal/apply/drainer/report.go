@@ -87,8 +87,13 @@ func (d *Drainer) OldBackends(service model.ServiceName) (all []model.DrainingBa
 		err = errors.Join(err, t.List(map[model.ServiceName]*model.Service{s.Name: s}, node, func(c model.Connection) {
 			if c.Protocol == model.TCP && used[c.BackendKey] == nil {
 				e := d.ScheduledClose(c)
-				old[c.Backend] = model.DrainingBackend{Addr: c.Backend, Pod: e.Pod, Open: old[c.Backend].Open + 1,
-					Reason: e.Reason, Left: max(0, time.Until(e.At))}
+				old[c.Backend] = model.DrainingBackend{
+					Addr:   c.Backend,
+					Pod:    e.Pod,
+					Open:   old[c.Backend].Open + 1,
+					Reason: e.Reason,
+					Left:   max(0, time.Until(e.At)),
+				}
 			}
 		}))
 	}
@@ -113,8 +118,10 @@ var drainingDesc = prometheus.NewDesc("minato_draining_backends",
 	"Backends that get no new connections, and whose drain timeout is running.", nil, nil)
 
 func newCounter() *prometheus.CounterVec {
-	c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "minato_connections_ended_total",
-		Help: "Connections that minato has ended because their backend is gone."}, []string{"reason"})
+	c := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "minato_connections_ended_total",
+		Help: "Connections that minato has ended because their backend is gone.",
+	}, []string{"reason"})
 	c.WithLabelValues(string(model.CloseDrainTimeout)) // increase() needs the zero
 	c.WithLabelValues(string(model.CloseDeadNode))
 	return c

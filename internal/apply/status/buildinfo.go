@@ -11,8 +11,10 @@ import (
 // BuildInfoCollector exports the version of the program as labels, so that a query can count the nodes that an update
 // has reached.
 func BuildInfoCollector() prometheus.Collector {
-	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "minato_build_info",
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name:        "minato_build_info",
 		Help:        "Always 1. The labels are the versions of minato and of Go.",
-		ConstLabels: prometheus.Labels{"version": version.Release, "goversion": runtime.Version()}},
+		ConstLabels: prometheus.Labels{"version": version.Release, "goversion": runtime.Version()},
+	},
 		func() float64 { return 1 })
 }

@@ -14,7 +14,8 @@ const CompletionTimeout = time.Second
 
 func completionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "completion bash|zsh|fish", Short: "Print a completion script for your shell",
+		Use:   "completion bash|zsh|fish",
+		Short: "Print a completion script for your shell",
 		Long: "The script completes commands and flags, and, while the cluster runs, names of nodes and Services.\n" +
 			"For `kubectl minato`, put a symlink named kubectl_complete-minato next to kubectl-minato on the PATH.",
 		Example: "  source <(minato completion bash)\n  minato completion zsh >\"${fpath[1]}/_minato\"\n" +

@@ -53,8 +53,11 @@ func dashboardCommand(o *Options) *cobra.Command {
 			if !urlOnly {
 				OpenURL(c, url)
 			}
-			server := http.Server{Handler: http.StripPrefix(secret, page), ReadHeaderTimeout: 10 * time.Second,
-				IdleTimeout: 2 * time.Minute}
+			server := http.Server{
+				Handler:           http.StripPrefix(secret, page),
+				ReadHeaderTimeout: 10 * time.Second,
+				IdleTimeout:       2 * time.Minute,
+			}
 			limited := connlimit.New(slog.Default(), 0).Listener("dashboard", l)
 			return fmt.Errorf("serve the page: %w", server.Serve(limited))
 		},
@@ -99,8 +102,13 @@ func dashboardPage(ctx context.Context, t *Target, namespace string) (http.Handl
 	if err != nil {
 		return nil, err
 	}
-	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{Name: kube.ContextName(t.Kubeconfig, t.Context), Mirror: m,
-		Installed: pods, FallbackNamespace: cmp.Or(namespace, kube.UserNamespace(t.Kubeconfig, t.Context)), NamespaceFilter: namespace})
+	config, err := dashboard.NewClusterConfig(ctx, dashboard.Cluster{
+		Name:              kube.ContextName(t.Kubeconfig, t.Context),
+		Mirror:            m,
+		Installed:         pods,
+		FallbackNamespace: cmp.Or(namespace, kube.UserNamespace(t.Kubeconfig, t.Context)),
+		NamespaceFilter:   namespace,
+	})
 	if err != nil {
 		return nil, err
 	}

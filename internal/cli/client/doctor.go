@@ -16,7 +16,9 @@ func DoctorCommand(o *Options, machine func(*cobra.Command) ([]checklist.Result,
 	const onCluster = "checks minato in a cluster: its components, pods, versions, leaders,\n" +
 		"heartbeats and LoadBalancer IPs, and the rules and kernel settings of each node."
 	c := &cobra.Command{
-		Use: "doctor", Short: "Check minato in a cluster, and say how to fix what is wrong", Args: cobra.NoArgs,
+		Use:     "doctor",
+		Short:   "Check minato in a cluster, and say how to fix what is wrong",
+		Args:    cobra.NoArgs,
 		Long:    "It " + onCluster + " Exit code 0: no check failed; 1: one did.",
 		Example: "  minato doctor --context production",
 	}

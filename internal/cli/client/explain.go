@@ -67,8 +67,14 @@ func explainCommand(o *Options) *cobra.Command {
 			if e.all {
 				return e.checkInstance(c, o)
 			}
-			values := url.Values{"dest": {q.To}, "from": {q.From}, "protocol": {q.Protocol},
-				"namespace": {e.scope(o.namespace())}, "output": {e.output}, "strict": {strconv.FormatBool(e.strict)}}
+			values := url.Values{
+				"dest":      {q.To},
+				"from":      {q.From},
+				"protocol":  {q.Protocol},
+				"namespace": {e.scope(o.namespace())},
+				"output":    {e.output},
+				"strict":    {strconv.FormatBool(e.strict)},
+			}
 			e.screen.addTo(values)
 			if e.probe.on {
 				return e.probe.inInstance(c, o, values)

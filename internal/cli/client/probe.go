@@ -70,8 +70,13 @@ func (p *probeFlags) inCluster(c *cobra.Command, t Target, cluster *remote.Clust
 		return nil
 	}
 	return WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
-		cfg := incluster.Config{Kubeconfig: t.Kubeconfig, Context: t.Context,
-			Namespace: cmp.Or(q.Namespace, cluster.Namespace), Image: p.image, Notify: announce(c)}
+		cfg := incluster.Config{
+			Kubeconfig: t.Kubeconfig,
+			Context:    t.Context,
+			Namespace:  cmp.Or(q.Namespace, cluster.Namespace),
+			Image:      p.image,
+			Notify:     announce(c),
+		}
 		if pods, err := installed.Open(t.Kubeconfig, t.Context, ""); err == nil && !c.Flags().Changed("probe-image") {
 			cfg.AgentImage = pods.Image(c.Context())
 		}

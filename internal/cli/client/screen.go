@@ -98,8 +98,19 @@ func (p *linePainter) line(text string) string {
 // label colours the label of a line, if it is one that a reader looks for.
 func (p *linePainter) label(text string) string {
 	label, _, labelled := strings.Cut(text, "  ")
-	c, ok := map[string]Color{"verdict": Bold, "cause": Red, "fix": Green, "try": Green, "healthy": Green,
-		"unhealthy": Red, "problem": Red, "broken": Red, "error": Red, "warning": Yellow, "doubtful": Yellow}[label]
+	c, ok := map[string]Color{
+		"verdict":   Bold,
+		"cause":     Red,
+		"fix":       Green,
+		"try":       Green,
+		"healthy":   Green,
+		"unhealthy": Red,
+		"problem":   Red,
+		"broken":    Red,
+		"error":     Red,
+		"warning":   Yellow,
+		"doubtful":  Yellow,
+	}[label]
 	if !labelled || !ok {
 		return text
 	}

@@ -127,8 +127,10 @@ func (f *serviceFlags) forward(c *cobra.Command) (err error) {
 	if err != nil {
 		return UsageError(err)
 	}
-	forwarder := portforward.New(portforward.Config{MaxSessions: tunnel.MaxUDPClients,
-		OnError: func(_ net.Addr, err error) { say(err.Error()) }})
+	forwarder := portforward.New(portforward.Config{
+		MaxSessions: tunnel.MaxUDPClients,
+		OnError:     func(_ net.Addr, err error) { say(err.Error()) },
+	})
 	defer forwarder.Shutdown(false)
 	var urls []string
 	for _, p := range ports {

@@ -15,7 +15,9 @@ func statusCommand(o *Options) *cobra.Command {
 	var watch bool
 	var screen screen
 	c := &cobra.Command{
-		Use: "status", Short: "Show the state of every component on every node", Args: cobra.NoArgs,
+		Use:   "status",
+		Short: "Show the state of every component on every node",
+		Args:  cobra.NoArgs,
 		Long: "On a terminal, it prints a summary with the problems first. With -v or in a pipe,\n" +
 			"it prints the full tables.\n" +
 			"Every change to a Service creates a new revision. APPLIED is the last revision that a component has applied,\n" +
@@ -31,8 +33,13 @@ func statusCommand(o *Options) *cobra.Command {
 			out := c.OutOrStdout()
 			if cluster.asksPods("node") {
 				return cluster.ask(func(in *installed.Cluster) (bool, error) {
-					return in.WriteStatus(c.Context(), controlsocket.Query{Node: node, Output: output, Watch: watch,
-						Width: screen.Width, Verbose: screen.Verbose}, out)
+					return in.WriteStatus(c.Context(), controlsocket.Query{
+						Node:    node,
+						Output:  output,
+						Watch:   watch,
+						Width:   screen.Width,
+						Verbose: screen.Verbose,
+					}, out)
 				})
 			}
 			if err := clusterOnly(c, "node"); err != nil {

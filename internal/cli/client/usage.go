@@ -104,7 +104,9 @@ func unknownWord(c *cobra.Command, kind, word string, like []string) error {
 // helpCommand is like cobra's, but reports an unknown command as an error.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "help [COMMAND...]", Short: "Show the help of a command", Hidden: true,
+		Use:    "help [COMMAND...]",
+		Short:  "Show the help of a command",
+		Hidden: true,
 		RunE: func(c *cobra.Command, args []string) error {
 			found, rest, err := c.Root().Find(args)
 			if err != nil || (len(rest) > 0 && found.HasSubCommands()) {

@@ -12,8 +12,11 @@ import (
 
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version", Example: "  minato version", Args: cobra.NoArgs,
-		Run: func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), c.Root().Version) },
+		Use:     "version",
+		Short:   "Print the version",
+		Example: "  minato version",
+		Args:    cobra.NoArgs,
+		Run:     func(c *cobra.Command, _ []string) { fmt.Fprintln(c.OutOrStdout(), c.Root().Version) },
 	}
 }
 

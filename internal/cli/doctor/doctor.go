@@ -91,8 +91,11 @@ func run(ctx context.Context, sys System, want Options, which func(check) bool) 
 		}
 		f, err := c.look(ctx, sys, want)
 		if err != nil {
-			f = Finding{Level: Warn, Message: "cannot be checked: " + err.Error(),
-				Fix: "run it as root: " + cmp.Or(want.RootCommand, "sudo minato doctor")}
+			f = Finding{
+				Level:   Warn,
+				Message: "cannot be checked: " + err.Error(),
+				Fix:     "run it as root: " + cmp.Or(want.RootCommand, "sudo minato doctor"),
+			}
 		}
 		f.Check = c.name
 		all = append(all, f)

@@ -27,8 +27,11 @@ func (h Host) ProbeServiceFeatures() []Feature {
 		families := []*rules.Family{rules.IPv4}
 		if h.IPv6 {
 			if !netns.HasIPv6() {
-				return []Feature{{Name: "IPv6", Err: unix.EAFNOSUPPORT,
-					Fix: "boot without ipv6.disable=1, or create the cluster with --ip-family ipv4"}}
+				return []Feature{{
+					Name: "IPv6",
+					Err:  unix.EAFNOSUPPORT,
+					Fix:  "boot without ipv6.disable=1, or create the cluster with --ip-family ipv4",
+				}}
 			}
 			families = append(families, rules.IPv6)
 		}
@@ -37,8 +40,13 @@ func (h Host) ProbeServiceFeatures() []Feature {
 			return []Feature{nfTables.tried(err)}
 		}
 		defer c.Close()
-		return append(tryRules(c, families), Feature{Name: "SCTP", Module: "sctp", KernelOption: "IP_SCTP",
-			Impact: "pods cannot use it", Err: trySocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP)})
+		return append(tryRules(c, families), Feature{
+			Name:         "SCTP",
+			Module:       "sctp",
+			KernelOption: "IP_SCTP",
+			Impact:       "pods cannot use it",
+			Err:          trySocket(unix.AF_INET, unix.SOCK_STREAM, unix.IPPROTO_SCTP),
+		})
 	})
 }
 
@@ -62,16 +70,33 @@ func (h Host) ProbeNodeFeatures() []Feature {
 		one := netlink.NewLinkAttrs()
 		bridge.Name, one.Name = "br", "one"
 		if !h.IsNode {
-			tried = append(tried, Feature{Name: "bridge", Module: "bridge", KernelOption: "BRIDGE",
-				Err: nl.LinkAdd(&netlink.Bridge{LinkAttrs: bridge})})
+			tried = append(tried, Feature{
+				Name:         "bridge",
+				Module:       "bridge",
+				KernelOption: "BRIDGE",
+				Err:          nl.LinkAdd(&netlink.Bridge{LinkAttrs: bridge}),
+			})
 		}
 		return append(tried,
-			Feature{Name: "veth", Module: "veth", KernelOption: "VETH",
-				Err: nl.LinkAdd(&netlink.Veth{LinkAttrs: one, PeerName: "two"})},
-			Feature{Name: "packet sockets", Module: "af_packet", KernelOption: "PACKET",
-				Err: trySocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0)},
-			Feature{Name: "overlayfs", Module: "overlay", KernelOption: "OVERLAY_FS", Err: tryFilesystem("overlay"),
-				Impact: "each container gets a slow copy of its image"})
+			Feature{
+				Name:         "veth",
+				Module:       "veth",
+				KernelOption: "VETH",
+				Err:          nl.LinkAdd(&netlink.Veth{LinkAttrs: one, PeerName: "two"}),
+			},
+			Feature{
+				Name:         "packet sockets",
+				Module:       "af_packet",
+				KernelOption: "PACKET",
+				Err:          trySocket(unix.AF_PACKET, unix.SOCK_DGRAM, 0),
+			},
+			Feature{
+				Name:         "overlayfs",
+				Module:       "overlay",
+				KernelOption: "OVERLAY_FS",
+				Err:          tryFilesystem("overlay"),
+				Impact:       "each container gets a slow copy of its image",
+			})
 	})
 }
 

@@ -103,8 +103,11 @@ const discoveryPeriod = 10 * time.Second
 // admissionInitializers returns what gives the plugins their clients, informers and settings.
 func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Authorizer) (admission.PluginInitializers,
 	error) {
-	config := controlplane.Config{LoopbackClientConfig: s.loopback, ExternalInformers: s.informers,
-		APIResourceConfig: served()}
+	config := controlplane.Config{
+		LoopbackClientConfig: s.loopback,
+		ExternalInformers:    s.informers,
+		APIResourceConfig:    served(),
+	}
 	others, err := config.New(dialTransport(s.cfg.Dial), nil, s.resolver(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("configure admission: %w", err)

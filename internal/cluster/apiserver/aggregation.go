@@ -113,8 +113,10 @@ func (a *aggregation) aggregateWhenNeeded(ctx context.Context, services cache.Sh
 			aggregate()
 		}
 	}
-	if _, err := services.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: check,
-		UpdateFunc: func(_, o any) { check(o) }}); err != nil {
+	if _, err := services.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    check,
+		UpdateFunc: func(_, o any) { check(o) },
+	}); err != nil {
 		return fmt.Errorf("watch APIServices: %w", err)
 	}
 	return nil
@@ -134,7 +136,8 @@ func (a *aggregation) trust() (*clusterauthenticationtrust.Controller, error) {
 	}
 	return clusterauthenticationtrust.NewClusterAuthenticationTrustController(
 		clusterauthenticationtrust.ClusterAuthenticationInfo{
-			ClientCA: clients, RequestHeaderCA: proxies,
+			ClientCA:                         clients,
+			RequestHeaderCA:                  proxies,
 			RequestHeaderUsernameHeaders:     headerrequest.StaticStringSlice{"X-Remote-User"},
 			RequestHeaderUIDHeaders:          headerrequest.StaticStringSlice{"X-Remote-Uid"},
 			RequestHeaderGroupHeaders:        headerrequest.StaticStringSlice{"X-Remote-Group"},
@@ -153,8 +156,12 @@ func (a *aggregation) aggregate(ctx context.Context) error {
 	generic.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	config := apiserver.Config{
 		GenericConfig: &genericapiserver.RecommendedConfig{Config: generic, SharedInformerFactory: a.server.informers},
-		ExtraConfig: apiserver.ExtraConfig{ProxyClientCertFile: pair.File, ProxyClientKeyFile: pair.File,
-			ServiceResolver: a.server.resolver(), ProxyTransport: dialTransport(a.server.cfg.Dial)},
+		ExtraConfig: apiserver.ExtraConfig{
+			ProxyClientCertFile: pair.File,
+			ProxyClientKeyFile:  pair.File,
+			ServiceResolver:     a.server.resolver(),
+			ProxyTransport:      dialTransport(a.server.cfg.Dial),
+		},
 	}
 	remote, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.own))
 	if err != nil {
@@ -205,7 +212,11 @@ func metricsService() *apiregistrationv1.APIService {
 func apiService(gv schema.GroupVersion, group, version int32) *apiregistrationv1.APIService {
 	return &apiregistrationv1.APIService{
 		ObjectMeta: metav1.ObjectMeta{Name: gv.Version + "." + gv.Group},
-		Spec: apiregistrationv1.APIServiceSpec{Group: gv.Group, Version: gv.Version, GroupPriorityMinimum: group,
-			VersionPriority: version},
+		Spec: apiregistrationv1.APIServiceSpec{
+			Group:                gv.Group,
+			Version:              gv.Version,
+			GroupPriorityMinimum: group,
+			VersionPriority:      version,
+		},
 	}
 }

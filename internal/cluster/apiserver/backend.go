@@ -72,10 +72,18 @@ func (b backend) cached(cfg *storagebackend.ConfigForResource, prefix string, ke
 		return key(o)
 	}
 	c, err := cacher.NewCacherFromConfig(cacher.Config{
-		Storage: s, Versioner: storage.APIObjectVersioner{}, GroupResource: cfg.GroupResource,
+		Storage:             s,
+		Versioner:           storage.APIObjectVersioner{},
+		GroupResource:       cfg.GroupResource,
 		EventsHistoryWindow: cfg.EventsHistoryWindow,
-		ResourcePrefix:      prefix, KeyFunc: keyOfChange, NewFunc: newObject, NewListFunc: newList,
-		GetAttrsFunc: attrs, IndexerFuncs: triggers, Indexers: indexers, Codec: cfg.Codec,
+		ResourcePrefix:      prefix,
+		KeyFunc:             keyOfChange,
+		NewFunc:             newObject,
+		NewListFunc:         newList,
+		GetAttrsFunc:        attrs,
+		IndexerFuncs:        triggers,
+		Indexers:            indexers,
+		Codec:               cfg.Codec,
 	})
 	if err != nil {
 		destroy()

@@ -107,11 +107,15 @@ func (s *Server) secure(cfg *genericapiserver.Config) error {
 	}
 	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.serving, ClientCA: ca}
 	s.loopback = &rest.Config{
-		Host: "https://" + s.cfg.Listeners[0].Addr().String(), QPS: -1, UserAgent: "minato",
+		Host:            "https://" + s.cfg.Listeners[0].Addr().String(),
+		QPS:             -1,
+		UserAgent:       "minato",
 		BearerToken:     uuid.NewString(), // valid only in this process and until it ends
 		TLSClientConfig: rest.TLSClientConfig{CAData: s.pki.CertPEM(), ServerName: "localhost"},
-		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf,
-			AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON},
+		ContentConfig: rest.ContentConfig{
+			ContentType:        runtime.ContentTypeProtobuf,
+			AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON,
+		},
 	}
 	s.loopback.Dial = s.own.dial
 	s.loopback.DisableCompression = true
@@ -135,8 +139,12 @@ func (s *Server) describe(cfg *genericapiserver.Config) {
 	cfg.PublicAddress = s.cfg.AdvertiseAddr.Addr().AsSlice()
 	cfg.EnableProfiling = false
 	cfg.LongRunningFunc = longRunning()
-	cfg.RESTOptionsGetter = storageOptions{store: s.store, scheme: legacyscheme.Scheme, codecs: legacyscheme.Codecs,
-		mediaType: runtime.ContentTypeProtobuf}
+	cfg.RESTOptionsGetter = storageOptions{
+		store:     s.store,
+		scheme:    legacyscheme.Scheme,
+		codecs:    legacyscheme.Codecs,
+		mediaType: runtime.ContentTypeProtobuf,
+	}
 }
 
 // namer returns the names of all types in OpenAPI documents.
@@ -152,8 +160,11 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 		return nil, err
 	}
 	s.dormant.crds = crds.Informers.Apiextensions().V1().CustomResourceDefinitions().Lister()
-	aggregation := &aggregation{server: s, crds: crds.Informers.Apiextensions().V1().CustomResourceDefinitions(),
-		config: *cfg}
+	aggregation := &aggregation{
+		server: s,
+		crds:   crds.Informers.Apiextensions().V1().CustomResourceDefinitions(),
+		config: *cfg,
+	}
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
 		aggregation.own = s.dormant.before(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
@@ -167,8 +178,11 @@ func (s *Server) assemble(ctx context.Context, cfg *genericapiserver.Config, tok
 	}
 	// Clients that do not know aggregated discovery see only the groups of this server, and so not that of crds.
 	v1 := metav1.GroupVersionForDiscovery{GroupVersion: apiextensionsv1.SchemeGroupVersion.String(), Version: "v1"}
-	server.DiscoveryGroupManager.AddGroup(metav1.APIGroup{Name: apiextensionsv1.GroupName,
-		Versions: []metav1.GroupVersionForDiscovery{v1}, PreferredVersion: v1})
+	server.DiscoveryGroupManager.AddGroup(metav1.APIGroup{
+		Name:             apiextensionsv1.GroupName,
+		Versions:         []metav1.GroupVersionForDiscovery{v1},
+		PreferredVersion: v1,
+	})
 	server.ShutdownTimeout = shutdownTimeout
 	s.crds = crds
 	if err := s.install(ctx, cfg, server, tokens, rules); err != nil {
@@ -194,9 +208,15 @@ func (s *Server) install(ctx context.Context, cfg *genericapiserver.Config, serv
 		return err
 	}
 	c := core{
-		options: cfg.RESTOptionsGetter, cfg: s.cfg, client: s.client, informers: s.informers,
-		authz: cfg.Authorization.Authorizer, tokens: tokens, kubelet: kubelet, transport: dialTransport(s.cfg.Dial),
-		kubelets: s.kubeletConnections(s.cfg.Dial),
+		options:   cfg.RESTOptionsGetter,
+		cfg:       s.cfg,
+		client:    s.client,
+		informers: s.informers,
+		authz:     cfg.Authorization.Authorizer,
+		tokens:    tokens,
+		kubelet:   kubelet,
+		transport: dialTransport(s.cfg.Dial),
+		kubelets:  s.kubeletConnections(s.cfg.Dial),
 	}
 	resources, err := c.build(ctx)
 	if err != nil {

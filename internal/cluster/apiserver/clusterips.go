@@ -42,6 +42,7 @@ func (i lateInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandl
 	period time.Duration) (cache.ResourceEventHandlerRegistration, error) {
 	return i.SharedIndexInformer.AddEventHandlerWithResyncPeriod(cache.ResourceEventHandlerDetailedFuncs{
 		AddFunc:    func(o any, initial bool) { time.AfterFunc(serviceLag, func() { h.OnAdd(o, initial) }) },
-		UpdateFunc: h.OnUpdate, DeleteFunc: h.OnDelete,
+		UpdateFunc: h.OnUpdate,
+		DeleteFunc: h.OnDelete,
 	}, period)
 }

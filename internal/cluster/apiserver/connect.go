@@ -57,10 +57,15 @@ func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object,
 func connectRole() rbacv1.ClusterRole {
 	const to = "rbac.authorization.k8s.io/aggregate-to-"
 	return rbacv1.ClusterRole{
-		ObjectMeta: metav1.ObjectMeta{Name: "minato:connect",
-			Labels: map[string]string{to + "edit": "true", to + "admin": "true"}},
-		Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{tunnel.Subresource},
-			Verbs: []string{"create"}}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name:   "minato:connect",
+			Labels: map[string]string{to + "edit": "true", to + "admin": "true"},
+		},
+		Rules: []rbacv1.PolicyRule{{
+			APIGroups: []string{""},
+			Resources: []string{tunnel.Subresource},
+			Verbs:     []string{"create"},
+		}},
 	}
 }
 

@@ -84,10 +84,18 @@ func (c *core) build(ctx context.Context) (map[string]rest.Storage, error) {
 
 func (c *core) addPods(pod podstore.PodStorage) {
 	for name, storage := range map[string]rest.Storage{
-		"pods": pod.Pod, "pods/attach": pod.Attach, "pods/status": pod.Status, "pods/log": pod.Log,
-		"pods/exec": pod.Exec, "pods/portforward": pod.PortForward, "pods/proxy": pod.Proxy,
-		"pods/binding": pod.Binding, "pods/eviction": pod.Eviction, "bindings": pod.LegacyBinding,
-		"pods/ephemeralcontainers": pod.EphemeralContainers, "pods/resize": pod.Resize,
+		"pods":                     pod.Pod,
+		"pods/attach":              pod.Attach,
+		"pods/status":              pod.Status,
+		"pods/log":                 pod.Log,
+		"pods/exec":                pod.Exec,
+		"pods/portforward":         pod.PortForward,
+		"pods/proxy":               pod.Proxy,
+		"pods/binding":             pod.Binding,
+		"pods/eviction":            pod.Eviction,
+		"bindings":                 pod.LegacyBinding,
+		"pods/ephemeralcontainers": pod.EphemeralContainers,
+		"pods/resize":              pod.Resize,
 	} {
 		c.resources[name] = storage
 	}

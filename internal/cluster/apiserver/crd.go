@@ -15,13 +15,18 @@ func (s *Server) customResources(main *genericapiserver.Config) (*apiextensions.
 	cfg := *main
 	cfg.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	cfg.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
-	cfg.RESTOptionsGetter = storageOptions{store: s.store, scheme: apiextensions.Scheme, codecs: apiextensions.Codecs,
-		mediaType: runtime.ContentTypeJSON}
+	cfg.RESTOptionsGetter = storageOptions{
+		store:     s.store,
+		scheme:    apiextensions.Scheme,
+		codecs:    apiextensions.Codecs,
+		mediaType: runtime.ContentTypeJSON,
+	}
 	config := apiextensions.Config{
 		GenericConfig: &genericapiserver.RecommendedConfig{Config: cfg, SharedInformerFactory: s.informers},
 		ExtraConfig: apiextensions.ExtraConfig{
-			CRDRESTOptionsGetter: customOptions{s.store, s.dormant}, MasterCount: 1,
-			ServiceResolver: s.resolver(),
+			CRDRESTOptionsGetter: customOptions{s.store, s.dormant},
+			MasterCount:          1,
+			ServiceResolver:      s.resolver(),
 			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(dialTransport(s.cfg.Dial), nil, s.loopback,
 				nil),
 		},

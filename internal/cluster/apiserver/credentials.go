@@ -67,8 +67,12 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	if lifetime := cfg.CertificateLifetime; lifetime != 0 {
 		authority.Lifetime, proxies.Lifetime = lifetime, lifetime
 	}
-	return &Credentials{pki: authority, proxyPKI: proxies, serving: &servingCertificate{pki: authority},
-		expiring: &expiringClients{notice: authority.Lifetime / 4}}, nil
+	return &Credentials{
+		pki:      authority,
+		proxyPKI: proxies,
+		serving:  &servingCertificate{pki: authority},
+		expiring: &expiringClients{notice: authority.Lifetime / 4},
+	}, nil
 }
 
 // PrivilegedConfig returns a client configuration with all permissions, for the components of this process that need
@@ -115,10 +119,14 @@ func (c *Credentials) Kubeconfig(name, address string) ([]byte, error) {
 		return nil, err
 	}
 	data, err := clientcmd.Write(clientcmdapi.Config{
-		Clusters: map[string]*clientcmdapi.Cluster{name: {Server: "https://" + address,
-			CertificateAuthorityData: c.pki.CertPEM()}},
-		AuthInfos: map[string]*clientcmdapi.AuthInfo{name: {ClientCertificateData: pair.CertPEM,
-			ClientKeyData: pair.KeyPEM}},
+		Clusters: map[string]*clientcmdapi.Cluster{name: {
+			Server:                   "https://" + address,
+			CertificateAuthorityData: c.pki.CertPEM(),
+		}},
+		AuthInfos: map[string]*clientcmdapi.AuthInfo{name: {
+			ClientCertificateData: pair.CertPEM,
+			ClientKeyData:         pair.KeyPEM,
+		}},
 		Contexts:       map[string]*clientcmdapi.Context{name: {Cluster: name, AuthInfo: name}},
 		CurrentContext: name,
 	})
@@ -160,9 +168,11 @@ func (c *Credentials) kubeletClient(dial utilnet.DialFunc) (kubeletclient.Kubele
 		return kubeletclient.KubeletClientConfig{}, err
 	}
 	return kubeletclient.KubeletClientConfig{
-		Port: 10250, PreferredAddressTypes: []string{"InternalIP"}, HTTPTimeout: 5 * time.Second,
-		TLSClientConfig: kubeletclient.KubeletTLSConfig{CertFile: pair.File, KeyFile: pair.File, CAFile: c.pki.File()},
-		Lookup:          func(egressselector.NetworkContext) (utilnet.DialFunc, error) { return dial, nil },
+		Port:                  10250,
+		PreferredAddressTypes: []string{"InternalIP"},
+		HTTPTimeout:           5 * time.Second,
+		TLSClientConfig:       kubeletclient.KubeletTLSConfig{CertFile: pair.File, KeyFile: pair.File, CAFile: c.pki.File()},
+		Lookup:                func(egressselector.NetworkContext) (utilnet.DialFunc, error) { return dial, nil },
 	}, nil
 }
 

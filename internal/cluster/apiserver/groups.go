@@ -103,8 +103,10 @@ func groups(cfg *genericapiserver.Config, client kubernetes.Interface,
 		NewRESTStorage(serverstorage.APIResourceConfigSource,
 			generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 	}{
-		authenticationrest.RESTStorageProvider{Authenticator: cfg.Authentication.Authenticator,
-			APIAudiences: cfg.Authentication.APIAudiences},
+		authenticationrest.RESTStorageProvider{
+			Authenticator: cfg.Authentication.Authenticator,
+			APIAudiences:  cfg.Authentication.APIAudiences,
+		},
 		authorizationrest.RESTStorageProvider{Authorizer: authz, RuleResolver: rules},
 		autoscalingrest.RESTStorageProvider{},
 		batchrest.RESTStorageProvider{},

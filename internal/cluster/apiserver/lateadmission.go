@@ -28,13 +28,16 @@ func (l lateAdmission) register(plugins *admission.Plugins, name string, registe
 	if err != nil {
 		return fmt.Errorf("look for %s: %w", configuredBy, err)
 	}
-	p := &latePlugin{configuredBy: configuredBy, build: sync.OnceValues(func() (admission.Interface, error) {
-		upstream := admission.NewPlugins()
-		register(upstream)
-		plugin, err := upstream.InitPlugin(name, nil, l.init)
-		l.server.informers.Start(l.ctx.Done())
-		return plugin, err
-	})}
+	p := &latePlugin{
+		configuredBy: configuredBy,
+		build: sync.OnceValues(func() (admission.Interface, error) {
+			upstream := admission.NewPlugins()
+			register(upstream)
+			plugin, err := upstream.InitPlugin(name, nil, l.init)
+			l.server.informers.Start(l.ctx.Done())
+			return plugin, err
+		}),
+	}
 	p.needed.Store(found.Count > 0)
 	plugins.Register(name, func(io.Reader) (admission.Interface, error) { return p, nil })
 	return nil

@@ -90,8 +90,11 @@ func (d *dormant) before(next http.Handler) http.Handler {
 			d.watch(w, r, object, d.awake(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}))
 			return
 		}
-		json.NewEncoder(w).Encode(metav1.List{TypeMeta: list, ListMeta: metav1.ListMeta{ResourceVersion: anyVersion},
-			Items: []runtime.RawExtension{}}) // an error means that the client has disconnected
+		json.NewEncoder(w).Encode(metav1.List{
+			TypeMeta: list,
+			ListMeta: metav1.ListMeta{ResourceVersion: anyVersion},
+			Items:    []runtime.RawExtension{},
+		}) // an error means that the client has disconnected
 	})
 }
 
@@ -137,8 +140,10 @@ func (d *dormant) watch(w http.ResponseWriter, r *http.Request, kind metav1.Type
 	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyVersion}}
 	send := func() {
 		if r.URL.Query().Get("allowWatchBookmarks") == "true" {
-			json.NewEncoder(w).Encode(metav1.WatchEvent{Type: string(watch.Bookmark),
-				Object: runtime.RawExtension{Object: bookmark}})
+			json.NewEncoder(w).Encode(metav1.WatchEvent{
+				Type:   string(watch.Bookmark),
+				Object: runtime.RawExtension{Object: bookmark},
+			})
 		}
 		http.NewResponseController(w).Flush()
 	}

@@ -56,8 +56,12 @@ func (s *Server) describeAll(server *genericapiserver.GenericAPIServer, cfg *com
 	}
 	server.Handler.NonGoRestfulMux.Handle(openAPIPath, http.HandlerFunc(d.serveIndex))
 	server.Handler.NonGoRestfulMux.HandlePrefix(openAPIPath+"/", http.HandlerFunc(d.serveDocument))
-	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &version2{documents: d, services: services,
-		namer: s.namer(), crds: d.crds})
+	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &version2{
+		documents: d,
+		services:  services,
+		namer:     s.namer(),
+		crds:      d.crds,
+	})
 }
 
 // hashOf returns a hash of everything that can differ between two builds of this program: the types, which depend on

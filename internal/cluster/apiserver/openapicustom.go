@@ -49,15 +49,18 @@ func customDocument(crds []*apiextensionsv1.CustomResourceDefinition, version st
 	for _, crd := range crds {
 		fmt.Fprintln(h, crd.UID, crd.ResourceVersion)
 	}
-	return document{hash: fmt.Sprintf("%X", h.Sum(nil)), build: func() (*spec3.OpenAPI, error) {
-		var parts []*spec3.OpenAPI
-		for _, crd := range crds {
-			part, err := crdbuilder.BuildOpenAPIV3(crd, version, crdbuilder.Options{IncludeSelectableFields: true})
-			if err != nil {
-				return nil, err
+	return document{
+		hash: fmt.Sprintf("%X", h.Sum(nil)),
+		build: func() (*spec3.OpenAPI, error) {
+			var parts []*spec3.OpenAPI
+			for _, crd := range crds {
+				part, err := crdbuilder.BuildOpenAPIV3(crd, version, crdbuilder.Options{IncludeSelectableFields: true})
+				if err != nil {
+					return nil, err
+				}
+				parts = append(parts, part)
 			}
-			parts = append(parts, part)
-		}
-		return crdbuilder.MergeSpecsV3(parts...)
-	}}
+			return crdbuilder.MergeSpecsV3(parts...)
+		},
+	}
 }

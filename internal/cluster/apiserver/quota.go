@@ -9,8 +9,11 @@ import (
 )
 
 func startStore(ctx context.Context, cfg Config) (*store.Store, error) {
-	return store.Start(ctx, store.Config{Dir: filepath.Join(cfg.Dir, "etcd"), Log: cfg.Log,
-		Quota: store.QuotaForMemory(heap.MemoryLimit())})
+	return store.Start(ctx, store.Config{
+		Dir:   filepath.Join(cfg.Dir, "etcd"),
+		Log:   cfg.Log,
+		Quota: store.QuotaForMemory(heap.MemoryLimit()),
+	})
 }
 
 // CheckQuota returns an error with the cause and the cure while the store takes no new objects.

@@ -101,21 +101,31 @@ func metricsReader() rbacv1.ClusterRole {
 	for _, to := range []string{"view", "edit", "admin"} {
 		role.Labels["rbac.authorization.k8s.io/aggregate-to-"+to] = "true"
 	}
-	role.Rules = []rbacv1.PolicyRule{{APIGroups: []string{"metrics.k8s.io"}, Resources: []string{"pods", "nodes"},
-		Verbs: []string{"get", "list", "watch"}}}
+	role.Rules = []rbacv1.PolicyRule{{
+		APIGroups: []string{"metrics.k8s.io"},
+		Resources: []string{"pods", "nodes"},
+		Verbs:     []string{"get", "list", "watch"},
+	}}
 	return role
 }
 
 // poolRole lets an agent write the objects that say which nodes announce a Service, in the namespace of the pools.
 func poolRole() (rbacv1.Role, rbacv1.RoleBinding) {
 	name := metav1.ObjectMeta{Namespace: poolNamespace, Name: "minato:agent"}
-	role := rbacv1.Role{ObjectMeta: name, Rules: []rbacv1.PolicyRule{{APIGroups: []string{"metallb.io"},
-		Resources: []string{"servicebgpstatuses", "servicebgpstatuses/status",
-			"servicel2statuses", "servicel2statuses/status"},
-		Verbs: []string{"get", "list", "watch", "create", "update", "patch", "delete"}}}}
-	return role, rbacv1.RoleBinding{ObjectMeta: name,
-		RoleRef:  rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: name.Name},
-		Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}}}
+	role := rbacv1.Role{
+		ObjectMeta: name,
+		Rules: []rbacv1.PolicyRule{{
+			APIGroups: []string{"metallb.io"},
+			Resources: []string{"servicebgpstatuses", "servicebgpstatuses/status",
+				"servicel2statuses", "servicel2statuses/status"},
+			Verbs: []string{"get", "list", "watch", "create", "update", "patch", "delete"},
+		}},
+	}
+	return role, rbacv1.RoleBinding{
+		ObjectMeta: name,
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: name.Name},
+		Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}},
+	}
 }
 
 // agentRole lets an agent read the objects that decide where traffic goes. The agent may write only load balancer

@@ -103,8 +103,13 @@ func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 		}
 		config := t.tls.Clone()
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
-		t.cert, t.transport = cert, utilnet.SetTransportDefaults(&http.Transport{DialContext: t.dial,
-			TLSClientConfig: config, Proxy: http.ProxyURL(nil), MaxIdleConnsPerHost: 25, DisableCompression: true})
+		t.cert, t.transport = cert, utilnet.SetTransportDefaults(&http.Transport{
+			DialContext:         t.dial,
+			TLSClientConfig:     config,
+			Proxy:               http.ProxyURL(nil),
+			MaxIdleConnsPerHost: 25,
+			DisableCompression:  true,
+		})
 	}
 	return t.transport
 }

@@ -158,12 +158,17 @@ func (o seeded) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 // from the start, so that the first kubectl command can use them.
 func (s seeder) firstObjects() []seeded {
 	cidr := &networkingv1.ServiceCIDR{
-		ObjectMeta: metav1.ObjectMeta{Name: defaultservicecidr.DefaultServiceCIDRName,
-			Finalizers: []string{"networking.k8s.io/service-cidr-finalizer"}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name:       defaultservicecidr.DefaultServiceCIDRName,
+			Finalizers: []string{"networking.k8s.io/service-cidr-finalizer"},
+		},
 		Spec: networkingv1.ServiceCIDRSpec{CIDRs: s.ranges()},
 	}
-	cidr.Status.Conditions = []metav1.Condition{{Type: networkingv1.ServiceCIDRConditionReady,
-		Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}}
+	cidr.Status.Conditions = []metav1.Condition{{
+		Type:               networkingv1.ServiceCIDRConditionReady,
+		Status:             metav1.ConditionTrue,
+		LastTransitionTime: metav1.Now(),
+	}}
 	objects := []seeded{{networkingv1.Resource("servicecidrs"), cidr}, {storagev1.Resource("storageclasses"),
 		defaultClass()}}
 	for _, class := range scheduling.SystemPriorityClasses() {
@@ -200,8 +205,12 @@ func defaultClass() *storagev1.StorageClass {
 	later := storagev1.VolumeBindingWaitForFirstConsumer
 	expands := true
 	return &storagev1.StorageClass{
-		ObjectMeta: metav1.ObjectMeta{Name: "standard",
-			Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}},
-		Provisioner: localpv.Provisioner, VolumeBindingMode: &later, AllowVolumeExpansion: &expands,
+		ObjectMeta: metav1.ObjectMeta{
+			Name:        "standard",
+			Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"},
+		},
+		Provisioner:          localpv.Provisioner,
+		VolumeBindingMode:    &later,
+		AllowVolumeExpansion: &expands,
 	}
 }

@@ -14,7 +14,9 @@ import (
 func (s *Server) WatchServiceCIDRs(changed func()) (func() []netip.Prefix, error) {
 	informer := s.informers.Networking().V1().ServiceCIDRs().Informer()
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: func(any) { changed() }, UpdateFunc: func(_, _ any) { changed() }, DeleteFunc: func(any) { changed() },
+		AddFunc:    func(any) { changed() },
+		UpdateFunc: func(_, _ any) { changed() },
+		DeleteFunc: func(any) { changed() },
 	})
 	if err != nil {
 		return nil, fmt.Errorf("watch ServiceCIDRs: %w", err)

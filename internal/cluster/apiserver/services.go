@@ -113,12 +113,19 @@ func (s *systemServices) allocates() error {
 
 func kubernetesService(cfg Config) *corev1.Service {
 	return &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes", Namespace: metav1.NamespaceDefault,
-			Labels: map[string]string{"component": "apiserver", "provider": "kubernetes"}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name:      "kubernetes",
+			Namespace: metav1.NamespaceDefault,
+			Labels:    map[string]string{"component": "apiserver", "provider": "kubernetes"},
+		},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: firstAddr(cfg.ServiceCIDRs[0]).String(),
-			Ports: []corev1.ServicePort{{Name: "https", Port: 443, Protocol: corev1.ProtocolTCP,
-				TargetPort: intstr.FromInt32(int32(cfg.AdvertiseAddr.Port()))}},
+			Ports: []corev1.ServicePort{{
+				Name:       "https",
+				Port:       443,
+				Protocol:   corev1.ProtocolTCP,
+				TargetPort: intstr.FromInt32(int32(cfg.AdvertiseAddr.Port())),
+			}},
 		},
 	}
 }
@@ -134,10 +141,15 @@ func dnsService(cfg Config) *corev1.Service {
 		policy = corev1.IPFamilyPolicyRequireDualStack
 	}
 	return &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: "kube-dns", Namespace: metav1.NamespaceSystem,
-			Labels: map[string]string{model.DNSLabel: model.DNSLabelValue, "kubernetes.io/name": "CoreDNS"}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name:      "kube-dns",
+			Namespace: metav1.NamespaceSystem,
+			Labels:    map[string]string{model.DNSLabel: model.DNSLabelValue, "kubernetes.io/name": "CoreDNS"},
+		},
 		Spec: corev1.ServiceSpec{
-			ClusterIP: addrs[0], ClusterIPs: addrs, IPFamilyPolicy: &policy,
+			ClusterIP:      addrs[0],
+			ClusterIPs:     addrs,
+			IPFamilyPolicy: &policy,
 			Ports: []corev1.ServicePort{
 				{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
 				{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP},

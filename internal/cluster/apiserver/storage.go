@@ -45,8 +45,11 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	}
 	cfg := storagebackend.NewDefaultConfig(keyPrefix, nil)
 	codec, encodeVersioner, err := serverstorage.NewStorageCodec(serverstorage.StorageCodecConfig{
-		StorageMediaType: o.mediaType, StorageSerializer: o.codecs, StorageVersion: versions[0],
-		MemoryVersion: schema.GroupVersion{Group: gr.Group, Version: runtime.APIVersionInternal}, Config: *cfg,
+		StorageMediaType:  o.mediaType,
+		StorageSerializer: o.codecs,
+		StorageVersion:    versions[0],
+		MemoryVersion:     schema.GroupVersion{Group: gr.Group, Version: runtime.APIVersionInternal},
+		Config:            *cfg,
 	})
 	if err != nil {
 		return generic.RESTOptions{}, fmt.Errorf("store %s: %w", gr, err)
@@ -91,8 +94,11 @@ func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object)
 
 func restOptions(s *store.Store, gr schema.GroupResource, cfg *storagebackend.Config) generic.RESTOptions {
 	return generic.RESTOptions{
-		StorageConfig: cfg.ForResource(gr), Decorator: backend{s}.cached,
-		EnableGarbageCollection: true, DeleteCollectionWorkers: 1, ResourcePrefix: resourcePrefix(gr),
+		StorageConfig:           cfg.ForResource(gr),
+		Decorator:               backend{s}.cached,
+		EnableGarbageCollection: true,
+		DeleteCollectionWorkers: 1,
+		ResourcePrefix:          resourcePrefix(gr),
 	}
 }
 

@@ -38,9 +38,11 @@ func Install(binDir, confDir, network, socket string) error {
 		}
 	}
 	conf, err := json.MarshalIndent(map[string]any{
-		"cniVersion": Version, "name": network,
+		"cniVersion": Version,
+		"name":       network,
 		"plugins": []any{map[string]any{
-			"type": plugin.Name, "socket": socket,
+			"type":         plugin.Name,
+			"socket":       socket,
 			"capabilities": map[string]bool{"io.kubernetes.cri.pod-annotations": true, "portMappings": true},
 		}},
 	}, "", "  ")

@@ -44,9 +44,13 @@ func (c Config) RootDir() string { return filepath.Join(c.Dir, "root") }
 
 func (c Config) files() files {
 	return files{
-		config: filepath.Join(c.Dir, "config.toml"), log: filepath.Join(c.Dir, "containerd.log"),
-		pid: filepath.Join(c.RunDir, "containerd.pid"), socket: c.Socket(),
-		root: c.RootDir(), state: filepath.Join(c.RunDir, "state"), runc: filepath.Join(c.RunDir, "runc"),
+		config: filepath.Join(c.Dir, "config.toml"),
+		log:    filepath.Join(c.Dir, "containerd.log"),
+		pid:    filepath.Join(c.RunDir, "containerd.pid"),
+		socket: c.Socket(),
+		root:   c.RootDir(),
+		state:  filepath.Join(c.RunDir, "state"),
+		runc:   filepath.Join(c.RunDir, "runc"),
 	}
 }
 
@@ -171,9 +175,16 @@ func (c Config) settings() (settings, error) {
 	}
 	f := c.files()
 	return settings{
-		Root: f.root, State: f.state, Socket: f.socket, RuncRoot: f.runc,
-		CNIBin: c.CNIBinDir(), CNIConf: c.CNIConfDir(), Certs: filepath.Join(c.Dir, "certs.d"),
-		PauseImage: c.PauseImage, Snapshotter: snapshotter, RestrictOOM: !lower,
+		Root:        f.root,
+		State:       f.state,
+		Socket:      f.socket,
+		RuncRoot:    f.runc,
+		CNIBin:      c.CNIBinDir(),
+		CNIConf:     c.CNIConfDir(),
+		Certs:       filepath.Join(c.Dir, "certs.d"),
+		PauseImage:  c.PauseImage,
+		Snapshotter: snapshotter,
+		RestrictOOM: !lower,
 	}, nil
 }
 

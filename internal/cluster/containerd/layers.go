@@ -65,9 +65,11 @@ func (s snapshot) synced() bool { return s.Labels[syncedLabel] != "" }
 
 // label sets syncedLabel. The empty value removes it.
 func (s snapshot) label(ctx context.Context, value string) error {
-	_, err := s.client.Update(ctx, &snapshots.UpdateSnapshotRequest{Snapshotter: s.snapshotter,
-		Info:       &snapshots.Info{Name: s.Name, Labels: map[string]string{syncedLabel: value}},
-		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"labels." + syncedLabel}}})
+	_, err := s.client.Update(ctx, &snapshots.UpdateSnapshotRequest{
+		Snapshotter: s.snapshotter,
+		Info:        &snapshots.Info{Name: s.Name, Labels: map[string]string{syncedLabel: value}},
+		UpdateMask:  &fieldmaskpb.FieldMask{Paths: []string{"labels." + syncedLabel}},
+	})
 	return ignoreNotFound(err)
 }
 

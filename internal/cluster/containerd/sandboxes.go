@@ -33,8 +33,11 @@ func (d *Daemon) ListSandboxes(ctx context.Context) (all []model.Sandbox, err er
 		}
 		pod := listed.GetMetadata()
 		network := answer.GetStatus().GetNetwork()
-		s := model.Sandbox{ID: listed.Id, UID: pod.GetUid(),
-			Pod: model.ObjectName{Namespace: pod.GetNamespace(), Name: pod.GetName()}}
+		s := model.Sandbox{
+			ID:  listed.Id,
+			UID: pod.GetUid(),
+			Pod: model.ObjectName{Namespace: pod.GetNamespace(), Name: pod.GetName()},
+		}
 		texts := []string{network.GetIp()}
 		for _, more := range network.GetAdditionalIps() {
 			texts = append(texts, more.GetIp())

@@ -42,8 +42,10 @@ func (b *builder) balancerFinalizers() {
 			f.queue.Add(cache.MetaObjectToName(s))
 		}
 	}
-	_, err := informer.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: enqueue,
-		UpdateFunc: func(_, o any) { enqueue(o) }})
+	_, err := informer.Informer().AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    enqueue,
+		UpdateFunc: func(_, o any) { enqueue(o) },
+	})
 	b.add("service-finalizer", err, f.run)
 }
 

@@ -10,8 +10,10 @@ import (
 
 // policies adds the controller that checks the types in the expressions of ValidatingAdmissionPolicies.
 func (b *builder) policies() {
-	checker := &validating.TypeChecker{RestMapper: b.mapper,
-		SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: b.client.Discovery()}}
+	checker := &validating.TypeChecker{
+		RestMapper:     b.mapper,
+		SchemaResolver: &resolver.ClientDiscoveryResolver{Discovery: b.client.Discovery()},
+	}
 	status, err := validatingadmissionpolicystatus.NewController(
 		b.inf.Admissionregistration().V1().ValidatingAdmissionPolicies(),
 		b.client.AdmissionregistrationV1().ValidatingAdmissionPolicies(), checker)

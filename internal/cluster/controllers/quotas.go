@@ -37,11 +37,16 @@ func (b *builder) quotaController(ctx context.Context) {
 	}
 	discover := b.client.Discovery().ServerPreferredNamespacedResources
 	quotas, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
-		QuotaClient: b.client.CoreV1(), ResourceQuotaInformer: b.inf.Core().V1().ResourceQuotas(),
-		ResyncPeriod: every(quotaRecount), ReplenishmentResyncPeriod: every(quotaResync),
-		Registry: generic.NewRegistry(config.Evaluators()), IgnoredResourcesFunc: config.IgnoredResources,
-		DiscoveryFunc: discover, InformersStarted: b.started, InformerFactory: b.objects,
-		UpdateFilter: quotainstall.DefaultUpdateFilter(),
+		QuotaClient:               b.client.CoreV1(),
+		ResourceQuotaInformer:     b.inf.Core().V1().ResourceQuotas(),
+		ResyncPeriod:              every(quotaRecount),
+		ReplenishmentResyncPeriod: every(quotaResync),
+		Registry:                  generic.NewRegistry(config.Evaluators()),
+		IgnoredResourcesFunc:      config.IgnoredResources,
+		DiscoveryFunc:             discover,
+		InformersStarted:          b.started,
+		InformerFactory:           b.objects,
+		UpdateFilter:              quotainstall.DefaultUpdateFilter(),
 	})
 	b.add("resourcequota", err, func(ctx context.Context) { quotas.Run(ctx, workers) })
 	b.add("resourcequota-discovery", err, func(ctx context.Context) { quotas.Sync(ctx, discover, discoveryPeriod) })

@@ -48,9 +48,15 @@ func (b *builder) volumeControllers(ctx context.Context) {
 	pods := core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
-		KubeClient: advising{b.client}, SyncPeriod: claimsResync, VolumePlugins: plugins, VolumeInformer: volumes,
-		ClaimInformer: claims, ClassInformer: b.inf.Storage().V1().StorageClasses(), PodInformer: pods,
-		NodeInformer: core.Nodes(), EnableDynamicProvisioning: true,
+		KubeClient:                advising{b.client},
+		SyncPeriod:                claimsResync,
+		VolumePlugins:             plugins,
+		VolumeInformer:            volumes,
+		ClaimInformer:             claims,
+		ClassInformer:             b.inf.Storage().V1().StorageClasses(),
+		PodInformer:               pods,
+		NodeInformer:              core.Nodes(),
+		EnableDynamicProvisioning: true,
 	})
 	b.add("persistentvolume-binder", err, func(ctx context.Context) { binder.Run(ctx) })
 

@@ -116,17 +116,28 @@ func (d *definition) establish(old *definition) {
 	metav1.SetMetaDataAnnotation(&d.ObjectMeta, installedAnnotation, strconv.FormatInt(d.Generation, 10))
 	// minato owns only its annotation, so a server-side apply has no conflict. Without any entry, the API would give
 	// all fields to a manager named before-first-apply.
-	d.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: fieldManager, Operation: metav1.ManagedFieldsOperationUpdate,
-		APIVersion: d.APIVersion, Time: &now, FieldsType: "FieldsV1",
-		FieldsV1: metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + installedAnnotation + `":{}}}}`)}}
+	d.ManagedFields = []metav1.ManagedFieldsEntry{{
+		Manager:    fieldManager,
+		Operation:  metav1.ManagedFieldsOperationUpdate,
+		APIVersion: d.APIVersion,
+		Time:       &now,
+		FieldsType: "FieldsV1",
+		FieldsV1:   metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + installedAnnotation + `":{}}}}`),
+	}}
 	d.Status.AcceptedNames = d.Spec.names
 	// These are the words of upstream's controllers, which would otherwise write each CRD again.
 	for _, c := range []apiextensionsv1.CustomResourceDefinitionCondition{
-		{Type: apiextensionsv1.KubernetesAPIApprovalPolicyConformant, Reason: "ApprovedAnnotation",
-			Message: "approved in " + d.Annotations[apiextensionsv1.KubeAPIApprovedAnnotation]},
+		{
+			Type:    apiextensionsv1.KubernetesAPIApprovalPolicyConformant,
+			Reason:  "ApprovedAnnotation",
+			Message: "approved in " + d.Annotations[apiextensionsv1.KubeAPIApprovedAnnotation],
+		},
 		{Type: apiextensionsv1.NamesAccepted, Reason: "NoConflicts", Message: "no conflicts found"},
-		{Type: apiextensionsv1.Established, Reason: "InitialNamesAccepted",
-			Message: "the initial names have been accepted"},
+		{
+			Type:    apiextensionsv1.Established,
+			Reason:  "InitialNamesAccepted",
+			Message: "the initial names have been accepted",
+		},
 	} {
 		c.Status = apiextensionsv1.ConditionTrue
 		c.LastTransitionTime = now

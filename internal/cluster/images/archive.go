@@ -78,9 +78,13 @@ func (s *Store) decompress(ctx context.Context, file string) (string, error) {
 }
 
 // otherFormats are the first bytes of files that people mistake for image archives.
-var otherFormats = map[string]string{"PK\x03\x04": "a zip file", "7z\xbc\xaf": "a 7z file",
-	"\x04\x22\x4d\x18": "compressed with lz4", "\x1f\x8b\x08\x00": "compressed twice",
-	"\x1f\x8b\x08\x08": "compressed twice"}
+var otherFormats = map[string]string{
+	"PK\x03\x04":       "a zip file",
+	"7z\xbc\xaf":       "a 7z file",
+	"\x04\x22\x4d\x18": "compressed with lz4",
+	"\x1f\x8b\x08\x00": "compressed twice",
+	"\x1f\x8b\x08\x08": "compressed twice",
+}
 
 // inspectArchive checks that a file is a whole tar file, and reports whether it has the list of images of `docker save`
 // and that of an OCI layout.

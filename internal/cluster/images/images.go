@@ -65,8 +65,12 @@ type Store struct {
 
 // Open opens or creates the store in dir, and removes damaged images, and blobs that no image refers to.
 func Open(dir string, log *slog.Logger) (*Store, error) {
-	s := &Store{dir: dir, blobs: blobs(filepath.Join(dir, "blobs", "sha256")), pushed: blobs(filepath.Join(dir, "pushed")),
-		log: log}
+	s := &Store{
+		dir:    dir,
+		blobs:  blobs(filepath.Join(dir, "blobs", "sha256")),
+		pushed: blobs(filepath.Join(dir, "pushed")),
+		log:    log,
+	}
 	if err := errors.Join(os.MkdirAll(string(s.blobs), 0o700), os.RemoveAll(string(s.pushed)),
 		os.Mkdir(string(s.pushed), 0o700)); err != nil {
 		return nil, fmt.Errorf("make the image store: %w", err)

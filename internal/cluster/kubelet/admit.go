@@ -60,8 +60,11 @@ func (w *worker) admit(ctx context.Context, runtime *kubecontainer.PodStatus) (b
 	}
 	w.recorder.Event(w.pod, v1.EventTypeWarning, result.Reason, result.Message)
 	w.setStatus(v1.PodStatus{
-		QOSClass: qos.GetPodQOS(w.pod), Phase: v1.PodFailed, ObservedGeneration: w.pod.Generation,
-		Reason: result.Reason, Message: "Pod was rejected: " + result.Message,
+		QOSClass:           qos.GetPodQOS(w.pod),
+		Phase:              v1.PodFailed,
+		ObservedGeneration: w.pod.Generation,
+		Reason:             result.Reason,
+		Message:            "Pod was rejected: " + result.Message,
 	})
 	return false, nil
 }

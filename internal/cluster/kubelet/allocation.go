@@ -42,8 +42,11 @@ func longRunning(pod *v1.Pod) (all []*v1.Container) {
 
 // allocate allocates what a specification asks for.
 func allocate(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *allocation {
-	a := &allocation{Pod: pod.Spec.Resources.DeepCopy(), Containers: make(map[string]v1.ResourceRequirements),
-		Actuated: actuated}
+	a := &allocation{
+		Pod:        pod.Spec.Resources.DeepCopy(),
+		Containers: make(map[string]v1.ResourceRequirements),
+		Actuated:   actuated,
+	}
 	for _, c := range longRunning(pod) {
 		a.Containers[c.Name] = *c.Resources.DeepCopy()
 	}

@@ -85,13 +85,17 @@ func (g *podConfigs) container(ctx context.Context, pod *v1.Pod, c *v1.Container
 	}
 	command, args := kubecontainer.ExpandContainerCommandAndArgs(c, vars)
 	config := &cri.ContainerConfig{
-		Metadata: &cri.ContainerMetadata{Name: c.Name, Attempt: uint32(attempt)},
-		Image:    &cri.ImageSpec{Image: ref, UserSpecifiedImage: c.Image},
-		Command:  command, Args: args, WorkingDir: c.WorkingDir,
-		Labels:  g.runtime.labels(identify(pod)),
-		LogPath: filepath.Join(c.Name, strconv.Itoa(attempt)+".log"),
-		Stdin:   c.Stdin, StdinOnce: c.StdinOnce, Tty: c.TTY,
-		Mounts: mounts,
+		Metadata:   &cri.ContainerMetadata{Name: c.Name, Attempt: uint32(attempt)},
+		Image:      &cri.ImageSpec{Image: ref, UserSpecifiedImage: c.Image},
+		Command:    command,
+		Args:       args,
+		WorkingDir: c.WorkingDir,
+		Labels:     g.runtime.labels(identify(pod)),
+		LogPath:    filepath.Join(c.Name, strconv.Itoa(attempt)+".log"),
+		Stdin:      c.Stdin,
+		StdinOnce:  c.StdinOnce,
+		Tty:        c.TTY,
+		Mounts:     mounts,
 		Annotations: map[string]string{
 			annotationHash:        strconv.FormatUint(kubecontainer.HashContainer(c), 16),
 			annotationRestarts:    strconv.Itoa(attempt),
@@ -195,8 +199,12 @@ func (g *podConfigs) mount(pod *v1.Pod, c *v1.Container, i int, vars []kubeconta
 	if !ok {
 		return nil, fmt.Errorf("cannot find volume %q to mount into container %q", m.Name, c.Name)
 	}
-	mount := &cri.Mount{HostPath: volume.Path, ContainerPath: m.MountPath, Readonly: m.ReadOnly || volume.ReadOnly,
-		Propagation: propagation(m)}
+	mount := &cri.Mount{
+		HostPath:      volume.Path,
+		ContainerPath: m.MountPath,
+		Readonly:      m.ReadOnly || volume.ReadOnly,
+		Propagation:   propagation(m),
+	}
 	if !filepath.IsAbs(mount.ContainerPath) {
 		mount.ContainerPath = "/" + mount.ContainerPath
 	}

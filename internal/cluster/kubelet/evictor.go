@@ -79,12 +79,14 @@ func newEvictor(measure func() *stats.FsStats, images eviction.ImageGC, log *slo
 	e := &Evictor{disk: measure, log: log, leastBytes: free(15), leastInodes: *disk.Inodes / 100 * 5}
 	var thresholds []evictionapi.Threshold
 	for signal, least := range map[evictionapi.Signal]uint64{ // eviction.DefaultEvictionHard
-		evictionapi.SignalNodeFsAvailable: free(10), evictionapi.SignalImageFsAvailable: e.leastBytes,
+		evictionapi.SignalNodeFsAvailable:  free(10),
+		evictionapi.SignalImageFsAvailable: e.leastBytes,
 		evictionapi.SignalNodeFsInodesFree: e.leastInodes,
 	} {
 		thresholds = append(thresholds, evictionapi.Threshold{
-			Signal: signal, Operator: evictionapi.OpLessThan,
-			Value: evictionapi.ThresholdValue{Quantity: resource.NewQuantity(int64(least), resource.BinarySI)},
+			Signal:   signal,
+			Operator: evictionapi.OpLessThan,
+			Value:    evictionapi.ThresholdValue{Quantity: resource.NewQuantity(int64(least), resource.BinarySI)},
 		})
 	}
 	config := eviction.Config{PressureTransitionPeriod: pressurePeriod, Thresholds: thresholds}
@@ -149,8 +151,12 @@ func (e *Evictor) evict(pod *v1.Pod, _ bool, _ *int64, set func(*v1.PodStatus)) 
 	set(status)
 	for _, n := range e.registered() {
 		if w := n.find(pod.UID); w != nil {
-			w.desired.evict(&verdict{event: v1.EventTypeWarning, reason: status.Reason, message: status.Message,
-				disruption: disruption(status)})
+			w.desired.evict(&verdict{
+				event:      v1.EventTypeWarning,
+				reason:     status.Reason,
+				message:    status.Message,
+				disruption: disruption(status),
+			})
 		}
 	}
 	return nil
@@ -197,7 +203,8 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 		return nil, errUnmeasured
 	}
 	summary := &stats.Summary{Node: stats.NodeStats{
-		Fs: disk, Runtime: &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
+		Fs:               disk,
+		Runtime:          &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
 		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}},
 	}}
 	due := !time.Now().Before(s.measure)

@@ -64,10 +64,14 @@ func (r *hookRunner) http(ctx context.Context, pod *v1.Pod, c *v1.Container, ips
 	if err != nil {
 		return err
 	}
-	client := http.Client{CheckRedirect: httpprobe.RedirectChecker(false), Transport: &http.Transport{
-		DialContext: r.dial, DisableKeepAlives: true,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // as upstream: a hook proves nothing about identity
-	}}
+	client := http.Client{
+		CheckRedirect: httpprobe.RedirectChecker(false),
+		Transport: &http.Transport{
+			DialContext:       r.dial,
+			DisableKeepAlives: true,
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as upstream: a hook proves nothing about identity
+		},
+	}
 	response, err := client.Do(request.WithContext(ctx))
 	if err == nil {
 		return awaitBody(response)

@@ -157,8 +157,14 @@ func New(cfg Config) (*Kubelet, error) {
 		mirrors:  mirrors,
 		statics:  newStaticPods(cfg, node, pods, mirrors, recorder),
 		usage: &usageStats{
-			pods: pods, runtime: runtime, node: cfg.NodeName, memory: capacity.Memory().Value(), stateDir: cfg.StateDir,
-			begun: begun, ofPods: usage.Sampler{Read: meter.Read}, ofContainers: usage.Sampler{Read: meter.Read},
+			pods:         pods,
+			runtime:      runtime,
+			node:         cfg.NodeName,
+			memory:       capacity.Memory().Value(),
+			stateDir:     cfg.StateDir,
+			begun:        begun,
+			ofPods:       usage.Sampler{Read: meter.Read},
+			ofContainers: usage.Sampler{Read: meter.Read},
 		},
 		watcher: &runtimeWatcher{
 			runtime: runtime,
@@ -209,23 +215,47 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		},
 	}
 	hooks := &hookRunner{runtime, cfg.Netns.DialContext, cfg.Addresses[0].String(), recorder}
-	stopper := &containerStopper{runtime: runtime, monitor: monitor, hooks: hooks, recorder: recorder, log: cfg.Log,
-		begun: begun, withdrawn: cfg.WaitPodWithdrawn, settled: cfg.WaitDataplaneSynced}
+	stopper := &containerStopper{
+		runtime:   runtime,
+		monitor:   monitor,
+		hooks:     hooks,
+		recorder:  recorder,
+		log:       cfg.Log,
+		begun:     begun,
+		withdrawn: cfg.WaitPodWithdrawn,
+		settled:   cfg.WaitDataplaneSynced,
+	}
 	images := newImagePuller(cfg.Client, cfg.Images, recorder, cfg.Log)
 	images.registries = cfg.Registries
 	configs := &podConfigs{
-		client: cfg.Client, runtime: runtime, images: images, volumes: volumes, domain: cfg.ClusterDomain,
-		seccompDir: cfg.SeccompDir, nodeIsHost: cfg.Netns.IsHost(), memory: memory.Value(),
-		ids: usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
+		client:     cfg.Client,
+		runtime:    runtime,
+		images:     images,
+		volumes:    volumes,
+		domain:     cfg.ClusterDomain,
+		seccompDir: cfg.SeccompDir,
+		nodeIsHost: cfg.Netns.IsHost(),
+		memory:     memory.Value(),
+		ids:        usableIDs{idmap.Read(idmap.UIDMapFile), idmap.Read(idmap.GIDMapFile)},
 		dns: podResolvers{dns.NewConfigurer(recorder, recorder.node, netIPs(cfg.Addresses), netIPs(cfg.ClusterDNS),
 			cfg.ClusterDomain, cfg.HostResolvConf), resolvedConf, cfg.ClusterDNS, cfg.Addresses, cfg.Netns.IsHost()},
 		sources: &podSources{cfg.Client, cfg.Services, cfg.ServicesSynced, capacity, cfg.Addresses},
 	}
 	return &podServices{
-		client: cfg.Client, runtime: runtime, disk: podDisk{runtime, volumes}, volumes: volumes, tokens: tokens,
-		configs: configs, stopper: stopper, monitor: monitor, recorder: recorder, log: cfg.Log, hostIPs: cfg.Addresses,
-		starter:  &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
-		statuses: newStatusWriter(cfg.Client, cfg.Log), certificates: certificates,
+		client:       cfg.Client,
+		runtime:      runtime,
+		disk:         podDisk{runtime, volumes},
+		volumes:      volumes,
+		tokens:       tokens,
+		configs:      configs,
+		stopper:      stopper,
+		monitor:      monitor,
+		recorder:     recorder,
+		log:          cfg.Log,
+		hostIPs:      cfg.Addresses,
+		starter:      &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
+		statuses:     newStatusWriter(cfg.Client, cfg.Log),
+		certificates: certificates,
 	}
 }
 
@@ -293,8 +323,14 @@ func (k *Kubelet) serve(ctx context.Context, listener net.Listener) {
 		*podWorkers
 		*usageStats
 	}{k.pods, k.usage}
-	s := server.Server{Pods: pods, Runtime: k.cfg.Runtime, LogDir: k.cfg.PodLogsDir, NodeName: k.cfg.NodeName,
-		Client: k.cfg.Client, Log: k.cfg.Log}
+	s := server.Server{
+		Pods:     pods,
+		Runtime:  k.cfg.Runtime,
+		LogDir:   k.cfg.PodLogsDir,
+		NodeName: k.cfg.NodeName,
+		Client:   k.cfg.Client,
+		Log:      k.cfg.Log,
+	}
 	err := s.Serve(ctx, listener, k.cfg.ServingCert, k.cfg.ClientCA)
 	if err != nil {
 		k.cfg.Log.Error("the kubelet's HTTPS server failed", "error", err)

@@ -57,15 +57,28 @@ type nodeObject struct {
 
 func newNodeObject(cfg Config, capacity v1.ResourceList, recorder *recorder) *nodeObject {
 	labels := map[string]string{
-		v1.LabelHostname: cfg.NodeName, v1.LabelOSStable: goruntime.GOOS, v1.LabelArchStable: goruntime.GOARCH,
-		"beta.kubernetes.io/os": goruntime.GOOS, "beta.kubernetes.io/arch": goruntime.GOARCH,
+		v1.LabelHostname:          cfg.NodeName,
+		v1.LabelOSStable:          goruntime.GOOS,
+		v1.LabelArchStable:        goruntime.GOARCH,
+		"beta.kubernetes.io/os":   goruntime.GOOS,
+		"beta.kubernetes.io/arch": goruntime.GOARCH,
 	}
 	maps.Copy(labels, cfg.Labels)
 	return &nodeObject{
-		client: cfg.Client, runtime: cfg.Runtime, images: cfg.Images, recorder: recorder, log: cfg.Log,
-		name: cfg.NodeName, addresses: cfg.Addresses, podCIDRs: cfg.PodCIDRs, labels: labels, capacity: capacity,
-		lease: cfg.LeaseInterval, pressure: cfg.Evictor.pressure,
-		registered: make(chan struct{}), stale: wake.New(),
+		client:     cfg.Client,
+		runtime:    cfg.Runtime,
+		images:     cfg.Images,
+		recorder:   recorder,
+		log:        cfg.Log,
+		name:       cfg.NodeName,
+		addresses:  cfg.Addresses,
+		podCIDRs:   cfg.PodCIDRs,
+		labels:     labels,
+		capacity:   capacity,
+		lease:      cfg.LeaseInterval,
+		pressure:   cfg.Evictor.pressure,
+		registered: make(chan struct{}),
+		stale:      wake.New(),
 	}
 }
 

@@ -91,8 +91,14 @@ func (n *nodeObject) describe(ctx context.Context, s *v1.NodeStatus) {
 // nodeHeartbeat.
 func setCondition(s *v1.NodeStatus, kind v1.NodeConditionType, status v1.ConditionStatus, reason, message string) {
 	now := metav1.Now()
-	c := v1.NodeCondition{Type: kind, Status: status, Reason: reason, Message: message, LastHeartbeatTime: now,
-		LastTransitionTime: now}
+	c := v1.NodeCondition{
+		Type:               kind,
+		Status:             status,
+		Reason:             reason,
+		Message:            message,
+		LastHeartbeatTime:  now,
+		LastTransitionTime: now,
+	}
 	_, old := nodeutil.GetNodeCondition(s, kind)
 	if old == nil {
 		s.Conditions = append(s.Conditions, c)
@@ -125,18 +131,24 @@ func nodeImages(images []*cri.Image) []v1.ContainerImage {
 	slices.SortFunc(images, func(a, b *cri.Image) int { return int(b.Size) - int(a.Size) })
 	var list []v1.ContainerImage
 	for _, image := range images[:min(len(images), most)] {
-		list = append(list, v1.ContainerImage{Names: append(slices.Clone(image.RepoDigests), image.RepoTags...),
-			SizeBytes: int64(image.Size)})
+		list = append(list, v1.ContainerImage{
+			Names:     append(slices.Clone(image.RepoDigests), image.RepoTags...),
+			SizeBytes: int64(image.Size),
+		})
 	}
 	return list
 }
 
 func (n *nodeObject) nodeInfo(ctx context.Context) v1.NodeSystemInfo {
 	info := v1.NodeSystemInfo{
-		MachineID: firstLine("/etc/machine-id"), SystemUUID: firstLine("/sys/class/dmi/id/product_uuid"),
-		BootID:        firstLine("/proc/sys/kernel/random/boot_id"),
-		KernelVersion: firstLine("/proc/sys/kernel/osrelease"), OSImage: osImage(),
-		KubeletVersion: version.Get().GitVersion, OperatingSystem: goruntime.GOOS, Architecture: goruntime.GOARCH,
+		MachineID:       firstLine("/etc/machine-id"),
+		SystemUUID:      firstLine("/sys/class/dmi/id/product_uuid"),
+		BootID:          firstLine("/proc/sys/kernel/random/boot_id"),
+		KernelVersion:   firstLine("/proc/sys/kernel/osrelease"),
+		OSImage:         osImage(),
+		KubeletVersion:  version.Get().GitVersion,
+		OperatingSystem: goruntime.GOOS,
+		Architecture:    goruntime.GOARCH,
 	}
 	if r, err := n.runtime.Version(ctx, ""); err == nil {
 		info.ContainerRuntimeVersion = r.RuntimeName + "://" + r.RuntimeVersion

@@ -106,14 +106,23 @@ func containerStatus(ctx context.Context, runtime internalapi.RuntimeService,
 	hash, _ := strconv.ParseUint(s.Annotations[annotationHash], 16, 64)
 	restarts, _ := strconv.Atoi(s.Annotations[annotationRestarts])
 	status := &kubecontainer.Status{
-		ID: kubecontainer.ContainerID{Type: runtimeName, ID: s.Id}, Name: s.GetMetadata().GetName(),
-		Image: s.GetImage().GetImage(), ImageID: s.ImageRef, ImageRef: s.ImageRef,
-		Hash: hash, RestartCount: restarts, State: containerState(s.State), CreatedAt: time.Unix(0, s.CreatedAt),
+		ID:           kubecontainer.ContainerID{Type: runtimeName, ID: s.Id},
+		Name:         s.GetMetadata().GetName(),
+		Image:        s.GetImage().GetImage(),
+		ImageID:      s.ImageRef,
+		ImageRef:     s.ImageRef,
+		Hash:         hash,
+		RestartCount: restarts,
+		State:        containerState(s.State),
+		CreatedAt:    time.Unix(0, s.CreatedAt),
 	}
 	status.Resources = createdWith(s.Annotations[annotationResources])
 	if u := s.GetUser().GetLinux(); u != nil {
-		status.User = &kubecontainer.ContainerUser{Linux: &kubecontainer.LinuxContainerUser{UID: u.Uid, GID: u.Gid,
-			SupplementalGroups: u.SupplementalGroups}}
+		status.User = &kubecontainer.ContainerUser{Linux: &kubecontainer.LinuxContainerUser{
+			UID:                u.Uid,
+			GID:                u.Gid,
+			SupplementalGroups: u.SupplementalGroups,
+		}}
 	}
 	if s.State != cri.ContainerState_CONTAINER_CREATED {
 		status.StartedAt = time.Unix(0, s.StartedAt)

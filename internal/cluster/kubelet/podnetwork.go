@@ -28,8 +28,10 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 			delete(labels, key)
 		}
 	}
-	sandboxes, err := runtime.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: labels,
-		State: &cri.PodSandboxStateValue{State: cri.PodSandboxState_SANDBOX_READY}})
+	sandboxes, err := runtime.ListPodSandbox(ctx, &cri.PodSandboxFilter{
+		LabelSelector: labels,
+		State:         &cri.PodSandboxStateValue{State: cri.PodSandboxState_SANDBOX_READY},
+	})
 	if err != nil {
 		return PodNetwork{}, fmt.Errorf("find the sandbox of pod %s: %w", id, err)
 	} else if len(sandboxes) == 0 {
@@ -46,6 +48,10 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 		return PodNetwork{}, fmt.Errorf("the sandbox of pod %s has no process", id)
 	}
 	proc := "/proc/" + strconv.Itoa(sandbox.Pid)
-	return PodNetwork{Netns: proc + "/ns/net", ResolvConf: proc + "/root/etc/resolv.conf", ProcNetDir: proc + "/net",
-		Hosts: filepath.Join(podsDir(k.cfg.StateDir), string(identityOf(sandboxes[0].Labels).uid), "etc-hosts")}, nil
+	return PodNetwork{
+		Netns:      proc + "/ns/net",
+		ResolvConf: proc + "/root/etc/resolv.conf",
+		ProcNetDir: proc + "/net",
+		Hosts:      filepath.Join(podsDir(k.cfg.StateDir), string(identityOf(sandboxes[0].Labels).uid), "etc-hosts"),
+	}, nil
 }

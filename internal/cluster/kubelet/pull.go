@@ -63,8 +63,14 @@ type imagePuller struct {
 
 func newImagePuller(client kubernetes.Interface, images internalapi.ImageManagerService, recorder *recorder,
 	log *slog.Logger) *imagePuller {
-	return &imagePuller{client: client, images: images, recorder: recorder, log: log,
-		backOff: flowcontrol.NewBackOff(backOffBase, backOffLimit), last: make(map[string]failedPull)}
+	return &imagePuller{
+		client:   client,
+		images:   images,
+		recorder: recorder,
+		log:      log,
+		backOff:  flowcontrol.NewBackOff(backOffBase, backOffLimit),
+		last:     make(map[string]failedPull),
+	}
 }
 
 // failedPull is the error of the last pull, and the time of the next attempt.
@@ -188,8 +194,12 @@ func (p *imagePuller) credentials(ctx context.Context, pod *v1.Pod, repository s
 	var auths []*cri.AuthConfig
 	for _, c := range credentials {
 		auths = append(auths, &cri.AuthConfig{
-			Username: c.Username, Password: c.Password, Auth: c.Auth, ServerAddress: c.ServerAddress,
-			IdentityToken: c.IdentityToken, RegistryToken: c.RegistryToken,
+			Username:      c.Username,
+			Password:      c.Password,
+			Auth:          c.Auth,
+			ServerAddress: c.ServerAddress,
+			IdentityToken: c.IdentityToken,
+			RegistryToken: c.RegistryToken,
 		})
 	}
 	return auths, nil

@@ -16,7 +16,8 @@ import (
 func followObjects(ctx context.Context, configMaps, secrets cache.SharedIndexInformer,
 	changed func(kind volumes.Kind, namespace, name string)) error {
 	for kind, informer := range map[volumes.Kind]cache.SharedIndexInformer{
-		volumes.ConfigMap: configMaps, volumes.Secret: secrets,
+		volumes.ConfigMap: configMaps,
+		volumes.Secret:    secrets,
 	} {
 		if informer == nil {
 			continue
@@ -27,7 +28,8 @@ func followObjects(ctx context.Context, configMaps, secrets cache.SharedIndexInf
 			}
 		}
 		registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc: notify, DeleteFunc: notify,
+			AddFunc:    notify,
+			DeleteFunc: notify,
 			UpdateFunc: func(old, o any) {
 				if old.(metav1.Object).GetResourceVersion() != o.(metav1.Object).GetResourceVersion() { // not just a resync
 					notify(o)

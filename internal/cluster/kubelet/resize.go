@@ -230,13 +230,19 @@ func (r *podResizer) fits(what, cgroup string, limit int64) error {
 func (r report) resizeConditions() (all []v1.PodCondition) {
 	if p := r.resizing.pending; p != nil {
 		all = append(all, v1.PodCondition{
-			Type: v1.PodResizePending, Status: v1.ConditionTrue, Reason: p.reason, Message: p.message,
+			Type:               v1.PodResizePending,
+			Status:             v1.ConditionTrue,
+			Reason:             p.reason,
+			Message:            p.message,
 			ObservedGeneration: p.generation,
 		})
 	}
 	if r.resizes() {
-		progress := v1.PodCondition{Type: v1.PodResizeInProgress, Status: v1.ConditionTrue,
-			ObservedGeneration: r.pod.Generation}
+		progress := v1.PodCondition{
+			Type:               v1.PodResizeInProgress,
+			Status:             v1.ConditionTrue,
+			ObservedGeneration: r.pod.Generation,
+		}
 		if r.resizing.failure != "" {
 			progress.Reason = v1.PodReasonError
 			progress.Message = r.resizing.failure

@@ -57,8 +57,10 @@ func podResources(pod *v1.Pod) *v1.ResourceRequirements {
 func containerResources(pod *v1.Pod, c *v1.Container) v1.ResourceRequirements {
 	r := c.Resources
 	if pod.Spec.Resources != nil {
-		r.Limits = kubeletutil.GetLimits(&kubeletutil.ResourceOpts{PodResources: pod.Spec.Resources,
-			ContainerResources: &c.Resources})
+		r.Limits = kubeletutil.GetLimits(&kubeletutil.ResourceOpts{
+			PodResources:       pod.Spec.Resources,
+			ContainerResources: &c.Resources,
+		})
 	}
 	return r
 }
@@ -104,8 +106,10 @@ func createdWith(note string) *kubecontainer.ContainerResources {
 
 func quantities(r v1.ResourceRequirements) *kubecontainer.ContainerResources {
 	return &kubecontainer.ContainerResources{
-		CPURequest: quantity(r.Requests, v1.ResourceCPU), CPULimit: quantity(r.Limits, v1.ResourceCPU),
-		MemoryRequest: quantity(r.Requests, v1.ResourceMemory), MemoryLimit: quantity(r.Limits, v1.ResourceMemory),
+		CPURequest:    quantity(r.Requests, v1.ResourceCPU),
+		CPULimit:      quantity(r.Limits, v1.ResourceCPU),
+		MemoryRequest: quantity(r.Requests, v1.ResourceMemory),
+		MemoryLimit:   quantity(r.Limits, v1.ResourceMemory),
 	}
 }
 

@@ -52,8 +52,10 @@ type nodeRuntime struct {
 // labels returns the labels by which the sandbox and the containers of a pod are found again.
 func (r *nodeRuntime) labels(id identity) map[string]string {
 	return map[string]string{
-		kubelettypes.KubernetesPodNameLabel: id.name, kubelettypes.KubernetesPodNamespaceLabel: id.namespace,
-		kubelettypes.KubernetesPodUIDLabel: string(id.uid), labelNode: r.node,
+		kubelettypes.KubernetesPodNameLabel:      id.name,
+		kubelettypes.KubernetesPodNamespaceLabel: id.namespace,
+		kubelettypes.KubernetesPodUIDLabel:       string(id.uid),
+		labelNode:                                r.node,
 	}
 }
 
@@ -87,8 +89,10 @@ func (r *nodeRuntime) sandboxes(ctx context.Context) ([]*cri.PodSandbox, error) 
 
 // containers lists the containers of the node, or only those in a state.
 func (r *nodeRuntime) containers(ctx context.Context, state *cri.ContainerStateValue) ([]*cri.Container, error) {
-	list, err := r.ListContainers(ctx, &cri.ContainerFilter{State: state,
-		LabelSelector: map[string]string{labelNode: r.node}})
+	list, err := r.ListContainers(ctx, &cri.ContainerFilter{
+		State:         state,
+		LabelSelector: map[string]string{labelNode: r.node},
+	})
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}

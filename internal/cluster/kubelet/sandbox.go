@@ -34,8 +34,12 @@ func (g *podConfigs) sandbox(ctx context.Context, pod *v1.Pod, attempt uint32) (
 		return nil, err
 	}
 	config := &cri.PodSandboxConfig{
-		Metadata: &cri.PodSandboxMetadata{Name: pod.Name, Namespace: pod.Namespace, Uid: string(pod.UID),
-			Attempt: attempt},
+		Metadata: &cri.PodSandboxMetadata{
+			Name:      pod.Name,
+			Namespace: pod.Namespace,
+			Uid:       string(pod.UID),
+			Attempt:   attempt,
+		},
 		Hostname:     uts,
 		LogDirectory: g.runtime.logDir(identify(pod)),
 		DnsConfig:    dns,
@@ -86,8 +90,12 @@ func portMappings(pod *v1.Pod) (all []*cri.PortMapping) {
 	for _, c := range longRunning(pod) {
 		for _, p := range c.Ports {
 			if p.HostPort != 0 {
-				all = append(all, &cri.PortMapping{Protocol: cri.Protocol(cri.Protocol_value[string(p.Protocol)]),
-					ContainerPort: p.ContainerPort, HostPort: p.HostPort, HostIp: p.HostIP})
+				all = append(all, &cri.PortMapping{
+					Protocol:      cri.Protocol(cri.Protocol_value[string(p.Protocol)]),
+					ContainerPort: p.ContainerPort,
+					HostPort:      p.HostPort,
+					HostIp:        p.HostIP,
+				})
 			}
 		}
 	}
@@ -102,7 +110,9 @@ func (g *podConfigs) namespaces(pod *v1.Pod) *cri.NamespaceOption {
 		network = cri.NamespaceMode_NODE
 	}
 	return &cri.NamespaceOption{
-		Network: network, Ipc: runtimeutil.IpcNamespaceForPod(pod), Pid: runtimeutil.PidNamespaceForPod(pod),
+		Network: network,
+		Ipc:     runtimeutil.IpcNamespaceForPod(pod),
+		Pid:     runtimeutil.PidNamespaceForPod(pod),
 	}
 }
 

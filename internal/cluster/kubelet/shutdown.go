@@ -55,8 +55,10 @@ func saveStopSpec(dir string, pod *v1.Pod) error {
 		return trimmed
 	}
 	data, err := json.Marshal(v1.PodSpec{
-		InitContainers: trim(pod.Spec.InitContainers), Containers: trim(pod.Spec.Containers),
-		HostNetwork: pod.Spec.HostNetwork, TerminationGracePeriodSeconds: pod.Spec.TerminationGracePeriodSeconds,
+		InitContainers:                trim(pod.Spec.InitContainers),
+		Containers:                    trim(pod.Spec.Containers),
+		HostNetwork:                   pod.Spec.HostNetwork,
+		TerminationGracePeriodSeconds: pod.Spec.TerminationGracePeriodSeconds,
 	})
 	if err != nil {
 		return err
@@ -109,9 +111,13 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 		return nil, err
 	}
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
-	stopper := &containerStopper{runtime: runtime, monitor: new(probe.Monitor), recorder: noEvents,
+	stopper := &containerStopper{
+		runtime:    runtime,
+		monitor:    new(probe.Monitor),
+		recorder:   noEvents,
 		hooks:      &hookRunner{runtime, s.Netns.DialContext, s.Address.String(), noEvents},
-		hookFailed: func(pod *v1.Pod, failure string) { s.Warn(identify(pod).String(), failure) }}
+		hookFailed: func(pod *v1.Pod, failure string) { s.Warn(identify(pod).String(), failure) },
+	}
 	pods := make(map[identity]RunningPod)
 	for _, c := range containers {
 		id := identityOf(c.Labels)

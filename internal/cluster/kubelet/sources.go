@@ -44,7 +44,10 @@ func (s *podSources) get(ctx context.Context, pod *v1.Pod, ips []string) (env.So
 		ips = env.FormatAddrs(s.addresses)
 	}
 	return env.Sources{
-		Services: services, Allocatable: s.capacity, HostIPs: s.addresses, PodIPs: ips,
+		Services:    services,
+		Allocatable: s.capacity,
+		HostIPs:     s.addresses,
+		PodIPs:      ips,
 		ConfigMap: func(namespace, name string) (*v1.ConfigMap, error) {
 			return s.client.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{})
 		},

@@ -136,10 +136,13 @@ func (s trialSandbox) run(ctx context.Context) error {
 	}
 	r := s.configs.runtime
 	_, err := r.RunPodSandbox(ctx, &cri.PodSandboxConfig{
-		Metadata: &cri.PodSandboxMetadata{Name: "trial", Namespace: "minato", Uid: r.node},
-		Labels:   map[string]string{labelTrial: r.node}, Annotations: map[string]string{cni.AnnotationNode: r.node},
-		Linux: &cri.LinuxPodSandboxConfig{CgroupParent: s.cgroup(),
-			SecurityContext: s.configs.sandboxSecurity(new(v1.Pod))},
+		Metadata:    &cri.PodSandboxMetadata{Name: "trial", Namespace: "minato", Uid: r.node},
+		Labels:      map[string]string{labelTrial: r.node},
+		Annotations: map[string]string{cni.AnnotationNode: r.node},
+		Linux: &cri.LinuxPodSandboxConfig{
+			CgroupParent:    s.cgroup(),
+			SecurityContext: s.configs.sandboxSecurity(new(v1.Pod)),
+		},
 	}, "")
 	return err
 }

@@ -46,9 +46,16 @@ type staticPods struct {
 func newStaticPods(cfg Config, node *nodeObject, workers *podWorkers, mirrors *mirrorPods,
 	recorder *recorder) *staticPods {
 	return &staticPods{
-		client: cfg.Client, node: node, dir: cfg.ManifestDir, workers: workers, mirrors: mirrors, recorder: recorder,
-		log: cfg.Log, started: make(chan struct{}), running: make(map[types.NamespacedName]*v1.Pod),
-		ending: make(map[types.UID]bool),
+		client:   cfg.Client,
+		node:     node,
+		dir:      cfg.ManifestDir,
+		workers:  workers,
+		mirrors:  mirrors,
+		recorder: recorder,
+		log:      cfg.Log,
+		started:  make(chan struct{}),
+		running:  make(map[types.NamespacedName]*v1.Pod),
+		ending:   make(map[types.UID]bool),
 	}
 }
 
@@ -196,7 +203,8 @@ func (s *staticPods) syncMirrors(ctx context.Context, shown map[types.Namespaced
 // deleteMirror deletes a mirror pod, but not another one that has taken its name.
 func (s *staticPods) deleteMirror(ctx context.Context, mirror *v1.Pod, grace *int64) error {
 	err := s.client.CoreV1().Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
-		GracePeriodSeconds: grace, Preconditions: &metav1.Preconditions{UID: &mirror.UID},
+		GracePeriodSeconds: grace,
+		Preconditions:      &metav1.Preconditions{UID: &mirror.UID},
 	})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 		return fmt.Errorf("delete the mirror pod %s/%s: %w", mirror.Namespace, mirror.Name, err)
@@ -211,8 +219,13 @@ func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Nod
 	mirror.Status = v1.PodStatus{}
 	mirror.Annotations[kubetypes.ConfigMirrorAnnotationKey] = string(pod.UID)
 	controller := true
-	mirror.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID,
-		Controller: &controller}}
+	mirror.OwnerReferences = []metav1.OwnerReference{{
+		APIVersion: "v1",
+		Kind:       "Node",
+		Name:       node.Name,
+		UID:        node.UID,
+		Controller: &controller,
+	}}
 	_, err := s.client.CoreV1().Pods(mirror.Namespace).Create(ctx, mirror, metav1.CreateOptions{})
 	switch {
 	case err == nil, apierrors.IsAlreadyExists(err):

@@ -103,18 +103,23 @@ func (u *usageStats) Summary() stats.Summary {
 	}
 	disk := diskStats(u.stateDir)
 	summary.Node = stats.NodeStats{
-		NodeName: u.node, StartTime: metav1.NewTime(u.begun), CPU: cpuStats(node),
-		Memory: memoryStats(node, u.memory),
-		Fs:     disk, Runtime: &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
+		NodeName:  u.node,
+		StartTime: metav1.NewTime(u.begun),
+		CPU:       cpuStats(node),
+		Memory:    memoryStats(node, u.memory),
+		Fs:        disk,
+		Runtime:   &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
 	}
 	return summary
 }
 
 func (u *usageStats) podStats(pod *v1.Pod, use usage.Sample) stats.PodStats {
 	p := stats.PodStats{
-		PodRef:    stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
-		StartTime: *pod.Status.StartTime, Containers: []stats.ContainerStats{},
-		CPU: cpuStats(use), Memory: memoryStats(use, 0),
+		PodRef:     stats.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
+		StartTime:  *pod.Status.StartTime,
+		Containers: []stats.ContainerStats{},
+		CPU:        cpuStats(use),
+		Memory:     memoryStats(use, 0),
 	}
 	for _, c := range server.RunningContainers(pod) {
 		sample, ok := u.ofContainers.LastSample(u.containerCgroup(pod, c))
@@ -126,7 +131,10 @@ func (u *usageStats) podStats(pod *v1.Pod, use usage.Sample) stats.PodStats {
 			limit = c.Resources.Limits.Memory().Value()
 		}
 		p.Containers = append(p.Containers, stats.ContainerStats{
-			Name: c.Name, StartTime: c.State.Running.StartedAt, CPU: cpuStats(sample), Memory: memoryStats(sample, limit),
+			Name:      c.Name,
+			StartTime: c.State.Running.StartedAt,
+			CPU:       cpuStats(sample),
+			Memory:    memoryStats(sample, limit),
 		})
 	}
 	return p
@@ -140,8 +148,12 @@ func cpuStats(s usage.Sample) *stats.CPUStats {
 // memoryStats includes the available memory if there is a limit.
 func memoryStats(s usage.Sample, limit int64) *stats.MemoryStats {
 	m := &stats.MemoryStats{
-		Time: metav1.NewTime(s.At), UsageBytes: &s.Memory, WorkingSetBytes: &s.WorkingSet, RSSBytes: &s.RSS,
-		PageFaults: &s.PageFaults, MajorPageFaults: &s.MajorPageFaults,
+		Time:            metav1.NewTime(s.At),
+		UsageBytes:      &s.Memory,
+		WorkingSetBytes: &s.WorkingSet,
+		RSSBytes:        &s.RSS,
+		PageFaults:      &s.PageFaults,
+		MajorPageFaults: &s.MajorPageFaults,
 	}
 	if limit > 0 {
 		left := uint64(limit) - min(uint64(limit), s.WorkingSet)
@@ -162,8 +174,13 @@ func diskStats(dir string) *stats.FsStats {
 	used := (fs.Blocks - fs.Bfree) * block
 	inodesUsed := fs.Files - fs.Ffree
 	return &stats.FsStats{
-		Time: metav1.Now(), AvailableBytes: &available, CapacityBytes: &capacity, UsedBytes: &used,
-		InodesFree: &fs.Ffree, Inodes: &fs.Files, InodesUsed: &inodesUsed,
+		Time:           metav1.Now(),
+		AvailableBytes: &available,
+		CapacityBytes:  &capacity,
+		UsedBytes:      &used,
+		InodesFree:     &fs.Ffree,
+		Inodes:         &fs.Files,
+		InodesUsed:     &inodesUsed,
 	}
 }
 

@@ -45,10 +45,11 @@ type report struct {
 func (r report) status() v1.PodStatus {
 	r.allocated = podResources(r.pod)
 	s := v1.PodStatus{
-		QOSClass:           qos.GetPodQOS(r.pod),
-		ObservedGeneration: r.pod.Generation,
-		StartTime:          r.old.StartTime,
-		NominatedNodeName:  r.old.NominatedNodeName, Resize: r.old.Resize,
+		QOSClass:              qos.GetPodQOS(r.pod),
+		ObservedGeneration:    r.pod.Generation,
+		StartTime:             r.old.StartTime,
+		NominatedNodeName:     r.old.NominatedNodeName,
+		Resize:                r.old.Resize,
 		ResourceClaimStatuses: r.old.ResourceClaimStatuses,
 	}
 	if s.StartTime == nil {
@@ -101,8 +102,11 @@ func (r report) conditions(s *v1.PodStatus) {
 		podstatus.GeneratePodInitializedCondition(r.pod, &r.old, all, s.Phase),
 		podstatus.GeneratePodReadyCondition(r.pod, &r.old, s.Conditions, all, s.Phase),
 		podstatus.GenerateContainersReadyCondition(r.pod, &r.old, all, s.Phase),
-		{Type: v1.PodScheduled, Status: v1.ConditionTrue,
-			ObservedGeneration: podutil.CalculatePodConditionObservedGeneration(&r.old, r.pod.Generation, v1.PodScheduled)},
+		{
+			Type:               v1.PodScheduled,
+			Status:             v1.ConditionTrue,
+			ObservedGeneration: podutil.CalculatePodConditionObservedGeneration(&r.old, r.pod.Generation, v1.PodScheduled),
+		},
 	}
 	if !terminal(s.Phase) {
 		own = append(own, r.resizeConditions()...)
@@ -257,8 +261,10 @@ func (r report) container(spec *v1.Container, old *v1.ContainerStatus, init bool
 // absent returns the status of a container that the runtime does not have: not yet, or no longer.
 func (r report) absent(spec *v1.Container, old *v1.ContainerStatus, init bool) v1.ContainerStatus {
 	status := v1.ContainerStatus{
-		Name: spec.Name, Image: spec.Image, VolumeMounts: volumeMounts(spec),
-		State: v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reasonContainerCreating}},
+		Name:         spec.Name,
+		Image:        spec.Image,
+		VolumeMounts: volumeMounts(spec),
+		State:        v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reasonContainerCreating}},
 	}
 	if len(r.pod.Spec.InitContainers) > 0 {
 		status.State.Waiting.Reason = reasonPodInitializing
@@ -314,8 +320,11 @@ func (r report) blocked(name string) bool {
 
 // unknownEnd is the termination state of a container whose end was not seen. Exit code 137 marks it as failed.
 func unknownEnd(message string) *v1.ContainerStateTerminated {
-	return &v1.ContainerStateTerminated{Reason: kubecontainer.ContainerReasonStatusUnknown, Message: message,
-		ExitCode: 137}
+	return &v1.ContainerStateTerminated{
+		Reason:   kubecontainer.ContainerReasonStatusUnknown,
+		Message:  message,
+		ExitCode: 137,
+	}
 }
 
 // orWaiting adds the waiting reason to the status of a container that should run and cannot be started yet.
@@ -335,15 +344,23 @@ func (r report) orWaiting(spec *v1.Container, status v1.ContainerStatus, init bo
 // instance returns the status of one instance of a container.
 func instance(s *kubecontainer.Status) v1.ContainerStatus {
 	status := v1.ContainerStatus{
-		Name: s.Name, RestartCount: int32(s.RestartCount), Image: s.Image, ImageID: s.ImageRef, ContainerID: s.ID.String(),
+		Name:         s.Name,
+		RestartCount: int32(s.RestartCount),
+		Image:        s.Image,
+		ImageID:      s.ImageRef,
+		ContainerID:  s.ID.String(),
 	}
 	switch s.State {
 	case kubecontainer.ContainerStateRunning:
 		status.State.Running = &v1.ContainerStateRunning{StartedAt: metav1.NewTime(s.StartedAt)}
 	case kubecontainer.ContainerStateExited:
 		status.State.Terminated = &v1.ContainerStateTerminated{
-			ExitCode: int32(s.ExitCode), Reason: s.Reason, Message: s.Message, ContainerID: s.ID.String(),
-			StartedAt: metav1.NewTime(s.StartedAt), FinishedAt: metav1.NewTime(s.FinishedAt),
+			ExitCode:    int32(s.ExitCode),
+			Reason:      s.Reason,
+			Message:     s.Message,
+			ContainerID: s.ID.String(),
+			StartedAt:   metav1.NewTime(s.StartedAt),
+			FinishedAt:  metav1.NewTime(s.FinishedAt),
 		}
 	default:
 		status.State.Waiting = &v1.ContainerStateWaiting{}
@@ -356,8 +373,11 @@ func user(u *kubecontainer.ContainerUser) *v1.ContainerUser {
 	if u == nil || u.Linux == nil {
 		return nil
 	}
-	return &v1.ContainerUser{Linux: &v1.LinuxContainerUser{UID: u.Linux.UID, GID: u.Linux.GID,
-		SupplementalGroups: u.Linux.SupplementalGroups}}
+	return &v1.ContainerUser{Linux: &v1.LinuxContainerUser{
+		UID:                u.Linux.UID,
+		GID:                u.Linux.GID,
+		SupplementalGroups: u.Linux.SupplementalGroups,
+	}}
 }
 
 func volumeMounts(spec *v1.Container) []v1.VolumeMountStatus {

@@ -109,7 +109,8 @@ func (w *worker) deleteObject(ctx context.Context) error {
 		return nil // staticPods.syncMirrors does it
 	}
 	err := w.client.CoreV1().Pods(w.id.namespace).Delete(ctx, w.id.name, metav1.DeleteOptions{
-		GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &w.id.uid},
+		GracePeriodSeconds: new(int64),
+		Preconditions:      &metav1.Preconditions{UID: &w.id.uid},
 	})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 		return fmt.Errorf("delete the pod: %w", err)

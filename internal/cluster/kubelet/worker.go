@@ -83,12 +83,19 @@ type verdict struct {
 
 func newWorker(s *podServices, id identity) *worker {
 	return &worker{
-		podServices: s, id: id, desired: desiredPod{changed: wake.New()},
-		starts: podStarter{s.starter, make(map[string]waiting), make(map[string]*restartBackOff)},
-		mounts: podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
+		podServices: s,
+		id:          id,
+		desired:     desiredPod{changed: wake.New()},
+		starts:      podStarter{s.starter, make(map[string]waiting), make(map[string]*restartBackOff)},
+		mounts:      podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
 		resizer: podResizer{
-			cgroup: s.runtime.cgroup(id), file: filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
-			runtime: s.runtime, cgroups: s.cgroups, configs: s.configs, admission: s.admission, recorder: s.recorder,
+			cgroup:    s.runtime.cgroup(id),
+			file:      filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
+			runtime:   s.runtime,
+			cgroups:   s.cgroups,
+			configs:   s.configs,
+			admission: s.admission,
+			recorder:  s.recorder,
 		},
 	}
 }
@@ -252,8 +259,11 @@ func (w *worker) verdict() *verdict {
 		return evicted
 	}
 	if d := deadline(w.pod); d > 0 && w.active() >= d {
-		return &verdict{event: v1.EventTypeNormal, reason: "DeadlineExceeded",
-			message: "Pod was active on the node longer than the specified deadline"}
+		return &verdict{
+			event:   v1.EventTypeNormal,
+			reason:  "DeadlineExceeded",
+			message: "Pod was active on the node longer than the specified deadline",
+		}
 	}
 	return nil
 }
@@ -334,8 +344,13 @@ func (w *worker) watch(runtime *kubecontainer.PodStatus) {
 		if s.State != kubecontainer.ContainerStateRunning || spec == nil {
 			continue
 		}
-		c := probe.Container{ID: s.ID.ID, Pod: w.pod, Spec: spec, StartedAt: s.StartedAt,
-			PodIP: podIP(w.pod, runtime.IPs, w.hostIPs[0].String())}
+		c := probe.Container{
+			ID:        s.ID.ID,
+			Pod:       w.pod,
+			Spec:      spec,
+			StartedAt: s.StartedAt,
+			PodIP:     podIP(w.pod, runtime.IPs, w.hostIPs[0].String()),
+		}
 		all := slices.Concat(w.pod.Status.ContainerStatuses, w.pod.Status.InitContainerStatuses)
 		if before := find(all, s.Name); before != nil && before.ContainerID == s.ID.String() {
 			c.WasStarted = isTrue(before.Started)
@@ -360,9 +375,17 @@ func (w *worker) report(runtime *kubecontainer.PodStatus, stopped bool, why *ver
 		old = w.pod.Status
 	}
 	w.setStatus(report{
-		pod: w.pod, old: old, runtime: runtime, waiting: w.starts.waiting, stopped: stopped, verdict: why,
-		probes: w.monitor.State, hostIPs: w.hostIPs, leaving: w.leaving.Load(),
-		resizing: w.resizer.resizing, actuated: w.resizer.actuated,
+		pod:      w.pod,
+		old:      old,
+		runtime:  runtime,
+		waiting:  w.starts.waiting,
+		stopped:  stopped,
+		verdict:  why,
+		probes:   w.monitor.State,
+		hostIPs:  w.hostIPs,
+		leaving:  w.leaving.Load(),
+		resizing: w.resizer.resizing,
+		actuated: w.resizer.actuated,
 	}.status())
 }
 

@@ -71,12 +71,22 @@ type DrainOptions struct {
 // Drain cordons a node and evicts its pods, except those of DaemonSets and static ones. If data would be lost, it
 // changes nothing.
 func (a API) Drain(ctx context.Context, d DrainOptions) error {
-	h := &drain.Helper{Ctx: ctx, Client: a.Client, IgnoreAllDaemonSets: true, GracePeriodSeconds: -1,
-		Timeout: d.Timeout, EvictErrorRetryDelay: time.Second, Out: d.Out, ErrOut: d.Out}
+	h := &drain.Helper{
+		Ctx:                  ctx,
+		Client:               a.Client,
+		IgnoreAllDaemonSets:  true,
+		GracePeriodSeconds:   -1,
+		Timeout:              d.Timeout,
+		EvictErrorRetryDelay: time.Second,
+		Out:                  d.Out,
+		ErrOut:               d.Out,
+	}
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, d.Node, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) { // the user has deleted the Node first
-		node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
-			Spec: v1.NodeSpec{Unschedulable: true}}
+		node = &v1.Node{
+			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: d.Node}},
+			Spec:       v1.NodeSpec{Unschedulable: true},
+		}
 		err = nil
 	}
 	if err != nil {

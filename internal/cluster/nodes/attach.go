@@ -172,8 +172,10 @@ func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
 			return err
 		}
 		out := netlink.Route{
-			Dst: ipNet(netip.PrefixFrom(unspecified(gw.AsSlice()), 0)), LinkIndex: link.Attrs().Index,
-			Gw: gw.AsSlice(), Flags: unix.RTNH_F_ONLINK,
+			Dst:       ipNet(netip.PrefixFrom(unspecified(gw.AsSlice()), 0)),
+			LinkIndex: link.Attrs().Index,
+			Gw:        gw.AsSlice(),
+			Flags:     unix.RTNH_F_ONLINK,
 		}
 		if err := pod.RouteReplace(&out); err != nil {
 			return fmt.Errorf("add route %s in the pod: %w", out, err)
@@ -186,7 +188,9 @@ func (pod *space) configure(link, near netlink.Link, r AttachResult) error {
 // ARP.
 func setNeighbour(s *space, l netlink.Link, addr netip.Addr, other netlink.Link) error {
 	err := s.NeighSet(&netlink.Neigh{
-		LinkIndex: l.Attrs().Index, State: netlink.NUD_PERMANENT, IP: addr.AsSlice(),
+		LinkIndex:    l.Attrs().Index,
+		State:        netlink.NUD_PERMANENT,
+		IP:           addr.AsSlice(),
 		HardwareAddr: other.Attrs().HardwareAddr,
 	})
 	if err != nil {

@@ -75,8 +75,13 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 		return all, nil
 	}
 	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
-	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{Hook: nfnl.Input,
-		In: ruleeval.Link{Name: "lo", Index: loopbackIndex}, Src: single(api), Dst: single(api), Port: kubeletPort})
+	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{
+		Hook: nfnl.Input,
+		In:   ruleeval.Link{Name: "lo", Index: loopbackIndex},
+		Src:  single(api),
+		Dst:  single(api),
+		Port: kubeletPort,
+	})
 	add(PodsToPods, "pods do not reach each other",
 		ruleeval.Packet{
 			Hook: nfnl.Forward,
@@ -86,8 +91,14 @@ func (h *host) crossings(b border) (all []crossing, err error) {
 			Dst:  from,
 		})
 	for _, dns := range b.onHost.own {
-		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{Hook: nfnl.Input, In: inside, Src: from,
-			Dst: single(dns), Protocol: unix.IPPROTO_UDP, Translated: true})
+		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{
+			Hook:       nfnl.Input,
+			In:         inside,
+			Src:        from,
+			Dst:        single(dns),
+			Protocol:   unix.IPPROTO_UDP,
+			Translated: true,
+		})
 	}
 	lan, err := h.linkWith(api)
 	if lan != nil {

@@ -39,8 +39,15 @@ type hostNode struct {
 func newBorders(c Config) (all []border) {
 	claims := newClaims(c)
 	for i, f := range c.Families {
-		b := border{Family: f, link: HostLinkName(c.Name), hostPorts: c.HostPorts, lanAccess: c.LANAccess,
-			zonePort: c.DNSZonePort, claims: claims, firewalld: openFirewalld(c)}
+		b := border{
+			Family:    f,
+			link:      HostLinkName(c.Name),
+			hostPorts: c.HostPorts,
+			lanAccess: c.LANAccess,
+			zonePort:  c.DNSZonePort,
+			claims:    claims,
+			firewalld: openFirewalld(c),
+		}
 		for _, n := range c.Nodes {
 			b.nodePods = append(b.nodePods, n.PodCIDRs[i])
 		}

@@ -99,8 +99,13 @@ func (w firewall) insertRules() error {
 	}
 	for _, o := range openings {
 		for _, p := range slices.Backward(o.passages) {
-			b.InsertRule(nfnl.Rule{Family: o.family, Table: filterTable, Chain: o.chain, Comment: owner(w.instance),
-				Exprs: p.exprs()})
+			b.InsertRule(nfnl.Rule{
+				Family:  o.family,
+				Table:   filterTable,
+				Chain:   o.chain,
+				Comment: owner(w.instance),
+				Exprs:   p.exprs(),
+			})
 		}
 	}
 	if err := w.nft.Commit(b); err != nil {

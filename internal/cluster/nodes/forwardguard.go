@@ -130,8 +130,13 @@ func (o originalState) record(t table) {
 
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: sysctlsChain})
 	for _, s := range o.sysctls {
-		t.AddRule(nfnl.Rule{Family: t.Family, Table: t.Name, Chain: sysctlsChain, Exprs: exprs{nfnl.Counter()},
-			Comment: encodeBefore([]sysctlChange{s})})
+		t.AddRule(nfnl.Rule{
+			Family:  t.Family,
+			Table:   t.Name,
+			Chain:   sysctlsChain,
+			Exprs:   exprs{nfnl.Counter()},
+			Comment: encodeBefore([]sysctlChange{s}),
+		})
 	}
 }
 

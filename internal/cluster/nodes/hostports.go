@@ -178,8 +178,11 @@ func (t portTable) existing(conn *nfnl.Conn) (map[string][]nfnl.Element, error) 
 	all := make(map[string][]nfnl.Element)
 	for _, set := range []string{portsSet, ownSet, sourcesSet} {
 		err := conn.Elements(t.Family, t.Name, set, func() { delete(all, set) }, func(e nfnl.Element) {
-			all[set] = append(all[set], nfnl.Element{Key: slices.Clone(e.Key), Data: slices.Clone(e.Data),
-				Comment: e.Comment})
+			all[set] = append(all[set], nfnl.Element{
+				Key:     slices.Clone(e.Key),
+				Data:    slices.Clone(e.Data),
+				Comment: e.Comment,
+			})
 		})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, err
@@ -269,9 +272,14 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	words := int(length / 4)
 	b.AddTable(t.Table)
 	made := table{Batch: b, Table: t.Table}
-	made.set(nfnl.Set{Name: portsSet, Flags: nfnl.Map,
-		KeyType: nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort), KeyLen: length + 8,
-		DataType: nfnl.Concat(kind, nfnl.TypePort), DataLen: length + 4})
+	made.set(nfnl.Set{
+		Name:     portsSet,
+		Flags:    nfnl.Map,
+		KeyType:  nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort),
+		KeyLen:   length + 8,
+		DataType: nfnl.Concat(kind, nfnl.TypePort),
+		DataLen:  length + 4,
+	})
 	made.set(nfnl.Set{Name: ownSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
 	target := nfnl.R(words + 2)
 	// A hostIP may belong to another machine. Packets to that machine must not be translated.

@@ -77,8 +77,14 @@ func (in IngressExposure) blockedBy(conn *nfnl.Conn, b border, ch nfnl.Chain, la
 	var passed map[string]ruleeval.Outcome
 	broken := true
 	for _, port := range in.Ports {
-		p := ruleeval.Packet{Hook: nfnl.Input, In: lan, Src: b.NodeCIDR, Dst: single(b.onHost.addr),
-			Protocol: unix.IPPROTO_TCP, Port: port}
+		p := ruleeval.Packet{
+			Hook:     nfnl.Input,
+			In:       lan,
+			Src:      b.NodeCIDR,
+			Dst:      single(b.onHost.addr),
+			Protocol: unix.IPPROTO_TCP,
+			Port:     port,
+		}
 		e := ruleeval.NewEvaluator(conn, b.nft(), ch, p)
 		at, err := e.DropsAt(ch)
 		if at != "" {

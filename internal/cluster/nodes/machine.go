@@ -119,8 +119,12 @@ func (s *space) viewMachine(ipv6 bool) (m machineView, err error) {
 			if have.Scope != unix.RT_SCOPE_UNIVERSE || (ipv6 && have.Flags&passing != 0) {
 				continue
 			}
-			n := MachineNetwork{Interface: a.Name, Addr: prefixOf(have.IPNet), IsVirtual: guest,
-				spare: have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0)}
+			n := MachineNetwork{
+				Interface: a.Name,
+				Addr:      prefixOf(have.IPNet),
+				IsVirtual: guest,
+				spare:     have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0),
+			}
 			for _, way := range m.ways {
 				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
 					n.Routers = append(n.Routers, way.gateway)

@@ -205,8 +205,12 @@ func (s *space) addresses(l netlink.Link) (all []netip.Prefix, err error) {
 // restoreConnected adds the route that the kernel adds only once, together with an address. It is equal to the
 // kernel's, so that it is refused as a duplicate if that is still there.
 func (s *space) restoreConnected(l netlink.Link, addr netip.Prefix) error {
-	r := netlink.Route{Dst: ipNet(addr.Masked()), LinkIndex: l.Attrs().Index, Protocol: unix.RTPROT_KERNEL,
-		Priority: connectedMetric6}
+	r := netlink.Route{
+		Dst:       ipNet(addr.Masked()),
+		LinkIndex: l.Attrs().Index,
+		Protocol:  unix.RTPROT_KERNEL,
+		Priority:  connectedMetric6,
+	}
 	if addr.Addr().Is4() {
 		r.Src = addr.Addr().AsSlice()
 		r.Scope = netlink.SCOPE_LINK

@@ -29,9 +29,15 @@ type node struct {
 }
 
 func newNode(n Node, s *space, p *parameters, c Config) *node {
-	return &node{Node: n, space: s, parameters: p, instance: c.Name, families: c.Families,
-		cursor: make([]netip.Addr, len(c.Families)),
-		ports:  &portMap{space: s, name: portsTable(c.Name), addrs: n.Addrs}}
+	return &node{
+		Node:       n,
+		space:      s,
+		parameters: p,
+		instance:   c.Name,
+		families:   c.Families,
+		cursor:     make([]netip.Addr, len(c.Families)),
+		ports:      &portMap{space: s, name: portsTable(c.Name), addrs: n.Addrs},
+	}
 }
 
 // repair creates or repairs everything in a node's namespace except pods.

@@ -90,8 +90,11 @@ func (t portTable) sourceRules(made table) []exprs {
 	if !t.listsSources() {
 		return nil
 	}
-	made.set(nfnl.Set{Name: sourcesSet, KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
-		KeyLen: nfnl.InterfaceNameSize + 16})
+	made.set(nfnl.Set{
+		Name:    sourcesSet,
+		KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
+		KeyLen:  nfnl.InterfaceNameSize + 16,
+	})
 	from := nfnl.SourceOffset(t.node)
 	return []exprs{
 		all(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),

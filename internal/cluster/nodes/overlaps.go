@@ -47,9 +47,12 @@ func overlaps(host *space, c Config, added ...netip.Prefix) (found []HostProblem
 	}
 	for _, u := range uses {
 		if c.onHost() && u.address && contains(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
-			found = append(found, HostProblem{Broken: true, Text: fmt.Sprintf("pods get their addresses from the network of "+
-				"%s, and hide the machines that have them; change that network, or choose another --pod-cidr after "+
-				"`minato delete`, which deletes the cluster's data", u.user)})
+			found = append(found, HostProblem{
+				Broken: true,
+				Text: fmt.Sprintf("pods get their addresses from the network of "+
+					"%s, and hide the machines that have them; change that network, or choose another --pod-cidr after "+
+					"`minato delete`, which deletes the cluster's data", u.user),
+			})
 		}
 	}
 	for _, f := range c.Families {

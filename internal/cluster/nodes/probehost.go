@@ -38,8 +38,12 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 			state = "is down"
 			cure = "run: ip link set " + link.Attrs().Name + " up"
 		}
-		f := HostProblem{Broken: true, BlockedPaths: LANToServices, Text: fmt.Sprintf(
-			"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure)}
+		f := HostProblem{
+			Broken:       true,
+			BlockedPaths: LANToServices,
+			Text: fmt.Sprintf(
+				"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure),
+		}
 		if !slices.Contains(found, f) {
 			found = append(found, f)
 		}

@@ -96,7 +96,11 @@ func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err err
 	if err != nil || value != "0" {
 		return nil, err
 	}
-	return []HostProblem{{Broken: true, BlockedPaths: PodsToOutside | LANToServices, Text: fmt.Sprintf(
-		"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
-		linkForwarding(name).name)}}, nil
+	return []HostProblem{{
+		Broken:       true,
+		BlockedPaths: PodsToOutside | LANToServices,
+		Text: fmt.Sprintf(
+			"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
+			linkForwarding(name).name),
+	}}, nil
 }

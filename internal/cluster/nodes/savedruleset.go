@@ -17,9 +17,15 @@ import (
 // savedCopyRule begins each chain of the host's table. Here it never matches, because a wide constant overwrites the
 // packet's length with 0. The language of nft has no words for that, so a copy accepts every packet.
 func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
-	return nfnl.Rule{Family: t.Family, Table: t.Name, Chain: chain, Comment: savedCopyComment, Exprs: exprs{
-		nfnl.Meta(unix.NFT_META_LEN, nfnl.R(1)), nfnl.Immediate(nfnl.R(0), make([]byte, 8)),
-		nfnl.Cmp(nfnl.NotEqual, nfnl.R(1), nfnl.NativeU32(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})}}
+	return nfnl.Rule{
+		Family:  t.Family,
+		Table:   t.Name,
+		Chain:   chain,
+		Comment: savedCopyComment,
+		Exprs: exprs{
+			nfnl.Meta(unix.NFT_META_LEN, nfnl.R(1)), nfnl.Immediate(nfnl.R(0), make([]byte, 8)),
+			nfnl.Cmp(nfnl.NotEqual, nfnl.R(1), nfnl.NativeU32(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept})},
+	}
 }
 
 const savedCopyComment = "matches only in a saved copy of this table"

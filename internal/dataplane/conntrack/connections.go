@@ -37,9 +37,16 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 	return findFlows(ns, t, to, has, func(p port, f nfnl.Flow) {
 		protocol := model.Protocol(f.Protocol)
 		if f.ReplySrc != f.Dst && !nfnl.IsClosedState(f.State) {
-			yield(model.Connection{Service: p.service, Via: p.via, ID: f.ID, Client: f.Src, Frontend: f.Dst,
-				BackendKey: model.BackendKey{Backend: f.ReplySrc, Protocol: protocol}, TranslatedClient: f.ReplyDst,
-				Established: protocol == model.TCP && f.State != nfnl.SYNSent})
+			yield(model.Connection{
+				Service:          p.service,
+				Via:              p.via,
+				ID:               f.ID,
+				Client:           f.Src,
+				Frontend:         f.Dst,
+				BackendKey:       model.BackendKey{Backend: f.ReplySrc, Protocol: protocol},
+				TranslatedClient: f.ReplyDst,
+				Established:      protocol == model.TCP && f.State != nfnl.SYNSent,
+			})
 		}
 	})
 }

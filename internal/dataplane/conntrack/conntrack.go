@@ -78,15 +78,29 @@ type Cleaner struct {
 
 // New returns a Cleaner. If t is nil, it deletes nothing.
 func New(t Table, ns netns.NS, log *slog.Logger) *Cleaner {
-	return &Cleaner{table: t, netns: ns, log: log.With("namespace", ns.String()),
-		took: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "kubeproxy_conntrack_reconciler_sync_duration_seconds",
+	return &Cleaner{
+		table: t,
+		netns: ns,
+		log:   log.With("namespace", ns.String()),
+		took: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    "kubeproxy_conntrack_reconciler_sync_duration_seconds",
 			Help:    "How long it took to find and delete flows to endpoints that are gone.",
-			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18)}),
-		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
-			Help: "Flows to endpoints that are gone, deleted."}, []string{"ip_family"}),
-		stale: map[model.ServiceName]bool{}, ended: map[destination]bool{}, lost: map[model.ServiceName]unanswered{},
-		opened: map[nfnl.Family]FrontendLookup{}, work: wake.New(), late: wake.New(), early: wake.New(),
-		terminated: map[netip.AddrPort]time.Time{}, termination: wake.New()}
+			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 18),
+		}),
+		deleted: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
+			Help: "Flows to endpoints that are gone, deleted.",
+		}, []string{"ip_family"}),
+		stale:       map[model.ServiceName]bool{},
+		ended:       map[destination]bool{},
+		lost:        map[model.ServiceName]unanswered{},
+		opened:      map[nfnl.Family]FrontendLookup{},
+		work:        wake.New(),
+		late:        wake.New(),
+		early:       wake.New(),
+		terminated:  map[netip.AddrPort]time.Time{},
+		termination: wake.New(),
+	}
 }
 
 // endless reports whether clients of this protocol do not notice that their endpoint is gone.

@@ -72,8 +72,12 @@ func (n nft) openChain(b *nfnl.Batch, f nfnl.Family, o opening) error {
 		r.Exprs = append(r.Exprs, m.Expr(), nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}))
 		b.AddRule(r)
 	}
-	jump := nfnl.Rule{Family: f, Table: filterTable, Chain: o.from,
-		Exprs: []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})}}
+	jump := nfnl.Rule{
+		Family: f,
+		Table:  filterTable,
+		Chain:  o.from,
+		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: o.chain})},
+	}
 	switch at := position(jumps); {
 	case jumped:
 	case at == 0:

@@ -50,11 +50,20 @@ func ParseConfig(text string) (Config, error) {
 	if !slices.Contains(modes, mode) {
 		f.ignored = append(f.ignored, fmt.Sprintf("mode: %q (unknown mode)", mode))
 	}
-	c := Config{Mode: mode, Proxy: f.proxy(mode), MetricsAddr: parse(f, "metricsBindAddress", metricsAddr),
-		Conntrack: conntrack.Limits{MaxPerCore: f.count("conntrack.maxPerCore"), Min: f.count("conntrack.min"),
+	c := Config{
+		Mode:        mode,
+		Proxy:       f.proxy(mode),
+		MetricsAddr: parse(f, "metricsBindAddress", metricsAddr),
+		Conntrack: conntrack.Limits{
+			MaxPerCore:         f.count("conntrack.maxPerCore"),
+			Min:                f.count("conntrack.min"),
 			EstablishedTimeout: f.duration("conntrack.tcpEstablishedTimeout"),
-			CloseWaitTimeout:   f.duration("conntrack.tcpCloseWaitTimeout"), UDPTimeout: f.duration("conntrack.udpTimeout"),
-			UDPStreamTimeout: f.duration("conntrack.udpStreamTimeout"), BeLiberal: take[*bool](f, "conntrack.tcpBeLiberal")}}
+			CloseWaitTimeout:   f.duration("conntrack.tcpCloseWaitTimeout"),
+			UDPTimeout:         f.duration("conntrack.udpTimeout"),
+			UDPStreamTimeout:   f.duration("conntrack.udpStreamTimeout"),
+			BeLiberal:          take[*bool](f, "conntrack.tcpBeLiberal"),
+		},
+	}
 	if !c.MetricsAddr.IsValid() && bytes.ContainsRune(f.values["bindAddress"], ':') {
 		c.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the family of bindAddress
 	}
@@ -101,11 +110,13 @@ func (f *file) proxy(mode string) model.KubeProxySettings {
 	if mode == "nftables" {
 		section = mode
 	}
-	s := model.KubeProxySettings{ClusterCIDRs: parse(f, "clusterCIDR", prefixes),
+	s := model.KubeProxySettings{
+		ClusterCIDRs:    parse(f, "clusterCIDR", prefixes),
 		DetectLocal:     cmp.Or(parse(f, "detectLocalMode", model.ParseDetectLocalMode), model.LocalByClusterCIDR),
 		BridgeInterface: take[string](f, "detectLocal.bridgeInterface"),
 		InterfacePrefix: take[string](f, "detectLocal.interfaceNamePrefix"),
-		MasqueradeAll:   take[*bool](f, section+".masqueradeAll")}
+		MasqueradeAll:   take[*bool](f, section+".masqueradeAll"),
+	}
 	if err := s.Validate(); err != nil {
 		f.ignored = append(f.ignored, fmt.Sprintf("detectLocalMode (%v)", err))
 		s.DetectLocal = model.LocalByClusterCIDR

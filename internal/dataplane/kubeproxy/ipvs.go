@@ -136,8 +136,11 @@ func (c *cleanup) virtualServers(link netlink.Link, request func(uint8, []byte) 
 // nodePorts reads the NodePorts from kube-proxy's ipsets.
 func nodePorts() map[nodePort]bool {
 	ports := map[nodePort]bool{}
-	for suffix, protocol := range map[string]uint16{"TCP": unix.IPPROTO_TCP, "UDP": unix.IPPROTO_UDP,
-		"SCTP-HASH": unix.IPPROTO_SCTP} {
+	for suffix, protocol := range map[string]uint16{
+		"TCP":       unix.IPPROTO_TCP,
+		"UDP":       unix.IPPROTO_UDP,
+		"SCTP-HASH": unix.IPPROTO_SCTP,
+	} {
 		for _, name := range ipsetNames("NODE-PORT-" + suffix) {
 			set, err := netlink.IpsetList(name)
 			if err != nil {

@@ -31,9 +31,11 @@ func DetectRunning(ctx context.Context, ns netns.NS) (sign string) {
 // answersAt returns a port at which kube-proxy answers, also as a part of k3s; 0 if there is none. Agents use the same
 // ports, but have no /configz, and newer ones have /readyz.
 func answersAt(ctx context.Context, ns netns.NS) uint16 {
-	client := http.Client{Timeout: 2 * time.Second,
+	client := http.Client{
+		Timeout:       2 * time.Second,
 		Transport:     &http.Transport{DisableKeepAlives: true, DialContext: ns.DialContext},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	get := func(port uint16, path string) (status int, body string) {
 		for _, host := range []string{"127.0.0.1", "[::1]"} {
 			r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://%s:%d%s", host, port, path), nil)

@@ -75,12 +75,20 @@ type port struct {
 
 // New returns a server without open ports.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, again: map[model.ServiceName]bool{}, ports: map[address]port{},
-		of: map[model.ServiceName][]address{}, over: make(chan struct{})}
-	s.forwarder = portforward.New(portforward.Config{IdleTimeout: cfg.UDPIdleTimeout, MaxSessions: cfg.MaxUDPSessions,
+	s := &Server{
+		cfg:   cfg,
+		again: map[model.ServiceName]bool{},
+		ports: map[address]port{},
+		of:    map[model.ServiceName][]address{},
+		over:  make(chan struct{}),
+	}
+	s.forwarder = portforward.New(portforward.Config{
+		IdleTimeout: cfg.UDPIdleTimeout,
+		MaxSessions: cfg.MaxUDPSessions,
 		OnError: func(at net.Addr, err error) {
 			cfg.Log.Warn("a connection to a NodePort at the loopback was not taken", "address", at, "error", err)
-		}})
+		},
+	})
 	return s
 }
 

@@ -87,9 +87,17 @@ type peers struct {
 }
 
 func newPeers(out *output, g *grants) *peers {
-	return &peers{out: out, grants: g, addresses: map[netip.Prefix]*address{}, index: index[*address]{},
-		terms: map[string]*term{}, termIndex: index[*term]{}, classes: map[string]*class{}, stale: set[*address]{},
-		unused: set[*class]{}}
+	return &peers{
+		out:       out,
+		grants:    g,
+		addresses: map[netip.Prefix]*address{},
+		index:     index[*address]{},
+		terms:     map[string]*term{},
+		termIndex: index[*term]{},
+		classes:   map[string]*class{},
+		stale:     set[*address]{},
+		unused:    set[*class]{},
+	}
 }
 
 func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
@@ -125,8 +133,14 @@ func (p *peers) term(peer model.PolicyPeer, of *policy) *term {
 	}
 	t := p.terms[text]
 	if t == nil {
-		t = &term{id: p.out.newID(), text: text, peer: peer, owner: of, subjects: set[*subject]{},
-			classes: set[*class]{}}
+		t = &term{
+			id:       p.out.newID(),
+			text:     text,
+			peer:     peer,
+			owner:    of,
+			subjects: set[*subject]{},
+			classes:  set[*class]{},
+		}
 		t.keys = selectorKeys(peer, of.Namespace,
 			func(key string) int { return len(p.index[key]) + len(p.termIndex[key]) })
 		p.terms[text] = t

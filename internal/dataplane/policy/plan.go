@@ -60,8 +60,13 @@ func New() *Plan {
 	out := &output{lastID: AllPorts}
 	grants := newGrants(out)
 	peers := newPeers(out, grants)
-	return &Plan{out: out, policies: map[model.ObjectName]*policy{}, selects: index[*policy]{}, peers: peers,
-		subjects: &subjects{out: out, peers: peers, grants: grants, all: map[string]*subject{}, unused: set[*subject]{}}}
+	return &Plan{
+		out:      out,
+		policies: map[model.ObjectName]*policy{},
+		selects:  index[*policy]{},
+		peers:    peers,
+		subjects: &subjects{out: out, peers: peers, grants: grants, all: map[string]*subject{}, unused: set[*subject]{}},
+	}
 }
 
 // Update returns the steps that lead to the new plan. All nodes must finish a step before any begins the next. The

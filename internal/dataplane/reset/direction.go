@@ -41,8 +41,13 @@ func decodeDirection(key []byte) direction {
 // directionSet returns a set whose keys are directions.
 func directionSet(f nfnl.Family, table, name string) nfnl.Set {
 	h := f.Header()
-	return nfnl.Set{Family: f, Table: table, Name: name, KeyLen: 2*h.AddrLen + portsLen,
-		KeyType: nfnl.Concat(h.AddrType, h.AddrType, nfnl.TypePort, nfnl.TypePort)}
+	return nfnl.Set{
+		Family:  f,
+		Table:   table,
+		Name:    name,
+		KeyLen:  2*h.AddrLen + portsLen,
+		KeyType: nfnl.Concat(h.AddrType, h.AddrType, nfnl.TypePort, nfnl.TypePort),
+	}
 }
 
 // loadDirection loads the key of a packet's direction into R(0). With reverse, it loads that of the opposite one.

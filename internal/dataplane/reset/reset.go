@@ -113,8 +113,13 @@ func (r *Resetter) endBatch(conn *nfnl.Conn, all []model.Connection, done func([
 
 	var moved, toReset []model.Connection
 	for _, c := range all {
-		failure := conn.DeleteFlow(nfnl.Flow{Family: nfnl.FamilyOf(c.Client.Addr()), Protocol: uint8(c.Protocol),
-			Src: c.Client, Dst: c.Frontend, ID: c.ID})
+		failure := conn.DeleteFlow(nfnl.Flow{
+			Family:   nfnl.FamilyOf(c.Client.Addr()),
+			Protocol: uint8(c.Protocol),
+			Src:      c.Client,
+			Dst:      c.Frontend,
+			ID:       c.ID,
+		})
 		switch {
 		case failure != nil:
 			err = errors.Join(err, failure)

@@ -10,11 +10,19 @@ import (
 	"minato/internal/dns/directive"
 )
 
-var aclPlugin = plugin{name: "acl", read: (*reader).acl, takesZones: true,
-	doc: "all actions, but no metrics or extended errors"}
+var aclPlugin = plugin{
+	name:       "acl",
+	read:       (*reader).acl,
+	takesZones: true,
+	doc:        "all actions, but no metrics or extended errors",
+}
 
-var aclActions = map[string]directive.Action{"allow": nil, "block": &directive.Denial{Rcode: mdns.RcodeRefused},
-	"filter": &directive.Denial{Rcode: mdns.RcodeSuccess}, "drop": &directive.Denial{Drop: true}}
+var aclActions = map[string]directive.Action{
+	"allow":  nil,
+	"block":  &directive.Denial{Rcode: mdns.RcodeRefused},
+	"filter": &directive.Denial{Rcode: mdns.RcodeSuccess},
+	"drop":   &directive.Denial{Drop: true},
+}
 
 // acls are those of a server block. The first policy that matches counts.
 type acls []acl

@@ -9,8 +9,13 @@ import (
 	"minato/internal/dns/forward"
 )
 
-var cachePlugin = plugin{name: "cache", read: (*reader).cache, repetition: overriding, takesZones: true,
-	doc: "all options, but [the capacity is fixed](#the-cache)"}
+var cachePlugin = plugin{
+	name:       "cache",
+	read:       (*reader).cache,
+	repetition: overriding,
+	takesZones: true,
+	doc:        "all options, but [the capacity is fixed](#the-cache)",
+}
 
 // maxFailureLifetime is how long a failure may be remembered (RFC 2308, 7).
 const maxFailureLifetime = 5 * time.Minute
@@ -28,8 +33,11 @@ func (r *reader) caching() *forward.CacheConfig {
 func (r *reader) cache(l *line) error {
 	c := r.caching()
 	if c.Zones == nil { // CoreDNS's defaults
-		*c = forward.CacheConfig{Success: forward.TTLLimits{Min: 5 * time.Second, Max: time.Hour},
-			Denial: forward.TTLLimits{Min: 5 * time.Second, Max: 30 * time.Minute}, FailureTTL: 5 * time.Second}
+		*c = forward.CacheConfig{
+			Success:    forward.TTLLimits{Min: 5 * time.Second, Max: time.Hour},
+			Denial:     forward.TTLLimits{Min: 5 * time.Second, Max: 30 * time.Minute},
+			FailureTTL: 5 * time.Second,
+		}
 	}
 	args := l.words[1:]
 	var err error

@@ -11,12 +11,18 @@ import (
 	"minato/internal/dns/forward"
 )
 
-var forwardPlugin = plugin{name: "forward", read: (*reader).forward,
+var forwardPlugin = plugin{
+	name: "forward",
+	read: (*reader).forward,
 	doc: "all options except `resolver` and `doh_method`. [Upstreams](#upstreams) can use `tls://`, but not " +
-		"`https://`, `quic://` or host names"}
+		"`https://`, `quic://` or host names",
+}
 
-var proxyPlugin = plugin{name: "proxy", read: (*reader).proxy,
-	doc: "like `forward`, without options"}
+var proxyPlugin = plugin{
+	name: "proxy",
+	read: (*reader).proxy,
+	doc:  "like `forward`, without options",
+}
 
 func (r *reader) proxy(l *line) error {
 	if len(l.block) > 0 || r.forward(l) != nil { // its options and its kinds of upstreams were not those of forward

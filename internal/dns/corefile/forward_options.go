@@ -14,8 +14,11 @@ import (
 	"minato/internal/dns/forward"
 )
 
-var policies = map[string]forward.Policy{"random": forward.Random, "round_robin": forward.RoundRobin,
-	"sequential": forward.Sequential}
+var policies = map[string]forward.Policy{
+	"random":      forward.Random,
+	"round_robin": forward.RoundRobin,
+	"sequential":  forward.Sequential,
+}
 
 // oneArgument are the options of forward after whose argument CoreDNS accepts another option on the same line.
 var oneArgument = []string{"policy", "max_fails", "max_connect_attempts", "max_concurrent", "max_idle_conns", "expire",
@@ -51,8 +54,12 @@ func (f *forwardReader) option(s *line) (err error) {
 	rule := &f.rule
 	name := s.words[0]
 	args := s.words[1:]
-	switches := map[string]*bool{"force_tcp": &rule.ForceTCP, "prefer_udp": &rule.PreferUDP,
-		"next_on_nodata": &rule.NextOnNoData, "failfast_all_unhealthy_upstreams": &rule.Retries.FailFast}
+	switches := map[string]*bool{
+		"force_tcp":                        &rule.ForceTCP,
+		"prefer_udp":                       &rule.PreferUDP,
+		"next_on_nodata":                   &rule.NextOnNoData,
+		"failfast_all_unhealthy_upstreams": &rule.Retries.FailFast,
+	}
 	if on := switches[name]; on != nil {
 		*on = true
 		return noArguments(s)

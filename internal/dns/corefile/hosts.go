@@ -15,9 +15,14 @@ import (
 	"minato/internal/model"
 )
 
-var hostsPlugin = plugin{name: "hosts", read: (*reader).hosts, repetition: joined, takesZones: true,
+var hostsPlugin = plugin{
+	name:       "hosts",
+	read:       (*reader).hosts,
+	repetition: joined,
+	takesZones: true,
 	doc: "`ttl`, `fallthrough`, `fallthrough_unsupported`, `no_reverse`, wildcards, and files from the " +
-		"ConfigMaps. `/etc/hosts` is not read"}
+		"ConfigMaps. `/etc/hosts` is not read",
+}
 
 // hosts reads names with their addresses. CoreDNS allows one list in a server block. minato joins several, so that a
 // list in coredns-custom works beside the one that a distribution ships.
@@ -85,8 +90,10 @@ const DefaultHostsFile = "/etc/hosts"
 
 // missingHosts reports a file that minato cannot read. People name one that does not exist, so that zones can follow.
 func (r *reader) missingHosts(l *line, file string) {
-	p := model.DNSProblem{Code: hostsFileMissing,
-		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count"}
+	p := model.DNSProblem{
+		Code: hostsFileMissing,
+		Text: "hosts: file " + file + " is in none of the ConfigMaps, so only the lines in the block count",
+	}
 	if r.host.CoreDNSHasFile(file) {
 		p.Code = ""
 		p.Advice = "CoreDNS's pod has names in this file; copy them into a key of ConfigMap coredns, " +
@@ -179,8 +186,13 @@ func (lists HostsLists) HostsEntries() (n int) {
 }
 
 func (h Hosts) compile() (out *hosts, err error) {
-	out = &hosts{addrs: map[string][]netip.Addr{}, wild: map[string][]netip.Addr{}, names: map[string][]string{},
-		ttl: uint32(h.TTL), onlyAddrs: h.OnlyAddrs}
+	out = &hosts{
+		addrs:     map[string][]netip.Addr{},
+		wild:      map[string][]netip.Addr{},
+		names:     map[string][]string{},
+		ttl:       uint32(h.TTL),
+		onlyAddrs: h.OnlyAddrs,
+	}
 	if out.zones, err = directive.ParseZones(h.Zones); err != nil {
 		return nil, fmt.Errorf("hosts: %w", err)
 	}

@@ -21,47 +21,67 @@ func (r *reader) unknown(l *line) error {
 
 // inherent is a plugin that needs no work: minato always does what it asks for, or only CoreDNS needs it.
 func inherent(name string, again repetition) plugin {
-	return plugin{name: name, repetition: again, read: func(*reader, *line) error { return nil },
-		doc: "always on, or not needed"}
+	return plugin{
+		name:       name,
+		repetition: again,
+		read:       func(*reader, *line) error { return nil },
+		doc:        "always on, or not needed",
+	}
 }
 
 // diagnostic is a plugin that changes no answer.
 func diagnostic(name string) plugin {
-	return plugin{name: name, doc: "ignored, with an Event", read: func(r *reader, l *line) error {
-		r.warnOf(l, model.DNSProblem{Code: diagnosticsIgnored, Text: notSupported(l)})
-		return nil
-	}}
+	return plugin{
+		name: name,
+		doc:  "ignored, with an Event",
+		read: func(r *reader, l *line) error {
+			r.warnOf(l, model.DNSProblem{Code: diagnosticsIgnored, Text: notSupported(l)})
+			return nil
+		},
+	}
 }
 
-var bufsizePlugin = plugin{name: "bufsize", doc: "only 1232", read: func(r *reader, l *line) error {
-	if args := strings.Join(l.words[1:], " "); args != "" && args != "1232" {
-		r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
-	}
-	return nil
-}}
+var bufsizePlugin = plugin{
+	name: "bufsize",
+	doc:  "only 1232",
+	read: func(r *reader, l *line) error {
+		if args := strings.Join(l.words[1:], " "); args != "" && args != "1232" {
+			r.warn(l, "bufsize %s has no effect, because minato's limit is always 1232 bytes", args)
+		}
+		return nil
+	},
+}
 
-var autopathPlugin = plugin{name: "autopath", read: (*reader).autopath,
-	doc: "[ignored](#autopath-and-ndots)"}
+var autopathPlugin = plugin{
+	name: "autopath",
+	read: (*reader).autopath,
+	doc:  "[ignored](#autopath-and-ndots)",
+}
 
 // autopath is harmless only with the pods' own search path. That of a file may have domains that clients do not try.
 func (r *reader) autopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
 		return r.unknown(l)
 	}
-	r.warnOf(l, model.DNSProblem{Code: autopathIgnored,
+	r.warnOf(l, model.DNSProblem{
+		Code:   autopathIgnored,
 		Text:   "autopath has no effect: clients try their search domains by themselves, with more queries",
-		Advice: `to save queries, give pods ndots: 2 with dnsConfig: {options: [{name: ndots, value: "2"}]}`})
+		Advice: `to save queries, give pods ndots: 2 with dnsConfig: {options: [{name: ndots, value: "2"}]}`,
+	})
 	return nil
 }
 
 // delegable is a plugin that serves zones which another server can keep. They start at this word of its line.
 func delegable(name string, firstZone int) plugin {
-	return plugin{name: name, doc: "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
+	return plugin{
+		name: name,
+		doc:  "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
 		read: func(r *reader, l *line) error {
 			zones, _ := r.origins(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
 			r.warnOf(l, model.DNSProblem{Text: notSupported(l), Advice: r.delegation(zones)})
 			return nil
-		}}
+		},
+	}
 }
 
 // delegation says how to keep zones on a CoreDNS. It is empty if that would take the cluster's names along.
@@ -74,13 +94,19 @@ func (r *reader) delegation(zones []string) string {
 		strings.Join(zones[:min(len(zones), 16)], " "))
 }
 
-var viewPlugin = plugin{name: "view", read: (*reader).view,
-	doc: "not supported; the whole server block is skipped"}
+var viewPlugin = plugin{
+	name: "view",
+	read: (*reader).view,
+	doc:  "not supported; the whole server block is skipped",
+}
 
 // view is the only directive of its server block that is read.
 func (r *reader) view(l *line) error {
-	p := model.DNSProblem{Advice: r.delegation(r.block), Text: "minato cannot evaluate a view, so the server block " +
-		strings.Join(r.block, " ") + " serves nobody"}
+	p := model.DNSProblem{
+		Advice: r.delegation(r.block),
+		Text: "minato cannot evaluate a view, so the server block " +
+			strings.Join(r.block, " ") + " serves nobody",
+	}
 	for _, option := range l.block {
 		if expr := strings.Join(option.words, " "); strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {
 			p.Advice = "stay with CoreDNS if you need it: behind `forward`, a view would see minato as its only client"

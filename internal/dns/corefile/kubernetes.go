@@ -14,9 +14,14 @@ import (
 	"minato/internal/text/caddytree"
 )
 
-var kubernetesPlugin = plugin{name: "kubernetes", read: (*reader).kubernetes, repetition: overriding, takesZones: true,
+var kubernetesPlugin = plugin{
+	name:       "kubernetes",
+	read:       (*reader).kubernetes,
+	repetition: overriding,
+	takesZones: true,
 	doc: "zones and `fallthrough` apply to their own server block. [`pods`](#pods-verified), `ttl`, " +
-		"`endpoint_pod_names`, `noendpoints`, `namespaces` and `ignore empty_service` apply to all blocks"}
+		"`endpoint_pod_names`, `noendpoints`, `namespaces` and `ignore empty_service` apply to all blocks",
+}
 
 // clusterZones is the part of kubernetes that belongs to one server block.
 type clusterZones struct {
@@ -63,8 +68,11 @@ func (r *reader) kubernetes(l *line) error {
 		args := s.words[1:]
 		switch s.words[0] {
 		case "pods":
-			modes := map[string]dns.PodMode{"disabled": dns.PodsDisabled, "insecure": dns.PodsInsecure,
-				"verified": dns.PodsVerified}
+			modes := map[string]dns.PodMode{
+				"disabled": dns.PodsDisabled,
+				"insecure": dns.PodsInsecure,
+				"verified": dns.PodsVerified,
+			}
 			mode, ok := modes[strings.Join(args, " ")]
 			if !ok {
 				return s.errorf("pods must be disabled, insecure or verified")
@@ -73,7 +81,8 @@ func (r *reader) kubernetes(l *line) error {
 			if mode == dns.PodsVerified && r.host.PodsUnavailable {
 				r.warnOf(s, model.DNSProblem{
 					Text:   `the DNS server does not know the pods here, so with "pods verified" no pod has a name`,
-					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods"})
+					Advice: "set dns.watchPods=true in minato's Helm values, which lets minato-dns watch all pods",
+				})
 			}
 		case "ttl":
 			if block.TTL, err = number(s, 3600); err != nil {
@@ -178,7 +187,8 @@ func (r *reader) sameOptions(l *line) {
 	} else if text != *r.kubeOption {
 		r.warnOf(l, model.DNSProblem{
 			Text:   "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks",
-			Advice: "give both the same options; that one has {" + *r.kubeOption + "}, and this one {" + text + "}"})
+			Advice: "give both the same options; that one has {" + *r.kubeOption + "}, and this one {" + text + "}",
+		})
 	}
 }
 
@@ -211,8 +221,10 @@ func (r *reader) shareTTL(at *line) {
 	}
 	if r.clusterTTL != nil && *r.clusterTTL != lowest {
 		lowest = min(lowest, *r.clusterTTL)
-		r.warnOf(at, model.DNSProblem{Code: clusterTTLShared,
-			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks"})
+		r.warnOf(at, model.DNSProblem{
+			Code: clusterTTLShared,
+			Text: "an earlier kubernetes has another TTL: minato uses the lowest in all server blocks",
+		})
 	}
 	r.clusterTTL = &lowest
 	r.c.Cluster.TTL = cmp.Or(lowest, -1)

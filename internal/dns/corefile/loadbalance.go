@@ -2,8 +2,11 @@ package corefile
 
 import "strings"
 
-var loadbalancePlugin = plugin{name: "loadbalance", read: (*reader).loadbalance,
-	doc: "without options"}
+var loadbalancePlugin = plugin{
+	name: "loadbalance",
+	read: (*reader).loadbalance,
+	doc:  "without options",
+}
 
 // loadbalance shuffles the addresses in answers. Those of the cluster's names always rotate.
 func (r *reader) loadbalance(l *line) error {

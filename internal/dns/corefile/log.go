@@ -12,16 +12,23 @@ import (
 	"minato/internal/model"
 )
 
-var errorsPlugin = plugin{name: "errors", read: (*reader).errors, repetition: joined,
-	doc: "logs queries that no upstream answered"}
+var errorsPlugin = plugin{
+	name:       "errors",
+	read:       (*reader).errors,
+	repetition: joined,
+	doc:        "logs queries that no upstream answered",
+}
 
 func (r *reader) errors(*line) error {
 	r.c.Server.LogErrors = true
 	return nil
 }
 
-var logPlugin = plugin{name: "log", read: (*reader).log,
-	doc: "names and `class`, but no custom format"}
+var logPlugin = plugin{
+	name: "log",
+	read: (*reader).log,
+	doc:  "names and `class`, but no custom format",
+}
 
 // logRules are those of a server block. The first one whose zones have a name decides.
 type logRules []logRule

@@ -24,8 +24,12 @@ var (
 const probesDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
 	"their addresses"
 
-var prometheusPlugin = plugin{name: "prometheus", read: servedAt("localhost:9153"), repetition: joined,
-	doc: "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address"}
+var prometheusPlugin = plugin{
+	name:       "prometheus",
+	read:       servedAt("localhost:9153"),
+	repetition: joined,
+	doc:        "always on, at port 9153 (agents: 10249). DNS pods also use the directive's address",
+}
 
 // servedAt reads a directive with an HTTP address. fallback is CoreDNS's default.
 func servedAt(fallback string) func(*reader, *line) error {

@@ -8,12 +8,18 @@ import (
 	mdns "github.com/miekg/dns"
 )
 
-var rewritePlugin = plugin{name: "rewrite", read: (*reader).rewrite,
-	doc: "`name`, `type`, `ttl` and `rcode` rules, but not `edns0`, `class` or `cname`"}
+var rewritePlugin = plugin{
+	name: "rewrite",
+	read: (*reader).rewrite,
+	doc:  "`name`, `type`, `ttl` and `rcode` rules, but not `edns0`, `class` or `cname`",
+}
 
 var matchKinds = map[string]MatchKind{
-	"exact": MatchExact, "prefix": MatchPrefix, "suffix": MatchSuffix,
-	"substring": MatchSubstring, "regex": MatchRegex,
+	"exact":     MatchExact,
+	"prefix":    MatchPrefix,
+	"suffix":    MatchSuffix,
+	"substring": MatchSubstring,
+	"regex":     MatchRegex,
 }
 
 // rewrite reads a rule. As with CoreDNS, its words may also be in a block, on any number of lines.
@@ -59,8 +65,12 @@ func (r *reader) rewrite(l *line) error {
 // rule reads what is replaced, and by what; ok is false for a rule that is not supported, about which it warns.
 func (r *reader) rule(l *line, w []string, rule *Rewrite) (ok bool, err error) {
 	takes := map[string]int{"name": 2, "type": 2, "ttl": 2, "rcode": 3} // arguments after the kind of match
-	fields := map[string]RewriteField{"name": RewriteName, "type": RewriteType,
-		"ttl": RewriteTTL, "rcode": RewriteRcode}
+	fields := map[string]RewriteField{
+		"name":  RewriteName,
+		"type":  RewriteType,
+		"ttl":   RewriteTTL,
+		"rcode": RewriteRcode,
+	}
 	if len(w) > 0 {
 		w[0] = strings.ToLower(w[0])
 	}
@@ -129,8 +139,11 @@ func lifetimes(s string) (ttl [2]int, ok bool) {
 // readAnswers reads how names in answers are changed. Only the first change needs the word "answer" before it.
 func readAnswers(l *line, w []string, rule *Rewrite) error {
 	add := func(value bool, from, to string) {
-		rule.Answers = append(rule.Answers, AnswerRewrite{Value: value, To: to,
-			Match: Match{Kind: MatchRegex, Text: from}})
+		rule.Answers = append(rule.Answers, AnswerRewrite{
+			Value: value,
+			To:    to,
+			Match: Match{Kind: MatchRegex, Text: from},
+		})
 	}
 	for len(w) > 0 {
 		short := w[0] == "answer" && (len(w) == 3 || (len(w) > 3 && w[3] == "answer"))

@@ -13,9 +13,13 @@ import (
 	"minato/internal/dns/directive"
 )
 
-var templatePlugin = plugin{name: "template", read: (*reader).template, takesZones: true,
+var templatePlugin = plugin{
+	name:       "template",
+	read:       (*reader).template,
+	takesZones: true,
 	doc: "all options except `ederror`, `expr` and `var`. Templates can use only `.Name`, `.Zone`, `.Class`, " +
-		"`.Type`, `.Match`, `.Group` and `.Remote`"}
+		"`.Type`, `.Match`, `.Group` and `.Remote`",
+}
 
 // unknownField finds the fields of CoreDNS's templates that minato does not have.
 var unknownField = regexp.MustCompile(`\{\{(?:[^}]*[\s(|])?\.(Regex|Message|Question|Meta)\b`)
@@ -195,8 +199,15 @@ func fromTemplates(all []*answerTemplate, q *directive.Query) directive.Action {
 func (t *answerTemplate) data(q *directive.Query, m *regexp.Regexp, groups []string) templateData {
 	var apex dns.Name
 	apex.Parse([]byte(t.zones.LongestMatch(q.Name.Wire())))
-	data := templateData{Zone: apex.String(), Name: q.Name.String(), Class: "IN", Type: mdns.Type(q.Type).String(),
-		Remote: q.Client.String(), Match: groups, Group: map[string]string{}}
+	data := templateData{
+		Zone:   apex.String(),
+		Name:   q.Name.String(),
+		Class:  "IN",
+		Type:   mdns.Type(q.Type).String(),
+		Remote: q.Client.String(),
+		Match:  groups,
+		Group:  map[string]string{},
+	}
 	if q.Type == mdns.TypeANY {
 		data.Type = mdns.Type(t.qtype).String()
 	}

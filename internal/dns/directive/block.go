@@ -46,6 +46,11 @@ func (b *Block) LimitTTLs(q *Query, r *Reply) {
 	if b.server.Cache == nil || len(b.server.Cache.Zones) == 0 {
 		return
 	}
-	b.server.Cache.ApplyTTLs(&mdns.Msg{MsgHdr: mdns.MsgHdr{Rcode: r.Rcode}, Answer: r.Answer, Ns: r.Ns, Extra: r.Extra,
-		Question: []mdns.Question{{Name: q.Name.String(), Qtype: q.Type}}})
+	b.server.Cache.ApplyTTLs(&mdns.Msg{
+		MsgHdr:   mdns.MsgHdr{Rcode: r.Rcode},
+		Answer:   r.Answer,
+		Ns:       r.Ns,
+		Extra:    r.Extra,
+		Question: []mdns.Question{{Name: q.Name.String(), Qtype: q.Type}},
+	})
 }

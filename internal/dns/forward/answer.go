@@ -62,10 +62,19 @@ func newAnswer(m *mdns.Msg, c *CacheConfig) (*Answer, error) {
 		return nil, fmt.Errorf("the upstream's answer has response code %d", m.Rcode)
 	}
 	a := &Answer{
-		Rcode: m.Rcode, Authoritative: m.Authoritative, AuthenticatedData: m.AuthenticatedData, Truncated: m.Truncated,
-		Answers: uint16(len(m.Answer)), Authority: uint16(len(m.Ns)), Extra: uint16(len(m.Extra)),
-		wire: wire, records: headerLen + length + 4, received: time.Now(), keep: keep,
-		keepTTL: c.KeepTTL, positive: m.Rcode == mdns.RcodeSuccess && resolves(m),
+		Rcode:             m.Rcode,
+		Authoritative:     m.Authoritative,
+		AuthenticatedData: m.AuthenticatedData,
+		Truncated:         m.Truncated,
+		Answers:           uint16(len(m.Answer)),
+		Authority:         uint16(len(m.Ns)),
+		Extra:             uint16(len(m.Extra)),
+		wire:              wire,
+		records:           headerLen + length + 4,
+		received:          time.Now(),
+		keep:              keep,
+		keepTTL:           c.KeepTTL,
+		positive:          m.Rcode == mdns.RcodeSuccess && resolves(m),
 	}
 	for at, next := a.records, 0; at < len(wire); at = next {
 		next = dns.NextRecordOffset(wire, at)

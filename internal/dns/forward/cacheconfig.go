@@ -52,8 +52,13 @@ var defaultCaching = CacheConfig{
 	FailureTTL: time.Second, // the least that RFC 9520, 3.2, allows
 	Prefetch:   Prefetch{MinHits: 2, MaxHitInterval: time.Minute, Percent: 10},
 	// RFC 8767, 4 and 5
-	ServeStale: ServeStale{MaxAge: time.Hour, Verify: true, VerifyTimeout: 1800 * time.Millisecond, TTL: 30 * time.Second,
-		RecheckInterval: 5 * time.Second},
+	ServeStale: ServeStale{
+		MaxAge:          time.Hour,
+		Verify:          true,
+		VerifyTimeout:   1800 * time.Millisecond,
+		TTL:             30 * time.Second,
+		RecheckInterval: 5 * time.Second,
+	},
 }
 
 const (

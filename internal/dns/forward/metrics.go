@@ -43,16 +43,24 @@ func newMetrics(server string, c *cache) *metrics {
 		"Questions that went to an upstream, or waited for one that had gone.")
 	m.renewed = counter("cache_prefetch_total", "Answers that were renewed before their time was over.")
 	m.stale = counter("cache_served_stale_total", "Replies with an answer whose time was over.")
-	hits := auto.NewCounterVec(prometheus.CounterOpts{Name: "coredns_cache_hits_total",
-		Help: "Questions that the cache answered.", ConstLabels: labels}, []string{"type"})
+	hits := auto.NewCounterVec(prometheus.CounterOpts{
+		Name:        "coredns_cache_hits_total",
+		Help:        "Questions that the cache answered.",
+		ConstLabels: labels,
+	}, []string{"type"})
 	for i, kind := range kinds {
 		m.cacheHits[i] = hits.WithLabelValues(kind)
-		auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "coredns_cache_entries", Help: "Answers of upstreams that are kept.",
-			ConstLabels: prometheus.Labels{"server": server, "zones": ".", "view": "", "type": kind}},
+		auto.NewGaugeFunc(prometheus.GaugeOpts{
+			Name:        "coredns_cache_entries",
+			Help:        "Answers of upstreams that are kept.",
+			ConstLabels: prometheus.Labels{"server": server, "zones": ".", "view": "", "type": kind},
+		},
 			func() float64 { return float64(c.count(i)) })
 	}
-	m.rejected = auto.NewCounter(prometheus.CounterOpts{Name: "coredns_forward_max_concurrent_rejects_total",
-		Help: "Questions for which there was no room."})
+	m.rejected = auto.NewCounter(prometheus.CounterOpts{
+		Name: "coredns_forward_max_concurrent_rejects_total",
+		Help: "Questions for which there was no room.",
+	})
 
 	counters := func(name, help string, labels ...string) *prometheus.CounterVec {
 		return auto.NewCounterVec(prometheus.CounterOpts{Name: "coredns_" + name, Help: help}, labels)
@@ -62,8 +70,11 @@ func newMetrics(server string, c *cache) *metrics {
 	m.failures = counters("proxy_healthcheck_failures_total", "Questions that an upstream did not answer.", "to",
 		"proxy_name")
 	seconds := func(name string, labels ...string) *prometheus.HistogramVec {
-		return auto.NewHistogramVec(prometheus.HistogramOpts{Name: "coredns_" + name, Help: "Time that upstreams need.",
-			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 16)}, labels)
+		return auto.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "coredns_" + name,
+			Help:    "Time that upstreams need.",
+			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 16),
+		}, labels)
 	}
 	m.seconds = seconds("proxy_request_duration_seconds", "to", "rcode", "proxy_name")
 	m.forwardSeconds = seconds("forward_request_duration_seconds", "to", "rcode")

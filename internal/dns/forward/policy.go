@@ -96,8 +96,11 @@ func (p *Pool) checkHealth(u *upstream) {
 	}
 	name := make([]byte, 256)
 	n, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
-	q := request{Query: Query{Name: string(name[:n]), Type: dns.TypeNS}, noRecursion: retries.HealthCheckNoRec,
-		again: true}
+	q := request{
+		Query:       Query{Name: string(name[:n]), Type: dns.TypeNS},
+		noRecursion: retries.HealthCheckNoRec,
+		again:       true,
+	}
 	p.f.pools.Go(func() { // Close waits for the pools only after the caller's lookup has ended
 		defer u.checking.Store(false)
 		for p.ctx.Err() == nil && slices.Contains(*p.list.Load(), u) {

@@ -46,8 +46,12 @@ func (f *Forwarder) newUpstream(a netip.AddrPort, r *Rule) *upstream {
 	u.streams.connect = u.connect
 	u.streams.reuse = r.ConnReuse
 	if secure {
-		u.streams.tls = &tls.Config{ServerName: cmp.Or(t.ServerName, a.Addr().String()), RootCAs: t.RootCAs,
-			Certificates: t.Certificates, MinVersion: tls.VersionTLS12}
+		u.streams.tls = &tls.Config{
+			ServerName:   cmp.Or(t.ServerName, a.Addr().String()),
+			RootCAs:      t.RootCAs,
+			Certificates: t.Certificates,
+			MinVersion:   tls.VersionTLS12,
+		}
 	}
 	return u
 }

@@ -86,8 +86,16 @@ func (z *Zone) hasBelow(key string) bool {
 
 func (z *Zone) soa() []mdns.RR {
 	apex := mdns.Fqdn(z.name)
-	return []mdns.RR{&mdns.SOA{Hdr: header(apex, mdns.TypeSOA), Ns: apex, Mbox: "nobody.invalid.", // as in RFC 6303
-		Serial: uint32(z.snapshot.Revision), Refresh: 7200, Retry: 1800, Expire: 86400, Minttl: ttl}}
+	return []mdns.RR{&mdns.SOA{
+		Hdr:     header(apex, mdns.TypeSOA),
+		Ns:      apex,
+		Mbox:    "nobody.invalid.", // as in RFC 6303
+		Serial:  uint32(z.snapshot.Revision),
+		Refresh: 7200,
+		Retry:   1800,
+		Expire:  86400,
+		Minttl:  ttl,
+	}}
 }
 
 func header(name string, kind uint16) mdns.RR_Header {

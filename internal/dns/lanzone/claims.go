@@ -32,8 +32,10 @@ func (z *Zone) ofService(s *model.Service) []claim {
 	if s == nil || s.Type != model.TypeLoadBalancer {
 		return nil
 	}
-	return []claim{{name: s.Name.Name + "." + s.Name.Namespace + "." + z.name,
-		by: model.ObjectRef{Kind: kindService, ObjectName: s.Name}}}
+	return []claim{{
+		name: s.Name.Name + "." + s.Name.Namespace + "." + z.name,
+		by:   model.ObjectRef{Kind: kindService, ObjectName: s.Name},
+	}}
 }
 
 func ofIngress(i *model.Ingress) (all []claim) {
@@ -41,8 +43,11 @@ func ofIngress(i *model.Ingress) (all []claim) {
 		return nil
 	}
 	for _, r := range i.Rules {
-		all = append(all, claim{name: r.Host, by: model.ObjectRef{Kind: kindIngress, ObjectName: i.Name},
-			created: i.Created.Unix()})
+		all = append(all, claim{
+			name:    r.Host,
+			by:      model.ObjectRef{Kind: kindIngress, ObjectName: i.Name},
+			created: i.Created.Unix(),
+		})
 	}
 	return all
 }

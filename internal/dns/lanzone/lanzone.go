@@ -42,9 +42,14 @@ func New(name string, inherited map[string]string) (*Zone, error) {
 	if !ok {
 		return nil, fmt.Errorf("zone %q is not a domain name", name)
 	}
-	return &Zone{name: name, apex: keyOf(wire), snapshot: model.EmptySnapshot(), inherited: inherited,
+	return &Zone{
+		name:      name,
+		apex:      keyOf(wire),
+		snapshot:  model.EmptySnapshot(),
+		inherited: inherited,
 		contested: model.NewOrderedMap[string, string](strings.Compare),
-		names:     model.NewOrderedMap[string, *entry](strings.Compare)}, nil
+		names:     model.NewOrderedMap[string, *entry](strings.Compare),
+	}, nil
 }
 
 // keyOf reverses the labels of a wire name, so that the key of a name begins with the keys of its parents.

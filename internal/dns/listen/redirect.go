@@ -81,8 +81,14 @@ func addRedirects(b *nfnl.Batch, f nfnl.Family, all []redirect) {
 	}
 	b.AddTable(nfnl.Table{Family: f, Name: RedirectTable})
 	for name, hook := range map[string]nfnl.Hook{"prerouting": nfnl.Prerouting, "output": nfnl.Output} {
-		b.AddChain(nfnl.Chain{Family: f, Table: RedirectTable, Name: name, Type: "nat", Hook: hook,
-			Priority: nfnl.PriorityServices - 1})
+		b.AddChain(nfnl.Chain{
+			Family:   f,
+			Table:    RedirectTable,
+			Name:     name,
+			Type:     "nat",
+			Hook:     hook,
+			Priority: nfnl.PriorityServices - 1,
+		})
 		for _, r := range all {
 			b.AddRule(nfnl.Rule{Family: f, Table: RedirectTable, Chain: name, Exprs: r.exprs(f)})
 		}

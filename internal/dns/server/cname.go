@@ -41,12 +41,20 @@ func (r *responder) follow(target string, out, b []byte,
 	other = binary.BigEndian.AppendUint16(other, classIN)
 	other = append(other, b[q.end:]...)
 	waits := false
-	inner := responder{s: r.s, count: new(counters), tcp: r.tcp, client: r.client, began: r.began, turn: r.turn,
-		aliases: r.aliases + 1, later: func() func([]byte) {
+	inner := responder{
+		s:       r.s,
+		count:   new(counters),
+		tcp:     r.tcp,
+		client:  r.client,
+		began:   r.began,
+		turn:    r.turn,
+		aliases: r.aliases + 1,
+		later: func() func([]byte) {
 			send := r.postpone()
 			waits = true
 			return func(reply []byte) { send(finish(reply)) }
-		}}
+		},
+	}
 	reply := inner.respond(nil, other, maxTCP)
 	if waits {
 		return out[:0]

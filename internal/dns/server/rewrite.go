@@ -45,11 +45,21 @@ func (r *responder) answerInstead(
 		}
 		return restored
 	}
-	inner := responder{s: r.s, count: r.count, client: r.client, began: r.began, turn: r.turn, set: r.set,
-		tcp: r.tcp, block: r.block, aliases: r.aliases, later: func() func([]byte) {
+	inner := responder{
+		s:       r.s,
+		count:   r.count,
+		client:  r.client,
+		began:   r.began,
+		turn:    r.turn,
+		set:     r.set,
+		tcp:     r.tcp,
+		block:   r.block,
+		aliases: r.aliases,
+		later: func() func([]byte) {
 			send := r.postpone()
 			return func(reply []byte) { send(restore(reply)) }
-		}}
+		},
+	}
 	inner.q.parse(other, max(limit, maxUDP))
 	if inner.q.rcode != 0 { // a type such as AXFR
 		return r.outsideCluster(&directive.Denial{Rcode: inner.q.rcode}, out, b)

@@ -119,8 +119,14 @@ func New(cfg Config) (*Server, error) {
 	for _, a := range cfg.Addrs {
 		own = append(own, netip.AddrPortFrom(a, cfg.Port))
 	}
-	s.forward = forward.New(forward.Config{ListenAddrs: own, Netns: cfg.UpstreamNetns, ServerLabel: s.name(), Log: cfg.Log,
-		ClusterCIDRs: cfg.ClusterCIDRs, ClusterNetns: cfg.Netns})
+	s.forward = forward.New(forward.Config{
+		ListenAddrs:  own,
+		Netns:        cfg.UpstreamNetns,
+		ServerLabel:  s.name(),
+		Log:          cfg.Log,
+		ClusterCIDRs: cfg.ClusterCIDRs,
+		ClusterNetns: cfg.Netns,
+	})
 	s.settings.Store(&directive.Blocks{})
 	if err := s.Configure(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("configure the DNS server: %w", err)

@@ -36,8 +36,17 @@ func (r *responder) lookUp(route *directive.Route, name string, out, b []byte,
 		r.s.logFailure(&r.q, r.client, a)
 		return out
 	}
-	p := &pending{s: r.s, q: r.q, head: bytes.Clone(b[:r.q.end]), count: r.count, zone: r.zone, began: r.began,
-		client: r.client, complete: complete, send: r.postpone()}
+	p := &pending{
+		s:        r.s,
+		q:        r.q,
+		head:     bytes.Clone(b[:r.q.end]),
+		count:    r.count,
+		zone:     r.zone,
+		began:    r.began,
+		client:   r.client,
+		complete: complete,
+		send:     r.postpone(),
+	}
 	client := forward.Client{Addr: r.client, TCP: r.tcp, EDNS: r.q.edns, AD: r.q.flags&flagAD != 0}
 	route.Pool.Resolve(question, client, p.deliver)
 	return out[:0]

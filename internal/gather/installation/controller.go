@@ -78,10 +78,16 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 
 func (c *Cluster) controller(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
-	out := &Controller{Workload: fmt.Sprint(w.kind, " ", w.name), Name: w.name, Flags: flags,
-		HostNetwork: spec.HostNetwork,
-		Replicas:    ptr.Deref(w.replicas, 0), IsDaemonSet: w.kind == daemonSet, NodeSelector: spec.NodeSelector,
-		Tolerations: spec.Tolerations}
+	out := &Controller{
+		Workload:     fmt.Sprint(w.kind, " ", w.name),
+		Name:         w.name,
+		Flags:        flags,
+		HostNetwork:  spec.HostNetwork,
+		Replicas:     ptr.Deref(w.replicas, 0),
+		IsDaemonSet:  w.kind == daemonSet,
+		NodeSelector: spec.NodeSelector,
+		Tolerations:  spec.Tolerations,
+	}
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && w.kind != "Pod" {
 		out.HasNodeAffinity = a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil
 	}

@@ -59,8 +59,13 @@ const (
 )
 
 func newCluster(r source.Reader, whyUnread string) *Cluster {
-	return &Cluster{reader: r, whyUnread: whyUnread, classes: map[string]*networkingv1.IngressClass{},
-		listed: source.MemoryReader{}, notRead: map[unreadKind][]string{}}
+	return &Cluster{
+		reader:    r,
+		whyUnread: whyUnread,
+		classes:   map[string]*networkingv1.IngressClass{},
+		listed:    source.MemoryReader{},
+		notRead:   map[unreadKind][]string{},
+	}
 }
 
 // FromCluster reads a cluster. The account must be allowed to list its Ingresses and Services.
@@ -123,18 +128,34 @@ func (c *Cluster) add(o runtime.Object) {
 		c.services = append(c.services, o)
 		c.listed.Put(o)
 	case *appsv1.Deployment:
-		c.workloads = appendWorkload(c.workloads, workload{kind: "Deployment", name: model.NameOf(o),
-			template: o.Spec.Template, replicas: o.Spec.Replicas})
+		c.workloads = appendWorkload(c.workloads, workload{
+			kind:     "Deployment",
+			name:     model.NameOf(o),
+			template: o.Spec.Template,
+			replicas: o.Spec.Replicas,
+		})
 	case *appsv1.StatefulSet:
-		c.workloads = appendWorkload(c.workloads, workload{kind: "StatefulSet", name: model.NameOf(o),
-			template: o.Spec.Template, replicas: o.Spec.Replicas})
+		c.workloads = appendWorkload(c.workloads, workload{
+			kind:     "StatefulSet",
+			name:     model.NameOf(o),
+			template: o.Spec.Template,
+			replicas: o.Spec.Replicas,
+		})
 	case *appsv1.DaemonSet:
-		c.workloads = appendWorkload(c.workloads, workload{kind: daemonSet, name: model.NameOf(o),
-			template: o.Spec.Template, replicas: new(o.Status.DesiredNumberScheduled)})
+		c.workloads = appendWorkload(c.workloads, workload{
+			kind:     daemonSet,
+			name:     model.NameOf(o),
+			template: o.Spec.Template,
+			replicas: new(o.Status.DesiredNumberScheduled),
+		})
 	case *corev1.Pod:
 		if !kube.IsPodFinished(o) {
-			c.pods = appendWorkload(c.pods, workload{kind: "Pod", name: model.NameOf(o),
-				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}, replicas: new(int32(1))})
+			c.pods = appendWorkload(c.pods, workload{
+				kind:     "Pod",
+				name:     model.NameOf(o),
+				template: corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec},
+				replicas: new(int32(1)),
+			})
 		}
 	}
 }

@@ -35,8 +35,12 @@ func (c *Cluster) standInUsers(name model.ObjectName) map[string][]byte {
 
 // standInCertificate returns the data of a Secret with a certificate for all hosts, which is its own authority.
 func (c *Cluster) standInCertificate() (map[string][]byte, error) {
-	template := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true,
-		BasicConstraintsValid: true}
+	template := &x509.Certificate{
+		NotBefore:             time.Now(),
+		NotAfter:              time.Now().AddDate(1, 0, 0),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+	}
 	for _, i := range c.Ingresses {
 		for _, r := range i.Rules {
 			template.DNSNames = appendHosts(template.DNSNames, r.Host)
@@ -57,8 +61,11 @@ func (c *Cluster) standInCertificate() (map[string][]byte, error) {
 		return nil, fmt.Errorf("make a certificate in place of one that was not read: %w", err)
 	}
 	public = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: public})
-	return map[string][]byte{corev1.TLSCertKey: public, "ca.crt": public,
-		corev1.TLSPrivateKeyKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})}, nil
+	return map[string][]byte{
+		corev1.TLSCertKey:       public,
+		"ca.crt":                public,
+		corev1.TLSPrivateKeyKey: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}),
+	}, nil
 }
 
 var hostName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)

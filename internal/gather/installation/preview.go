@@ -23,12 +23,14 @@ type Preview struct {
 // Preview reads the cluster as an Ingress pod with these flags would. class is its --ingress-class.
 func (c *Cluster) Preview(ctx context.Context, class string, policy model.IngressPolicy) (Preview, error) {
 	r := &previewReader{Cluster: c, certificate: sync.OnceValues(c.standInCertificate)}
-	s, _, err := source.Load(ctx, r, source.LoadOptions{Components: source.Components{Ingresses: true},
+	s, _, err := source.Load(ctx, r, source.LoadOptions{
+		Components:   source.Components{Ingresses: true},
 		Restrictions: source.AdminRestrictions{IngressClass: class, IngressPolicy: policy},
 		// Without the list of all certificates, only those in use are read.
 		Omit: func(in source.Input) bool {
 			return in.IsOneOf(source.EndpointSliceKind) || (in.IsOneOf(source.SecretKind) && in.DiffRefs == nil)
-		}})
+		},
+	})
 	refused, _ := r.refused.Load().(string)
 	return Preview{s, refused}, err
 }

@@ -84,10 +84,15 @@ var (
 )
 
 func service(o *corev1.Service, container *corev1.Container) Service {
-	s := Service{Name: model.NameOf(o), Type: string(cmp.Or(o.Spec.Type, corev1.ServiceTypeClusterIP)),
-		Class: ptr.Deref(o.Spec.LoadBalancerClass, ""), TrafficPolicy: string(o.Spec.ExternalTrafficPolicy),
-		SourceRanges: o.Spec.LoadBalancerSourceRanges, Annotations: map[string]string{},
-		Addresses: append([]string{o.Spec.LoadBalancerIP}, o.Spec.ExternalIPs...)}
+	s := Service{
+		Name:          model.NameOf(o),
+		Type:          string(cmp.Or(o.Spec.Type, corev1.ServiceTypeClusterIP)),
+		Class:         ptr.Deref(o.Spec.LoadBalancerClass, ""),
+		TrafficPolicy: string(o.Spec.ExternalTrafficPolicy),
+		SourceRanges:  o.Spec.LoadBalancerSourceRanges,
+		Annotations:   map[string]string{},
+		Addresses:     append([]string{o.Spec.LoadBalancerIP}, o.Spec.ExternalIPs...),
+	}
 	for _, in := range o.Status.LoadBalancer.Ingress {
 		s.Addresses = append(s.Addresses, cmp.Or(in.IP, in.Hostname))
 	}

@@ -27,12 +27,16 @@ type account struct {
 }
 
 func newAccount(ctx context.Context, api source.Reader, namespaces []string) *account {
-	return &account{api: api, namespaces: namespaces, partly: map[string][]string{},
-		hidden: map[model.ObjectName]bool{},
+	return &account{
+		api:        api,
+		namespaces: namespaces,
+		partly:     map[string][]string{},
+		hidden:     map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
 			err := api.Each(ctx, source.BGPKinds()[0].Kind, source.Query{}, func(source.Object) { uses = true })
 			return uses || (err != nil && !source.IsUnreadable(err))
-		})}
+		}),
+	}
 }
 
 func (a *account) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {

@@ -119,8 +119,12 @@ func assumeListeners(spec node, kind string, parent node) {
 		if slices.ContainsFunc(spec.items("listeners"), func(l node) bool { return l.text("name") == name }) {
 			return
 		}
-		l := map[string]any{"name": name, "protocol": protocol, "port": port,
-			"allowedRoutes": map[string]any{"namespaces": map[string]any{"from": "All"}}}
+		l := map[string]any{
+			"name":          name,
+			"protocol":      protocol,
+			"port":          port,
+			"allowedRoutes": map[string]any{"namespaces": map[string]any{"from": "All"}},
+		}
 		if protocol == "HTTPS" {
 			l["tls"] = map[string]any{"certificateRefs": []any{map[string]any{"name": "unknown"}}}
 		} else if protocol == "TLS" {
@@ -171,7 +175,8 @@ func (a *gatewayAPI) assumeGrants(from model.ObjectRef) {
 		}
 		a.makeUp(grant, map[string]any{
 			"from": []any{map[string]any{"group": model.GatewayGroup, "kind": from.Kind, "namespace": from.Namespace}},
-			"to":   []any{map[string]any{"group": group, "kind": to.Kind}}})
+			"to":   []any{map[string]any{"group": group, "kind": to.Kind}},
+		})
 		a.assumef(from, "the ReferenceGrant that %s needs for %s: %s", from, to, why)
 	}
 	for _, l := range a.spec(from).items("listeners") {

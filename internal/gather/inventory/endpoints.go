@@ -48,9 +48,13 @@ func sliceOf(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 			s.AddressType = discoveryv1.AddressTypeIPv6
 		}
 		ready := i < len(subset.Addresses)
-		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{Addresses: []string{a.IP}, TargetRef: a.TargetRef,
-			NodeName: a.NodeName, Hostname: &a.Hostname,
-			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &ready}})
+		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
+			Addresses:  []string{a.IP},
+			TargetRef:  a.TargetRef,
+			NodeName:   a.NodeName,
+			Hostname:   &a.Hostname,
+			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &ready},
+		})
 	}
 	return s
 }

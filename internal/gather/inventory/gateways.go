@@ -70,8 +70,10 @@ func (n node) remove(field string, is func(node) bool) {
 
 // ref reads a reference, with the defaults for its kind and its namespace.
 func (n node) ref(kind, namespace string) model.ObjectRef {
-	return model.ObjectRef{Kind: cmp.Or(n.text("kind"), kind),
-		ObjectName: model.ObjectName{Namespace: cmp.Or(n.text("namespace"), namespace), Name: n.text("name")}}
+	return model.ObjectRef{
+		Kind:       cmp.Or(n.text("kind"), kind),
+		ObjectName: model.ObjectName{Namespace: cmp.Or(n.text("namespace"), namespace), Name: n.text("name")},
+	}
 }
 
 // gatewayAPI has the objects of the Gateway API. Before they are joined, it completes them with those that it cannot

@@ -88,9 +88,15 @@ type collection struct {
 }
 
 func newCollection(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collection {
-	i := &Inventory{Pods: pods, Classes: map[string]model.IngressClass{}, NodesByExternalIP: map[netip.Addr]netip.Addr{},
-		FlannelVXLAN: map[string]bool{}, CalicoTunnels: map[string][]netip.Addr{},
-		Assumptions: map[model.ObjectRef]facts.Assumption{}, ServiceLabels: map[model.ServiceName]map[string]string{}}
+	i := &Inventory{
+		Pods:              pods,
+		Classes:           map[string]model.IngressClass{},
+		NodesByExternalIP: map[netip.Addr]netip.Addr{},
+		FlannelVXLAN:      map[string]bool{},
+		CalicoTunnels:     map[string][]netip.Addr{},
+		Assumptions:       map[model.ObjectRef]facts.Assumption{},
+		ServiceLabels:     map[model.ServiceName]map[string]string{},
+	}
 	return &collection{
 		from:       from,
 		Inventory:  i,

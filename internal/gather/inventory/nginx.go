@@ -14,8 +14,10 @@ import (
 
 // addClass also looks at the label of the chart, because each further installation has another spec.controller.
 func (c *collection) addClass(o *networkingv1.IngressClass) {
-	c.Classes[o.Name] = model.IngressClass{Controller: o.Spec.Controller,
-		Default: o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"}
+	c.Classes[o.Name] = model.IngressClass{
+		Controller: o.Spec.Controller,
+		Default:    o.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true",
+	}
 	if strings.Contains(o.Spec.Controller+" "+o.Labels["app.kubernetes.io/name"], "ingress-nginx") {
 		c.nginx[o.Name] = source.ConvertIngressClass(o)
 	} else if o.Spec.Controller == ingress.ControllerName && o.Spec.Parameters != nil {

@@ -107,8 +107,13 @@ func (s *Set) readObject(o *object, inFolder bool) {
 			return
 		}
 		for i, item := range items {
-			s.readObject(&object{key: key{kind: strings.TrimSuffix(o.kind, "List")}, apiVersion: o.apiVersion, doc: o.doc,
-				path: fmt.Sprintf("%sitems[%d].", o.path, i), json: item}, false)
+			s.readObject(&object{
+				key:        key{kind: strings.TrimSuffix(o.kind, "List")},
+				apiVersion: o.apiVersion,
+				doc:        o.doc,
+				path:       fmt.Sprintf("%sitems[%d].", o.path, i),
+				json:       item,
+			}, false)
 		}
 	default:
 		s.found++

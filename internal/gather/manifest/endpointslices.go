@@ -55,9 +55,13 @@ func (w *slicer) slice(family corev1.IPFamily, ports []discoveryv1.EndpointPort)
 	}
 	w.set.byKey[k] = &object{key: k}
 	s := &discoveryv1.EndpointSlice{
-		AddressType: discoveryv1.AddressType(family), Ports: ports,
-		ObjectMeta: metav1.ObjectMeta{Namespace: k.namespace, Name: k.name,
-			Labels: labels.Merge(w.labels, labels.Set{discoveryv1.LabelServiceName: w.svc.Name})},
+		AddressType: discoveryv1.AddressType(family),
+		Ports:       ports,
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: k.namespace,
+			Name:      k.name,
+			Labels:    labels.Merge(w.labels, labels.Set{discoveryv1.LabelServiceName: w.svc.Name}),
+		},
 	}
 	w.slices = append(w.slices, s)
 	return s
@@ -135,7 +139,9 @@ func (w *slicer) mirror(endpoints *corev1.Endpoints) {
 		}
 		for i, a := range slices.Concat(subset.Addresses, subset.NotReadyAddresses) {
 			e := discoveryv1.Endpoint{
-				Addresses: []string{a.IP}, TargetRef: a.TargetRef, NodeName: a.NodeName,
+				Addresses:  []string{a.IP},
+				TargetRef:  a.TargetRef,
+				NodeName:   a.NodeName,
 				Conditions: discoveryv1.EndpointConditions{Ready: new(i < len(subset.Addresses))},
 			}
 			if a.Hostname != "" {

@@ -101,12 +101,18 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 			continue
 		}
 		owner := metav1.OwnerReference{Kind: model.KindGateway, Name: n.Name, UID: "made-up", Controller: new(true)}
-		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name,
-			OwnerReferences: []metav1.OwnerReference{owner}}}
+		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
+			Namespace:       name.Namespace,
+			Name:            name.Name,
+			OwnerReferences: []metav1.OwnerReference{owner},
+		}}
 		for _, port := range g.Ports {
 			for _, p := range port.WithHTTP3Port() {
-				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{Name: p.Name(), Port: int32(p.Number),
-					Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String()))})
+				svc.Spec.Ports = append(svc.Spec.Ports, corev1.ServicePort{
+					Name:     p.Name(),
+					Port:     int32(p.Number),
+					Protocol: corev1.Protocol(strings.ToUpper(p.Protocol.String())),
+				})
 			}
 		}
 		setDefaults(svc)

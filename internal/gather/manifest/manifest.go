@@ -169,8 +169,11 @@ func (s *Set) report(o *object, field, reason string, warning bool) {
 		warning = o.doc.Discovered
 	}
 	s.Problems = append(s.Problems, document.Diagnostic{
-		Position: at, Object: o.key.ref(), Field: field, Reason: redact.Text(reason),
-		Warning: warning || o.chart().MissingValuesNote != "",
+		Position: at,
+		Object:   o.key.ref(),
+		Field:    field,
+		Reason:   redact.Text(reason),
+		Warning:  warning || o.chart().MissingValuesNote != "",
 	})
 }
 

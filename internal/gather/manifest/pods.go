@@ -119,10 +119,16 @@ func workloadOf(o *object) *workload {
 func (s *Set) podsOf(o *object) (all []*corev1.Pod) {
 	w := o.workload
 	add := func(name string, more labels.Set) *corev1.Pod {
-		p := &corev1.Pod{Spec: w.template.Spec, ObjectMeta: metav1.ObjectMeta{
-			Namespace: o.namespace, Name: name, Labels: labels.Merge(w.template.Labels, more),
-			Annotations: w.template.Annotations, OwnerReferences: o.meta.OwnerReferences,
-		}}
+		p := &corev1.Pod{
+			Spec: w.template.Spec,
+			ObjectMeta: metav1.ObjectMeta{
+				Namespace:       o.namespace,
+				Name:            name,
+				Labels:          labels.Merge(w.template.Labels, more),
+				Annotations:     w.template.Annotations,
+				OwnerReferences: o.meta.OwnerReferences,
+			},
+		}
 		if o.kind != "Pod" {
 			p.OwnerReferences = []metav1.OwnerReference{
 				{APIVersion: o.apiVersion, Kind: o.kind, Name: o.name, Controller: new(true)},
@@ -181,7 +187,9 @@ func (s *Set) startPods(o *object, a *allocator) {
 	for _, p := range s.podsOf(o) {
 		p.Spec.NodeName = nodeName
 		p.Status = corev1.PodStatus{
-			Phase: corev1.PodRunning, HostIP: nodeIPv4, PodIPs: []corev1.PodIP{{IP: nodeIPv4}, {IP: nodeIPv6}},
+			Phase:      corev1.PodRunning,
+			HostIP:     nodeIPv4,
+			PodIPs:     []corev1.PodIP{{IP: nodeIPv4}, {IP: nodeIPv6}},
 			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}},
 		}
 		if !p.Spec.HostNetwork {

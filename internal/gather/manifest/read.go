@@ -93,9 +93,13 @@ func read(in Input, r *repository.Repository, clusters []*repository.Root) (all 
 
 func newSet(namespace string) *Set {
 	s := &Set{
-		namespace: namespace, byKey: map[key]*object{}, custom: map[string][]*object{},
-		pods: map[string][]*pod{}, byLabel: map[label][]*pod{}, Routes: Routes{map[key]key{}},
-		secrets: map[key]*object{},
+		namespace: namespace,
+		byKey:     map[key]*object{},
+		custom:    map[string][]*object{},
+		pods:      map[string][]*pod{},
+		byLabel:   map[label][]*pod{},
+		Routes:    Routes{map[key]key{}},
+		secrets:   map[key]*object{},
 	}
 	s.Placeholders = &Placeholders{set: s, written: map[string]string{}}
 	s.Unrendered = &UnrenderedSources{own: s, unseen: map[model.ObjectRef]string{}}

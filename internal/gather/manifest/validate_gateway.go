@@ -112,10 +112,16 @@ func (f *faults) httpRule(at *field.Path, rule gatewayv1.HTTPRouteRule) {
 	}
 	for i, filter := range rule.Filters {
 		where := at.Child("filters").Index(i)
-		has := map[gatewayv1.HTTPRouteFilterType]bool{"RequestHeaderModifier": filter.RequestHeaderModifier != nil,
-			"ResponseHeaderModifier": filter.ResponseHeaderModifier != nil, "RequestMirror": filter.RequestMirror != nil,
-			"RequestRedirect": filter.RequestRedirect != nil, "URLRewrite": filter.URLRewrite != nil,
-			"CORS": filter.CORS != nil, "ExternalAuth": filter.ExternalAuth != nil, "ExtensionRef": filter.ExtensionRef != nil}
+		has := map[gatewayv1.HTTPRouteFilterType]bool{
+			"RequestHeaderModifier":  filter.RequestHeaderModifier != nil,
+			"ResponseHeaderModifier": filter.ResponseHeaderModifier != nil,
+			"RequestMirror":          filter.RequestMirror != nil,
+			"RequestRedirect":        filter.RequestRedirect != nil,
+			"URLRewrite":             filter.URLRewrite != nil,
+			"CORS":                   filter.CORS != nil,
+			"ExternalAuth":           filter.ExternalAuth != nil,
+			"ExtensionRef":           filter.ExtensionRef != nil,
+		}
 		if settings, known := has[filter.Type]; !known {
 			oneOf(f, where.Child("type"), filter.Type, slices.Sorted(maps.Keys(has))...)
 		} else {

@@ -135,8 +135,12 @@ func (c container) expand(text string) string {
 
 // command joins the words, because a flag and its value are often two of them.
 func (c container) command() Value {
-	v := Value{Setting: facts.Setting{Name: "the command of " + c.Name}, Kind: KindCommand, ContainerIndex: c.index,
-		WordFields: map[int]string{}}
+	v := Value{
+		Setting:        facts.Setting{Name: "the command of " + c.Name},
+		Kind:           KindCommand,
+		ContainerIndex: c.index,
+		WordFields:     map[int]string{},
+	}
 	var text strings.Builder
 	words := slices.Concat(c.Command, c.Args)
 	for i, word := range words {
@@ -163,8 +167,13 @@ func (c container) files() (all []Value) {
 					file = items[i].Path
 				}
 				if (i >= 0 || len(items) == 0) && (mount.SubPath == "" || mount.SubPath == file) {
-					all = append(all, Value{Setting: inConfigMap(key, configMap, key), Kind: KindFile, ContainerIndex: c.index,
-						Text: c.expand(strings.TrimPrefix(data[key], "\ufeff")), Unexpanded: data[key]})
+					all = append(all, Value{
+						Setting:        inConfigMap(key, configMap, key),
+						Kind:           KindFile,
+						ContainerIndex: c.index,
+						Text:           c.expand(strings.TrimPrefix(data[key], "\ufeff")),
+						Unexpanded:     data[key],
+					})
 				}
 			}
 		}

@@ -57,8 +57,13 @@ var (
 
 // scan returns the calls of a value. variables has the port settings among the pod's variables.
 func scan(v Value, variables map[scope]portSetting) []facts.Call {
-	s := scanner{Value: v, open: map[int]scope{}, ports: map[scope]portSetting{}, defined: map[string]bool{},
-		program: v.Kind == KindFile && program.MatchString(v.Name)}
+	s := scanner{
+		Value:   v,
+		open:    map[int]scope{},
+		ports:   map[scope]portSetting{},
+		defined: map[string]bool{},
+		program: v.Kind == KindFile && program.MatchString(v.Name),
+	}
 	if r := roleOf(v.Name); v.Kind != KindCommand && (r == secret || (r == unrelated && v.Kind == KindEnv)) {
 		return nil
 	}

@@ -45,7 +45,10 @@ func (p *Lookup) warningsAbout(kind string, name model.ObjectName) []corev1.Even
 		return nil
 	}
 	list, err := p.Client.CoreV1().Events(name.Namespace).List(p.Ctx, metav1.ListOptions{FieldSelector: fields.Set{
-		"involvedObject.kind": kind, "involvedObject.name": name.Name, "type": corev1.EventTypeWarning}.String()})
+		"involvedObject.kind": kind,
+		"involvedObject.name": name.Name,
+		"type":                corev1.EventTypeWarning,
+	}.String()})
 	if p.failed(err, "events", name.Namespace) {
 		return nil
 	}

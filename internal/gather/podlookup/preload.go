@@ -35,10 +35,16 @@ type labelKey struct{ namespace, label string }
 // Add makes p answer from objects instead of asking the API. It ignores objects of other kinds.
 func (p *Lookup) Add(objects ...runtime.Object) {
 	if p.held == nil {
-		p.held = &held{byName: map[model.ObjectName]model.Pod{}, byLabel: map[labelKey][]int{},
-			slices: map[string]map[string]string{}, policies: map[string][]model.NetworkPolicy{},
-			labels: map[string]map[string]string{}, byAddr: map[netip.Addr][]int{}, byNode: map[string][]int{},
-			configMaps: map[model.ObjectName]*corev1.ConfigMap{}}
+		p.held = &held{
+			byName:     map[model.ObjectName]model.Pod{},
+			byLabel:    map[labelKey][]int{},
+			slices:     map[string]map[string]string{},
+			policies:   map[string][]model.NetworkPolicy{},
+			labels:     map[string]map[string]string{},
+			byAddr:     map[netip.Addr][]int{},
+			byNode:     map[string][]int{},
+			configMaps: map[model.ObjectName]*corev1.ConfigMap{},
+		}
 	}
 	h := p.held
 	for _, o := range objects {

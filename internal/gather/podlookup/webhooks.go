@@ -32,8 +32,11 @@ func (p *Lookup) addWebhooks(o runtime.Object) {
 			p.webhooks = map[model.ServiceName][]facts.Webhook{}
 		}
 		service := model.ServiceName{Namespace: s.Namespace, Name: s.Name}
-		p.webhooks[service] = append(p.webhooks[service], facts.Webhook{Name: name,
-			Port: uint16(*cmp.Or(s.Port, new(int32(443)))), Optional: failure != nil && *failure == admissionv1.Ignore})
+		p.webhooks[service] = append(p.webhooks[service], facts.Webhook{
+			Name:     name,
+			Port:     uint16(*cmp.Or(s.Port, new(int32(443)))),
+			Optional: failure != nil && *failure == admissionv1.Ignore,
+		})
 	}
 	switch o := o.(type) {
 	case *admissionv1.ValidatingWebhookConfiguration:

@@ -34,8 +34,14 @@ type directory struct {
 }
 
 func newDirectory(s *model.Snapshot, pods []model.Pod, earlier map[netip.Addr]client) *directory {
-	d := &directory{snapshot: s, pods: map[netip.Addr]client{}, workloads: map[string]model.ObjectRef{},
-		running: map[model.ObjectRef]string{}, used: map[netip.Addr]client{}, earlier: earlier}
+	d := &directory{
+		snapshot:  s,
+		pods:      map[netip.Addr]client{},
+		workloads: map[string]model.ObjectRef{},
+		running:   map[model.ObjectRef]string{},
+		used:      map[netip.Addr]client{},
+		earlier:   earlier,
+	}
 	for i := range pods {
 		p := &pods[i]
 		name := p.Namespace + "/" + p.Name

@@ -41,8 +41,17 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	if err := c.outage(); err != nil {
 		return Config{}, err
 	}
-	return Config{Instance: c.Name, Source: c, Explain: c.explain, Check: c.check, Pods: c.pods,
-		Refresh: c.refresh, Outage: c.outage, AgentStatus: c.agents, Flows: c.flows}, nil
+	return Config{
+		Instance:    c.Name,
+		Source:      c,
+		Explain:     c.explain,
+		Check:       c.check,
+		Pods:        c.pods,
+		Refresh:     c.refresh,
+		Outage:      c.outage,
+		AgentStatus: c.agents,
+		Flows:       c.flows,
+	}, nil
 }
 
 // cluster is a Source that computes the cluster anew from a mirror when that has changed.

@@ -260,8 +260,12 @@ func (s *server) pods(w http.ResponseWriter, r *http.Request) {
 func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	result, err := s.Explain(r.Context(),
-		explain.Query{To: q.Get("to"), From: q.Get("from"), Protocol: q.Get("protocol"),
-			Namespace: cmp.Or(q.Get("namespace"), filterOf(r).namespace)})
+		explain.Query{
+			To:        q.Get("to"),
+			From:      q.Get("from"),
+			Protocol:  q.Get("protocol"),
+			Namespace: cmp.Or(q.Get("namespace"), filterOf(r).namespace),
+		})
 	var text strings.Builder
 	if err == nil {
 		err = printer.WriteResult(&text, result, layout.Layout{})
@@ -270,13 +274,22 @@ func (s *server) explain(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	a := Explanation{Verdict: string(result.Verdict), Text: text.String(), Service: result.Service,
-		BackendService: result.Service, Addrs: []string{}, Path: wayOf(result, s.Source.Current()),
-		Cause: result.Cause, Fix: result.Fix, NotChecked: result.NotChecked.Texts(), Doubtful: result.Doubt != "",
-		Unknown: result.Unknown.String(),
+	a := Explanation{
+		Verdict:        string(result.Verdict),
+		Text:           text.String(),
+		Service:        result.Service,
+		BackendService: result.Service,
+		Addrs:          []string{},
+		Path:           wayOf(result, s.Source.Current()),
+		Cause:          result.Cause,
+		Fix:            result.Fix,
+		NotChecked:     result.NotChecked.Texts(),
+		Doubtful:       result.Doubt != "",
+		Unknown:        result.Unknown.String(),
 		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool { // these are shown first
 			return line == result.Cause || line == result.Fix || line == result.Cause+": "+result.Fix
-		})}
+		}),
+	}
 	reached := result.Backends
 	if result.HTTP != nil {
 		a.BackendService, reached = result.HTTP.Service, slices.Concat(reached, result.HTTP.Backends)

@@ -14,8 +14,14 @@ import (
 
 // gatewayOf returns a Gateway with the listeners that have the text. found is false if the text is nowhere in it.
 func gatewayOf(s *model.Snapshot, g *model.Gateway, text string) (out Ingress, found bool) {
-	out = Ingress{Kind: g.Ref.Kind, Namespace: g.Ref.Namespace, Name: g.Ref.Name, Class: g.Class, Routes: []Route{},
-		Addrs: append([]string{}, cause.GatewayAddresses(s, g)...)}
+	out = Ingress{
+		Kind:      g.Ref.Kind,
+		Namespace: g.Ref.Namespace,
+		Name:      g.Ref.Name,
+		Class:     g.Class,
+		Routes:    []Route{},
+		Addrs:     append([]string{}, cause.GatewayAddresses(s, g)...),
+	}
 	whole := contains(text, g.Ref.String(), g.Class) || contains(text, out.Addrs...)
 	for _, l := range g.AllListeners() {
 		attached, _ := s.GatewayAPI.AttachedRoutes.Get(l.Ref)
@@ -83,8 +89,13 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 			add(g.Ref, listed, matches)
 			for _, set := range g.ListenerSets {
 				if len(found.gateways[set.Ref].Findings) > 0 {
-					add(set.Ref, Ingress{Kind: set.Ref.Kind, Namespace: set.Ref.Namespace, Name: set.Ref.Name,
-						Routes: []Route{}, Addrs: []string{g.Ref.String()}}, contains(f.text, set.Ref.String()))
+					add(set.Ref, Ingress{
+						Kind:      set.Ref.Kind,
+						Namespace: set.Ref.Namespace,
+						Name:      set.Ref.Name,
+						Routes:    []Route{},
+						Addrs:     []string{g.Ref.String()},
+					}, contains(f.text, set.Ref.String()))
 				}
 			}
 		}
@@ -97,8 +108,13 @@ func addGateways(out *State, s *model.Snapshot, found findings, f filter) {
 	}
 	for p := range s.GatewayAPI.BackendTLSPolicies.Values() {
 		if f.covers(p.Ref.Namespace) && len(found.gateways[p.Ref].Findings) > 0 {
-			add(p.Ref, Ingress{Kind: p.Ref.Kind, Namespace: p.Ref.Namespace, Name: p.Ref.Name, Routes: []Route{},
-				Addrs: []string{}}, contains(f.text, p.Ref.String()))
+			add(p.Ref, Ingress{
+				Kind:      p.Ref.Kind,
+				Namespace: p.Ref.Namespace,
+				Name:      p.Ref.Name,
+				Routes:    []Route{},
+				Addrs:     []string{},
+			}, contains(f.text, p.Ref.String()))
 		}
 	}
 }

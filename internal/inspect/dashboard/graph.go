@@ -73,8 +73,15 @@ func newGraph(s *model.Snapshot, found findings, f filter, seen traffic) *graph 
 func (g *graph) box(o model.ObjectRef, h Health) *Box {
 	id := strings.TrimSpace(o.String())
 	if g.boxes[id] == nil {
-		g.boxes[id] = &Box{ID: id, Kind: o.Kind, Namespace: o.Namespace, Name: cmp.Or(o.Name, o.Kind),
-			Outcome: h.outcome(), Reason: h.reason(), rank: h.Rank}
+		g.boxes[id] = &Box{
+			ID:        id,
+			Kind:      o.Kind,
+			Namespace: o.Namespace,
+			Name:      cmp.Or(o.Name, o.Kind),
+			Outcome:   h.outcome(),
+			Reason:    h.reason(),
+			rank:      h.Rank,
+		}
 		g.boxes[id].matches = o.Name != "" && g.filter.covers(o.Namespace) && contains(g.filter.text, o.ObjectName.String())
 	}
 	return g.boxes[id]
@@ -111,8 +118,11 @@ func (g *graph) outside() *Box { return g.box(model.ObjectRef{Kind: kindOutside}
 func (g *graph) toPort(s *model.Service, index int, external bool) Edge {
 	h := g.found.of(s).at(s, index, external)
 	p := s.Ports[index]
-	e := Edge{Outcome: h.outcome(), Reason: h.reason(),
-		Query: Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace}}
+	e := Edge{
+		Outcome: h.outcome(),
+		Reason:  h.reason(),
+		Query:   Query{To: fmt.Sprintf("%s.%s:%d", s.Name.Name, s.Name.Namespace, p.Port), Namespace: s.Name.Namespace},
+	}
 	if p.Protocol != model.TCP {
 		e.Query.Protocol = p.Protocol.String()
 	}

@@ -111,8 +111,15 @@ type Component struct {
 // that pass the filter, with the worst findings first.
 func (s *server) take(f filter) State {
 	snapshot := s.Source.Current()
-	out := State{Instance: s.Instance, Revision: snapshot.Revision, Services: []Service{},
-		Ingresses: []Ingress{}, NotChecked: []string{}, Remote: s.remote(), Namespace: f.namespace}
+	out := State{
+		Instance:   s.Instance,
+		Revision:   snapshot.Revision,
+		Services:   []Service{},
+		Ingresses:  []Ingress{},
+		NotChecked: []string{},
+		Remote:     s.remote(),
+		Namespace:  f.namespace,
+	}
 	out.NamespaceFixed = f.only != ""
 	if out.Remote {
 		if err := s.Outage(); err != nil {
@@ -251,10 +258,18 @@ func contains(text string, values ...string) bool {
 }
 
 func (c Config) service(s *model.Service, lost []string) Service {
-	out := Service{Namespace: s.Name.Namespace, Name: s.Name.Name, Type: s.Type.String(), Selector: s.Selector,
+	out := Service{
+		Namespace:    s.Name.Namespace,
+		Name:         s.Name.Name,
+		Type:         s.Type.String(),
+		Selector:     s.Selector,
 		ExternalName: s.ExternalName,
-		Ports:        []string{}, Frontends: []Frontend{}, Backends: []Backend{}, NodeLocal: c.NodeLocalServices[s.Name],
-		Problems: append(s.Findings.Texts(), lost...)}
+		Ports:        []string{},
+		Frontends:    []Frontend{},
+		Backends:     []Backend{},
+		NodeLocal:    c.NodeLocalServices[s.Name],
+		Problems:     append(s.Findings.Texts(), lost...),
+	}
 	r := readinessOf(s)
 	out.Readiness, out.Working = r.String(), r.complete()
 	if out.NodeLocal {
@@ -277,8 +292,14 @@ func (c Config) service(s *model.Service, lost []string) Service {
 			i = len(at)
 			at[b.Addr.Addr()] = i
 			if i < MaxBackends {
-				out.Backends = append(out.Backends, Backend{Addr: b.Addr.Addr(), Ports: []uint16{}, Pod: b.Pod,
-					Node: b.NodeName, State: state(b), Proxy: s.Name == model.IngressService || s.GatewayUID != ""})
+				out.Backends = append(out.Backends, Backend{
+					Addr:  b.Addr.Addr(),
+					Ports: []uint16{},
+					Pod:   b.Pod,
+					Node:  b.NodeName,
+					State: state(b),
+					Proxy: s.Name == model.IngressService || s.GatewayUID != "",
+				})
 			}
 		}
 		if i < MaxBackends && b.Addr.Port() != 0 && !slices.Contains(out.Backends[i].Ports, b.Addr.Port()) {

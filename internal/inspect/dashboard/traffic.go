@@ -155,7 +155,11 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 	r.mu.Unlock()
 
 	var podsErr error
-	t := &tally{recorder: r, found: map[linkKey]*link{}, attempts: map[attempt]bool{}, missed: missed,
+	t := &tally{
+		recorder: r,
+		found:    map[linkKey]*link{},
+		attempts: map[attempt]bool{},
+		missed:   missed,
 		directory: sync.OnceValue(func() *directory { // a cluster without flows needs no pods
 			var pods []model.Pod
 			pods, podsErr = r.Pods(ctx)
@@ -164,7 +168,8 @@ func (r *recorder) read(ctx context.Context) (traffic, error) {
 				d.addProxies()
 			}
 			return d
-		})}
+		}),
+	}
 	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: t.add})
 	if errors.Is(err, errNoFlows) {
 		r.links = nil

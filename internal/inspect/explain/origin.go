@@ -36,8 +36,14 @@ type Origin struct {
 
 // PodOrigin returns a pod as an Origin. With hostNetwork, it counts as its node.
 func PodOrigin(p model.Pod) Origin {
-	o := Origin{Kind: FromPod, Name: p.Namespace + "/" + p.Name, Addr: p.Addr, Node: p.Node, Namespace: p.Namespace,
-		Pod: &p}
+	o := Origin{
+		Kind:      FromPod,
+		Name:      p.Namespace + "/" + p.Name,
+		Addr:      p.Addr,
+		Node:      p.Node,
+		Namespace: p.Namespace,
+		Pod:       &p,
+	}
 	if p.HostNetwork {
 		o.Kind = FromNode
 	}

@@ -23,8 +23,13 @@ const (
 
 // Code returns the code of a failure whose diagnosis has none. Without a fault, only a probe has seen the failure.
 func (f Fault) Code() model.Code {
-	return map[Fault]model.Code{FaultProtocol: model.BackendProtocol, FaultCertificate: model.CertificateInvalid,
-		FaultRedirect: model.RedirectLoop, FaultHTTPProxy: model.HTTPProxyUsed, "": model.ProbeFailed}[f]
+	return map[Fault]model.Code{
+		FaultProtocol:    model.BackendProtocol,
+		FaultCertificate: model.CertificateInvalid,
+		FaultRedirect:    model.RedirectLoop,
+		FaultHTTPProxy:   model.HTTPProxyUsed,
+		"":               model.ProbeFailed,
+	}[f]
 }
 
 // FailRequest refuses a request whose connection arrives. Its cure becomes the first advice.

@@ -103,8 +103,13 @@ type choice struct {
 // in except are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
 func NewIndex(s *model.Snapshot, only model.ServiceName, except map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
-	x := &Index{except: except, frontends: map[address]frontend{}, pods: pods, backends: map[netip.Addr]*model.Backend{},
-		chosen: map[selection]*choice{}}
+	x := &Index{
+		except:    except,
+		frontends: map[address]frontend{},
+		pods:      pods,
+		backends:  map[netip.Addr]*model.Backend{},
+		chosen:    map[selection]*choice{},
+	}
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
 			if b.Pod != "" && x.backends[b.Addr.Addr()] == nil {
@@ -136,9 +141,15 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		return Flow{}, false
 	}
 	flow = Flow{
-		Node: n.Name, Protocol: t.Protocol.String(), Client: t.Client, Service: f.service.Name.String(),
-		Kind:     f.Kind.String(),
-		Frontend: t.To, SeenAs: t.SeenAs.Addr(), State: t.State, TTLSeconds: t.TTLSeconds,
+		Node:       n.Name,
+		Protocol:   t.Protocol.String(),
+		Client:     t.Client,
+		Service:    f.service.Name.String(),
+		Kind:       f.Kind.String(),
+		Frontend:   t.To,
+		SeenAs:     t.SeenAs.Addr(),
+		State:      t.State,
+		TTLSeconds: t.TTLSeconds,
 	}
 	flow.ClientPod = x.pods[t.Client.Addr()]
 	switch {
@@ -158,8 +169,12 @@ func (x *Index) Lookup(n *model.Node, t ConntrackEntry) (flow Flow, ok bool) {
 		flow.BackendPod, flow.BackendNode = b.Pod, b.NodeName
 	}
 	flow.Reason = x.reason(f, n, scope, t)
-	flow.Connection = model.Connection{Service: f.service.Name, Via: f.Frontend, TranslatedClient: t.SeenAs,
-		BackendKey: model.BackendKey{Backend: t.Backend, Protocol: t.Protocol}}
+	flow.Connection = model.Connection{
+		Service:          f.service.Name,
+		Via:              f.Frontend,
+		TranslatedClient: t.SeenAs,
+		BackendKey:       model.BackendKey{Backend: t.Backend, Protocol: t.Protocol},
+	}
 	return flow, true
 }
 
@@ -201,8 +216,11 @@ func (x *Index) reason(f frontend, n *model.Node, scope model.Scope, t Conntrack
 
 func choose(f frontend, n *model.Node, scope model.Scope) *choice {
 	sel := model.Select(f.service, f.Frontend, n, scope)
-	c := &choice{backends: map[netip.AddrPort]bool{}, left: map[netip.AddrPort]model.ExclusionReason{},
-		clients: f.service.AllowedSourceRanges(f.Frontend, n)}
+	c := &choice{
+		backends: map[netip.AddrPort]bool{},
+		left:     map[netip.AddrPort]model.ExclusionReason{},
+		clients:  f.service.AllowedSourceRanges(f.Frontend, n),
+	}
 	for _, b := range sel.Backends {
 		c.backends[b.Addr] = true
 	}

@@ -18,8 +18,10 @@ type row struct {
 }
 
 // headed is the header row.
-var headed = row{cells: [nColumns]string{"NODE", "PROTO", "CLIENT", "SERVICE", "BACKEND", "STATE", "LEFT"},
-	reason: "REASON"}
+var headed = row{
+	cells:  [nColumns]string{"NODE", "PROTO", "CLIENT", "SERVICE", "BACKEND", "STATE", "LEFT"},
+	reason: "REASON",
+}
 
 // usual are column widths for a watch, whose rows are not known in advance. They fit IPv4 addresses and pods of
 // Deployments with short names.

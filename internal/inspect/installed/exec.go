@@ -30,8 +30,14 @@ func (c *Cluster) dial(ctx context.Context, _, address string) (net.Conn, error)
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // it outlives the request that has caused it
 	defer cancel()
-	conn, err := podexec.Command{API: c.api, REST: c.rest, Namespace: namespace, Pod: name, Container: container,
-		Argv: []string{controlsocket.PodBinary, "--" + controlsocket.PodFlag}}.Dial(ctx, controlsocket.Greeting)
+	conn, err := podexec.Command{
+		API:       c.api,
+		REST:      c.rest,
+		Namespace: namespace,
+		Pod:       name,
+		Container: container,
+		Argv:      []string{controlsocket.PodBinary, "--" + controlsocket.PodFlag},
+	}.Dial(ctx, controlsocket.Greeting)
 	if err == nil {
 		return conn, err
 	}

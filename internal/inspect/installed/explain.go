@@ -63,8 +63,13 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		return AgentNotes{IsServiceProxy: true, unchecked: err.Error()}
 	}
 	var a AgentNotes
-	n := &nodeReader{Cluster: c, ctx: ctx, nodes: map[string]node{}, failed: map[string]error{},
-		reports: map[string]*report.Pod{p.Node: r}}
+	n := &nodeReader{
+		Cluster: c,
+		ctx:     ctx,
+		nodes:   map[string]node{},
+		failed:  map[string]error{},
+		reports: map[string]*report.Pod{p.Node: r},
+	}
 	for _, one := range nodesOf(pods) {
 		n.nodes[one.name] = one
 	}

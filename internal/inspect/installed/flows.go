@@ -46,8 +46,13 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	l := &flowList{Cluster: c, watch: q.Watch, stop: stop, out: printer.NewWriter(w, q.Output, q.Watch),
-		query: url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}}}
+	l := &flowList{
+		Cluster: c,
+		watch:   q.Watch,
+		stop:    stop,
+		out:     printer.NewWriter(w, q.Output, q.Watch),
+		query:   url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}},
+	}
 	if q.Watch {
 		l.query.Set("watch", "true")
 	}

@@ -193,10 +193,19 @@ func convert(o *corev1.Pod) (Pod, bool) {
 	if !named || i < 0 || kube.IsPodFinished(o) {
 		return Pod{}, false
 	}
-	p := Pod{Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, Workload: workload,
-		Class: o.Labels["minato.io/class"], Image: o.Spec.Containers[i].Image, Terminating: o.DeletionTimestamp != nil,
-		NotRunningReason: string(corev1.PodPending), created: o.CreationTimestamp.Time, hostNetwork: o.Spec.HostNetwork,
-		servesDNS: o.Labels[model.DNSLabel] == model.DNSLabelValue}
+	p := Pod{
+		Namespace:        o.Namespace,
+		Name:             o.Name,
+		Node:             o.Spec.NodeName,
+		Workload:         workload,
+		Class:            o.Labels["minato.io/class"],
+		Image:            o.Spec.Containers[i].Image,
+		Terminating:      o.DeletionTimestamp != nil,
+		NotRunningReason: string(corev1.PodPending),
+		created:          o.CreationTimestamp.Time,
+		hostNetwork:      o.Spec.HostNetwork,
+		servesDNS:        o.Labels[model.DNSLabel] == model.DNSLabelValue,
+	}
 	for _, c := range o.Status.Conditions {
 		p.Ready = p.Ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {

@@ -35,11 +35,19 @@ func (c *Cluster) open(ctx context.Context, p Pod, path string, v url.Values, ti
 		return nil, errors.New("its container is not running: " + p.NotRunningReason)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	a := &answer{ctx: ctx, cancel: cancel, timeout: timeout, watch: v.Has("watch"),
-		silence: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) })}
+	a := &answer{
+		ctx:     ctx,
+		cancel:  cancel,
+		timeout: timeout,
+		watch:   v.Has("watch"),
+		silence: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) }),
+	}
 	defer a.silence.Stop()
-	request := (&http.Request{Method: http.MethodGet, Header: http.Header{},
-		URL: &url.URL{Scheme: "http", Host: p.host(), Path: path, RawQuery: v.Encode()}}).WithContext(ctx)
+	request := (&http.Request{
+		Method: http.MethodGet,
+		Header: http.Header{},
+		URL:    &url.URL{Scheme: "http", Host: p.host(), Path: path, RawQuery: v.Encode()},
+	}).WithContext(ctx)
 	response, err := c.pods.RoundTrip(request)
 	if err != nil {
 		defer cancel(nil)

@@ -16,9 +16,15 @@ import (
 
 // jobOf returns the job that a pod needs for a view of `show`; it is empty if any pod has the view.
 func jobOf(view string) string {
-	return map[string]string{"frontends": report.ComponentProxy, "nftables": report.ComponentProxy, "connections": report.ComponentProxy,
-		"addresses": report.ComponentLoadBalancer, "announcements": report.ComponentLoadBalancer, "routes": report.ComponentIngress,
-		"dns": report.ComponentDNS}[view]
+	return map[string]string{
+		"frontends":     report.ComponentProxy,
+		"nftables":      report.ComponentProxy,
+		"connections":   report.ComponentProxy,
+		"addresses":     report.ComponentLoadBalancer,
+		"announcements": report.ComponentLoadBalancer,
+		"routes":        report.ComponentIngress,
+		"dns":           report.ComponentDNS,
+	}[view]
 }
 
 // Show prints a view as one pod has it, and returns this pod. q.Node and pod may limit the choice.

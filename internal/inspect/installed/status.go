@@ -54,8 +54,10 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		cancel()
 	}
 	if unsurveyed != nil && !apierrors.IsForbidden(unsurveyed) && !apierrors.IsNotFound(unsurveyed) {
-		overview.Faults = append(overview.Faults, report.Fault{Advice: "try again, and check the API servers",
-			Text: "cannot check whether the components are up: " + oneLine(unsurveyed.Error())})
+		overview.Faults = append(overview.Faults, report.Fault{
+			Advice: "try again, and check the API servers",
+			Text:   "cannot check whether the components are up: " + oneLine(unsurveyed.Error()),
+		})
 		unsurveyed = nil
 	}
 	pods, forbidden, err := c.find(ctx, node)

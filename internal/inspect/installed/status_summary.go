@@ -10,8 +10,13 @@ import (
 
 // summary is the status in a few lines, for a terminal.
 func (s Status) summary() report.Summary {
-	sum := report.Summary{Healthy: s.Healthy, Headline: s.headline(), Sessions: s.Sessions, API: s.API,
-		NotChecked: s.NotChecked}
+	sum := report.Summary{
+		Healthy:    s.Healthy,
+		Headline:   s.headline(),
+		Sessions:   s.Sessions,
+		API:        s.API,
+		NotChecked: s.NotChecked,
+	}
 	for _, text := range s.Problems {
 		sum.Problems.Add("", text)
 	}
@@ -75,6 +80,8 @@ func (s Status) summarizeAddresses(sum *report.Summary) {
 			announced++
 		}
 	}
-	sum.Lines = append(sum.Lines, report.SummaryLine{Label: "addresses",
-		Text: report.FormatCount(announced, len(s.Addresses), "LoadBalancer IP", "announced")})
+	sum.Lines = append(sum.Lines, report.SummaryLine{
+		Label: "addresses",
+		Text:  report.FormatCount(announced, len(s.Addresses), "LoadBalancer IP", "announced"),
+	})
 }

@@ -205,10 +205,13 @@ func (j *judge) gatewayFailure(broken []backend) finding {
 		f.reason = ": " + f.reason
 	} else if j.seen.Status == 503 && j.r.Verdict == explain.Delivered && j.seen.Sidecar == "" && len(j.backends) > 0 &&
 		!slices.ContainsFunc(j.backends, func(b backend) bool { return b.Outcome.fails() }) && !j.policiesMayBlock() {
-		return finding{verdict: explain.Refused, reason: "the request gets HTTP status 503",
-			cause: "the backend probably sends the 503 itself, because " + j.r.ProxyName() + " has a ready one for this rule",
+		return finding{
+			verdict: explain.Refused,
+			reason:  "the request gets HTTP status 503",
+			cause:   "the backend probably sends the 503 itself, because " + j.r.ProxyName() + " has a ready one for this rule",
 			advice: []string{"read the log of " + j.backends[0].title() +
-				"; if it has no such request, read that of the proxy"}}
+				"; if it has no such request, read that of the proxy"},
+		}
 	}
 	f.verdict, f.reason = explain.Refused, fmt.Sprintf("the proxy answers with HTTP status %d%s", j.seen.Status, f.reason)
 	return f
@@ -249,8 +252,11 @@ func (j *judge) backendFailure(broken []backend) finding {
 
 // happened describes the failure of n targets.
 func happened(o Observation, n int) string {
-	verbs := map[Outcome][2]string{Refused: {"refuses", "refuse"}, TimedOut: {"times out", "time out"},
-		Unreachable: {"is unreachable", "are unreachable"}}
+	verbs := map[Outcome][2]string{
+		Refused:     {"refuses", "refuse"},
+		TimedOut:    {"times out", "time out"},
+		Unreachable: {"is unreachable", "are unreachable"},
+	}
 	return verbs[o.Outcome][min(n-1, 1)]
 }
 
@@ -265,12 +271,14 @@ func (j *judge) lateBackend() finding {
 	if j.r.Gateway != nil {
 		timeout = "`timeouts.request` of the route"
 	}
-	return finding{verdict: explain.Dropped,
-		reason: fmt.Sprintf("the request gets no answer within %v", HTTPTimeout),
+	return finding{
+		verdict: explain.Dropped,
+		reason:  fmt.Sprintf("the request gets no answer within %v", HTTPTimeout),
 		cause: fmt.Sprintf("%s waits for its backend, %s, which is slow or drops the packets; after its timeout, the "+
 			"client gets error 504", j.r.ProxyName(), b),
 		advice: []string{"read the log of " + b + "; if the program needs so long, raise " + timeout +
-			j.ifPolicies("; NetworkPolicies must let the proxy reach the backend")}}
+			j.ifPolicies("; NetworkPolicies must let the proxy reach the backend")},
+	}
 }
 
 func (b backend) listens() bool {
@@ -296,24 +304,37 @@ func (j *judge) refusal(b backend) finding {
 	}
 	switch {
 	case b.sockets == nil:
-		return finding{reason: fmt.Sprintf("probably nothing listens at port %d %s, or only at 127.0.0.1", port, where),
-			advice: []string{j.changePort(b, "the port of the program"), "let the program listen at all addresses"}}
+		return finding{
+			reason: fmt.Sprintf("probably nothing listens at port %d %s, or only at 127.0.0.1", port, where),
+			advice: []string{j.changePort(b, "the port of the program"), "let the program listen at all addresses"},
+		}
 	case b.listens():
-		return finding{reason: fmt.Sprintf("a program listens at port %d %s, so a filter on the way rejects the connection",
-			port, where), advice: []string{"check " + j.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
-			"the firewalls of the nodes and in the pod"}}
+		return finding{
+			reason: fmt.Sprintf("a program listens at port %d %s, so a filter on the way rejects the connection",
+				port, where),
+			advice: []string{"check " + j.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
+				"the firewalls of the nodes and in the pod"},
+		}
 	case len(samePort) > 0:
 		everywhere := map[bool]string{false: "0.0.0.0", true: "[::]"}[b.Addr.Addr().Is6()]
-		return finding{certain: true, local: true,
-			reason: fmt.Sprintf("the program %s listens only at %s", where, few(samePort)),
-			advice: []string{fmt.Sprintf("let the program listen at %s:%d", everywhere, port)}}
+		return finding{
+			certain: true,
+			local:   true,
+			reason:  fmt.Sprintf("the program %s listens only at %s", where, few(samePort)),
+			advice:  []string{fmt.Sprintf("let the program listen at %s:%d", everywhere, port)},
+		}
 	case len(ports) > 0:
-		return finding{certain: true,
-			reason: fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, list(ports)),
-			advice: []string{j.changePort(b, "port "+strings.Join(ports, " or "))}}
+		return finding{
+			certain: true,
+			reason:  fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, list(ports)),
+			advice:  []string{j.changePort(b, "port "+strings.Join(ports, " or "))},
+		}
 	}
-	f := finding{certain: true, reason: fmt.Sprintf("nothing listens at port %d/%s %s", port, j.steps.Protocol, where),
-		advice: []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"}}
+	f := finding{
+		certain: true,
+		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, j.steps.Protocol, where),
+		advice:  []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
+	}
 	if slices.ContainsFunc(j.backends, func(o backend) bool { return o.Outcome.works() }) {
 		f.advice = append([]string{j.changePort(b, "the port of the program")}, f.advice...)
 	}
@@ -354,30 +375,47 @@ func (j *judge) silence(broken []backend) finding {
 	}
 	switch node := broken[0].Node; {
 	case failing[""]:
-		return finding{reason: "the machine is down, or a filter on the way drops the packets",
+		return finding{
+			reason: "the machine is down, or a filter on the way drops the packets",
 			advice: []string{"check the address and the firewalls on the way" +
-				j.ifPolicies(", and the egress NetworkPolicies of the client")}}
+				j.ifPolicies(", and the egress NetworkPolicies of the client")},
+		}
 	case !j.policiesMayBlock() && (mixed || failing[own] || own == ""):
-		return finding{reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
-			advice: []string{"check the firewalls of the nodes and in the pod"}}
+		return finding{
+			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
+			advice: []string{"check the firewalls of the nodes and in the pod"},
+		}
 	case mixed || failing[own] || own == "":
 		return finding{reason: "a NetworkPolicy or a firewall probably drops the packets", advice: []string{policies}}
 	case len(working) == 1 && working[own]:
-		return finding{reason: "only the backends on the client's node " + own + " answer, so the pod network between " +
-			"the nodes is probably broken", advice: []string{network}}
+		return finding{
+			reason: "only the backends on the client's node " + own + " answer, so the pod network between " +
+				"the nodes is probably broken",
+			advice: []string{network},
+		}
 	case len(working) > 0 && len(failing) == 1:
-		return finding{reason: "backends on other nodes answer, so the pod network to " + node + " is probably broken",
-			advice: []string{"check that " + node + " is up", network}}
+		return finding{
+			reason: "backends on other nodes answer, so the pod network to " + node + " is probably broken",
+			advice: []string{"check that " + node + " is up", network},
+		}
 	}
 	if !j.policiesMayBlock() && j.r.Target.IsInstance {
-		return finding{reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
-			"packets", advice: []string{network}}
+		return finding{
+			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
+				"packets",
+			advice: []string{network},
+		}
 	} else if !j.policiesMayBlock() {
-		return finding{reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
-			own, plural.Count(len(failing), "other node")), advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
-			"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"}}
+		return finding{
+			reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
+				own, plural.Count(len(failing), "other node")),
+			advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
+				"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"},
+		}
 	}
-	return finding{reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
-		own, plural.Count(len(failing), "other node")),
-		advice: []string{policies, "probe again from a pod on " + broken[0].Node + ": if that works, " + network}}
+	return finding{
+		reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
+			own, plural.Count(len(failing), "other node")),
+		advice: []string{policies, "probe again from a pod on " + broken[0].Node + ": if that works, " + network},
+	}
 }

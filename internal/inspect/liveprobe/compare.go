@@ -261,8 +261,13 @@ func (j *judge) success(connected bool) finding {
 		return finding{} // a proxy accepts a connection before it closes it
 	case status == 403 && j.r.Target.Forbidden.Text != "":
 		d := j.r.Target.Forbidden
-		return finding{verdict: explain.Refused, reason: explain.ForbiddenReason(d), cause: d.Text,
-			advice: []string{d.Fix}, certain: true}
+		return finding{
+			verdict: explain.Refused,
+			reason:  explain.ForbiddenReason(d),
+			cause:   d.Text,
+			advice:  []string{d.Fix},
+			certain: true,
+		}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, j.addr())
 	case !connected, j.seen.Sidecar != "", j.r.HTTP != nil && j.seen.HTTP.Outcome == Unknown, j.lacksCertificate():
@@ -270,9 +275,11 @@ func (j *judge) success(connected bool) finding {
 	case j.r.HTTP != nil && j.seen.HTTP == Observation{Outcome: NoAnswer} && len(j.backends) > 0:
 		return j.lateBackend()
 	case j.steps.URL != nil && j.seen.HTTP.Outcome != Unknown && j.seen.HTTP.Outcome != Answered && len(j.seen.Tries) > 0:
-		f = finding{verdict: explain.Dropped,
-			reason: fmt.Sprintf("%s accepts the connection, but gives no HTTP answer", j.addr()),
-			advice: []string{"check that the port speaks " + j.steps.URL.Scheme + ", and read the log of the program"}}
+		f = finding{
+			verdict: explain.Dropped,
+			reason:  fmt.Sprintf("%s accepts the connection, but gives no HTTP answer", j.addr()),
+			advice:  []string{"check that the port speaks " + j.steps.URL.Scheme + ", and read the log of the program"},
+		}
 		if detail := j.seen.HTTP.Detail; detail != "" { // the client gets an error at once
 			f.verdict = explain.Refused
 			f.reason = f.reason + ": " + detail
@@ -301,8 +308,13 @@ func (j *judge) record() (steps []explain.ProbeStep) {
 	r := j.r
 	seen := j.seen
 	add := func(step, target string, o Observation, differs bool) *explain.ProbeStep {
-		steps = append(steps, explain.ProbeStep{Step: step, Target: target, Outcome: string(o.Outcome), Detail: o.Detail,
-			Differs: differs})
+		steps = append(steps, explain.ProbeStep{
+			Step:    step,
+			Target:  target,
+			Outcome: string(o.Outcome),
+			Detail:  o.Detail,
+			Differs: differs,
+		})
 		return &steps[len(steps)-1]
 	}
 	o := seen.Name

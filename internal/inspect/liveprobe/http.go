@@ -123,8 +123,13 @@ func closed(err error) Observation {
 }
 
 func describe(leaf *x509.Certificate, host string) *Certificate {
-	c := &Certificate{Covers: leaf.VerifyHostname(host) == nil, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
-		Seen: time.Now(), Names: slices.Concat(leaf.DNSNames, model.Strings(leaf.IPAddresses))}
+	c := &Certificate{
+		Covers:    leaf.VerifyHostname(host) == nil,
+		NotBefore: leaf.NotBefore,
+		NotAfter:  leaf.NotAfter,
+		Seen:      time.Now(),
+		Names:     slices.Concat(leaf.DNSNames, model.Strings(leaf.IPAddresses)),
+	}
 	if name := leaf.Subject.CommonName; len(c.Names) == 0 && name != "" {
 		c.Names = []string{name}
 		c.ByCommonName = (&model.Certificate{Names: c.Names}).Covers(strings.ToLower(host))

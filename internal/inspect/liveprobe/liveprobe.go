@@ -87,8 +87,13 @@ func (o Outcome) works() bool { return o == Resolved || o == Connected || o == A
 
 // verdict returns the verdict for the outcome of a connection. It is empty if the outcome proves nothing.
 func (o Outcome) verdict() explain.Verdict {
-	return map[Outcome]explain.Verdict{Connected: explain.Delivered, Answered: explain.Delivered,
-		Refused: explain.Refused, Unreachable: explain.Refused, TimedOut: explain.Dropped}[o]
+	return map[Outcome]explain.Verdict{
+		Connected:   explain.Delivered,
+		Answered:    explain.Delivered,
+		Refused:     explain.Refused,
+		Unreachable: explain.Refused,
+		TimedOut:    explain.Dropped,
+	}[o]
 }
 
 func (o Outcome) fails() bool { return o.verdict() != "" && !o.works() }

@@ -154,31 +154,46 @@ func loopCause(r explain.Result, seen Observations, to *url.URL, chain []string)
 	case page && r.Target.SignInLoop.Text != "":
 		return r.Target.SignInLoop
 	case r.Target.RedirectURL != nil && r.Target.RedirectURL.String() == to.String():
-		return model.Finding{Text: fmt.Sprintf("%s redirects to %s, and the backend or another rule redirects back",
-			r.ProxyName(), short), Fix: "remove one of the redirects, or give the program the URL that its clients use"}
+		return model.Finding{
+			Text: fmt.Sprintf("%s redirects to %s, and the backend or another rule redirects back",
+				r.ProxyName(), short),
+			Fix: "remove one of the redirects, or give the program the URL that its clients use",
+		}
 	case !explain.UsesTLS(to) && slices.ContainsFunc(parseCookies(seen.Cookies), secure):
-		return model.Finding{Text: "the backend sets a cookie with the attribute Secure, which clients do not send " +
-			"back over plain HTTP", Fix: "serve the host over HTTPS, or turn off secure cookies in the program"}
+		return model.Finding{
+			Text: "the backend sets a cookie with the attribute Secure, which clients do not send " +
+				"back over plain HTTP",
+			Fix: "serve the host over HTTPS, or turn off secure cookies in the program",
+		}
 	case r.HTTP != nil && toHTTPS && from.RawQuery == to.RawQuery && h.Sender != explain.SenderPassthrough &&
 		h.Protocol != explain.TLS && strings.HasPrefix(seen.Location, "https:"):
 		cure := "turn off the program's own redirect to HTTPS, or let it trust X-Forwarded-Proto"
 		if h.Protocol != "" {
 			cure += "; if it has a port for TLS, use that and " + h.ProtocolAdvice(explain.TLS)
 		}
-		return model.Finding{Text: "the backend redirects to HTTPS again and again, because " + r.ProxyName() +
-			" terminates TLS and sends it plain HTTP", Fix: cure}
+		return model.Finding{
+			Text: "the backend redirects to HTTPS again and again, because " + r.ProxyName() +
+				" terminates TLS and sends it plain HTTP",
+			Fix: cure,
+		}
 	case forcedBy != "":
-		return model.Finding{Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
-			"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
+		return model.Finding{
+			Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
+				"so %s redirects to HTTPS again and again", seen.Addr, forcedBy),
 			Fix: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
-				"and the proxy trust it"}
+				"and the proxy trust it",
+		}
 	case r.HTTP != nil && r.HTTP.RewrittenPath != "":
-		return model.Finding{Text: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
-			explain.ShortenURL(to.EscapedPath()), r.ProxyName(), explain.ShortenURL(r.HTTP.RewrittenPath)),
-			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path"}
+		return model.Finding{
+			Text: fmt.Sprintf("the backend redirects to %s, and %s rewrites the path to %s again",
+				explain.ShortenURL(to.EscapedPath()), r.ProxyName(), explain.ShortenURL(r.HTTP.RewrittenPath)),
+			Fix: "remove the rewrite from " + h.Object + ", or let it keep the rest of the path",
+		}
 	}
-	d := model.Finding{Text: "the backend redirects to a new URL each time, at last to " + short,
-		Fix: "give the program the URL that its clients use: its scheme, its host and its base path"}
+	d := model.Finding{
+		Text: "the backend redirects to a new URL each time, at last to " + short,
+		Fix:  "give the program the URL that its clients use: its scheme, its host and its base path",
+	}
 	if slices.Contains(chain[:len(chain)-1], to.String()) {
 		d.Text = fmt.Sprintf("the backend redirects %s to %s, which was asked for before", explain.ShortenURL(from.String()),
 			short)

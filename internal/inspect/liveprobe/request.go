@@ -67,9 +67,13 @@ func (j *judge) mismatch() (f finding) {
 		place = "the backend " + j.steps.Behind.String()
 	}
 	if h.Protocol == "" && expects == explain.TLS && j.seen.Status == http.StatusBadRequest {
-		return finding{verdict: explain.Refused, fault: explain.FaultProtocol, certain: true,
-			reason: j.r.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
-			advice: []string{"tell the controller that the backend speaks HTTPS"}}
+		return finding{
+			verdict: explain.Refused,
+			fault:   explain.FaultProtocol,
+			certain: true,
+			reason:  j.r.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
+			advice:  []string{"tell the controller that the backend speaks HTTPS"},
+		}
 	}
 	// Behind a sidecar, the probe does not talk to the backend itself.
 	if h.Protocol == "" || h.Protocol == expects || (j.seen.Sidecar != "" && j.r.HTTP != nil) {
@@ -81,8 +85,14 @@ func (j *judge) mismatch() (f finding) {
 		d.Text += fmt.Sprintf(", because Service %s leads it to targetPort %d", j.r.Service, b[0].Addr.Port())
 		d.Fix = "set that targetPort to a port at which the program has TLS, or ask with http://"
 	}
-	return finding{verdict: explain.Refused, fault: explain.FaultProtocol, certain: true,
-		reason: explain.ProtocolReason(d), cause: d.Text, advice: []string{d.Fix}}
+	return finding{
+		verdict: explain.Refused,
+		fault:   explain.FaultProtocol,
+		certain: true,
+		reason:  explain.ProtocolReason(d),
+		cause:   d.Text,
+		advice:  []string{d.Fix},
+	}
 }
 
 // rejection says why a client rejects a certificate even if it trusts the issuer; the cause is empty if it does not.
@@ -98,8 +108,11 @@ func (c *Certificate) rejection(host string) (d model.Finding) {
 	case c.Seen.After(c.NotAfter):
 		return explain.ExpiredCertificateFinding("the server's certificate", c.NotAfter)
 	case c.Seen.Before(c.NotBefore):
-		return model.Finding{Text: "the server's certificate is valid only from " +
-			c.NotBefore.UTC().Format(time.DateTime) + " UTC", Fix: "check the clocks of the client and the issuer"}
+		return model.Finding{
+			Text: "the server's certificate is valid only from " +
+				c.NotBefore.UTC().Format(time.DateTime) + " UTC",
+			Fix: "check the clocks of the client and the issuer",
+		}
 	}
 	return d
 }
@@ -123,8 +136,11 @@ func (f follower) finish(ctx context.Context, r *explain.Result, seen Observatio
 	if r.Target.HTTPProxy != nil && !r.Fails() {
 		err = f.detour(ctx, r, seen)
 	}
-	return map[explain.Fault]bool{explain.FaultCertificate: seen.Certificate != nil, explain.FaultRedirect: ended,
-		explain.FaultProtocol: seen.Status != 0 && seen.Status != http.StatusBadRequest}[fault], err
+	return map[explain.Fault]bool{
+		explain.FaultCertificate: seen.Certificate != nil,
+		explain.FaultRedirect:    ended,
+		explain.FaultProtocol:    seen.Status != 0 && seen.Status != http.StatusBadRequest,
+	}[fault], err
 }
 
 // judgeCertificate fails a request whose certificate is wrong. A failure behind it comes first, because that also hits
@@ -151,8 +167,15 @@ func judgeCertificate(r *explain.Result, c *Certificate) {
 // detour sends the request once more, to the proxy that the client's environment names. direct is what it got without.
 func (f follower) detour(ctx context.Context, r *explain.Result, direct Observations) error {
 	proxy, d := r.Target.HTTPProxy, r.Target.HTTPProxyFinding()
-	s := Steps{Name: proxy.Hostname(), IPv6: r.From.Addr.Is6(), Port: explain.ParsePort(cmp.Or(proxy.Port(), "80")),
-		Protocol: "tcp", Tries: 1, URL: r.Target.URL, ViaProxy: true}
+	s := Steps{
+		Name:     proxy.Hostname(),
+		IPv6:     r.From.Addr.Is6(),
+		Port:     explain.ParsePort(cmp.Or(proxy.Port(), "80")),
+		Protocol: "tcp",
+		Tries:    1,
+		URL:      r.Target.URL,
+		ViaProxy: true,
+	}
 	if a, err := netip.ParseAddr(s.Name); err == nil {
 		s.Name = ""
 		s.Addr = a
@@ -166,8 +189,13 @@ func (f follower) detour(ctx context.Context, r *explain.Result, direct Observat
 		return err
 	}
 	o := cmp.Or(seen.HTTP, seen.Name)
-	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{Step: "proxy", Target: proxy.Host, Outcome: string(o.Outcome),
-		Detail: o.Detail, Status: seen.Status})
+	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{
+		Step:    "proxy",
+		Target:  proxy.Host,
+		Outcome: string(o.Outcome),
+		Detail:  o.Detail,
+		Status:  seen.Status,
+	})
 	verdict := explain.Refused
 	what := ""
 	switch status := seen.Status; {

@@ -46,8 +46,10 @@ func (j *judge) updateUnchecked(f finding) {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
 	} else if seen.Status != 0 && j.steps.UsesTLS() {
-		open = append(open, map[bool]string{false: "the certificate, which this probe cannot read",
-			true: "whether the client trusts the issuer of the certificate"}[seen.Certificate != nil])
+		open = append(open, map[bool]string{
+			false: "the certificate, which this probe cannot read",
+			true:  "whether the client trusts the issuer of the certificate",
+		}[seen.Certificate != nil])
 	}
 	if seen.Sidecar != "" && seen.Status == 0 && !failed {
 		open = append(open, "the way behind the client's sidecar "+seen.Sidecar+", which accepts connections itself; "+

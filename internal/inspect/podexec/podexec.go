@@ -51,8 +51,13 @@ func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output st
 // pass only WebSockets. Old API servers have none, and they need the verb get.
 func (c Command) connect(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
 	url := c.API.CoreV1().RESTClient().Post().Namespace(c.Namespace).Resource("pods").Name(c.Pod).SubResource("exec").
-		VersionedParams(&corev1.PodExecOptions{Container: c.Container, Command: c.Argv, Stdin: stdin, Stdout: true,
-			Stderr: true}, scheme.ParameterCodec).Timeout(0).URL()
+		VersionedParams(&corev1.PodExecOptions{
+			Container: c.Container,
+			Command:   c.Argv,
+			Stdin:     stdin,
+			Stdout:    true,
+			Stderr:    true,
+		}, scheme.ParameterCodec).Timeout(0).URL()
 	e, err := remotecommand.NewWebSocketExecutor(c.REST, http.MethodGet, url.String())
 	if err == nil {
 		err = run(e)

@@ -100,8 +100,14 @@ func setPosition(found *check.Entry, p manifest.Position) {
 // addProblems adds the errors of the files to a report.
 func (f *files) addProblems(r *check.Report) {
 	for _, p := range f.set.Problems {
-		found := check.Entry{Code: cmp.Or(p.Code, model.ManifestInvalid), Kind: p.Object.Kind, Namespace: p.Object.Namespace,
-			Name: p.Object.Name, Field: p.Field, Reason: p.Reason}
+		found := check.Entry{
+			Code:      cmp.Or(p.Code, model.ManifestInvalid),
+			Kind:      p.Object.Kind,
+			Namespace: p.Object.Namespace,
+			Name:      p.Object.Name,
+			Field:     p.Field,
+			Reason:    p.Reason,
+		}
 		add := func(all *[]check.Entry, s check.Severity) {
 			found.Severity = s
 			setPosition(&found, p.Position)

@@ -24,9 +24,16 @@ func (f *files) doubtParents(inPart map[model.ObjectRef]bool) (all []check.Entry
 				continue
 			}
 			inPart[route.Ref] = true
-			found := check.Entry{Severity: check.Doubtful, Code: model.RouteDetached, Kind: route.Ref.Kind,
-				Namespace: route.Ref.Namespace, Name: route.Ref.Name, Field: fmt.Sprintf("spec.parentRefs[%d]", i),
-				Reason: "the files have no " + p.Ref.ObjectRef.String(), Cause: p.Ref.ObjectRef}
+			found := check.Entry{
+				Severity:  check.Doubtful,
+				Code:      model.RouteDetached,
+				Kind:      route.Ref.Kind,
+				Namespace: route.Ref.Namespace,
+				Name:      route.Ref.Name,
+				Field:     fmt.Sprintf("spec.parentRefs[%d]", i),
+				Reason:    "the files have no " + p.Ref.ObjectRef.String(),
+				Cause:     p.Ref.ObjectRef,
+			}
 			if meant := f.nearMatch(found); meant != "" {
 				found.Advice = []string{"did you mean " + meant + "?"}
 				all = append(all, found)
@@ -45,10 +52,16 @@ func (f *files) doubtClasses() (all []check.Entry) {
 		}
 		asked[i.Class] = true
 		if known := f.set.Unrendered.SuggestClasses(i.Class); len(known) > 0 {
-			all = append(all, check.Entry{Severity: check.Doubtful, Code: model.ClassUnserved, Kind: "Ingress",
-				Namespace: i.Name.Namespace, Name: i.Name.Name, Field: "spec.ingressClassName",
-				Reason: fmt.Sprintf("the files have no IngressClass %q, and no other Ingress names it", i.Class),
-				Advice: []string{"set spec.ingressClassName to " + strings.Join(known, " or ")}})
+			all = append(all, check.Entry{
+				Severity:  check.Doubtful,
+				Code:      model.ClassUnserved,
+				Kind:      "Ingress",
+				Namespace: i.Name.Namespace,
+				Name:      i.Name.Name,
+				Field:     "spec.ingressClassName",
+				Reason:    fmt.Sprintf("the files have no IngressClass %q, and no other Ingress names it", i.Class),
+				Advice:    []string{"set spec.ingressClassName to " + strings.Join(known, " or ")},
+			})
 		}
 	}
 	return all

@@ -100,7 +100,10 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 
 func (c *Cluster) setVendors(in thirdparty.Input) {
 	c.vendors = in
-	c.World.ThirdParty = thirdparty.Convert(in, thirdparty.Services{Snapshot: c.World.Snapshot, Labels: c.inventory.ServiceLabels})
+	c.World.ThirdParty = thirdparty.Convert(in, thirdparty.Services{
+		Snapshot: c.World.Snapshot,
+		Labels:   c.inventory.ServiceLabels,
+	})
 }
 
 // isInstance recognizes `minato up`, whose nodes answer for the DNS Service themselves.
@@ -111,7 +114,9 @@ func isInstance(s *model.Snapshot) bool {
 }
 
 // FromManifests returns the cluster that consists of objects from manifests. unseen may be nil.
-func FromManifests(ctx context.Context, objects []inventory.Object, unseen inventory.UnseenReasonFunc) (*Cluster, error) {
+func FromManifests(
+	ctx context.Context, objects []inventory.Object, unseen inventory.UnseenReasonFunc,
+) (*Cluster, error) {
 	i, err := inventory.FromObjects(ctx, objects, unseen)
 	if err != nil {
 		return nil, err
@@ -131,10 +136,24 @@ func newCluster(ctx context.Context, i *inventory.Inventory) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := explain.World{Snapshot: s, Zone: zone, DNSService: i.DNSService, Pods: i.Pods, ServiceCIDRs: i.ServiceCIDRs, IngressClasses: i.Classes,
-		Workloads: i.Pods, APIOnly: true, PoliciesEnforced: true, VisibleNamespaces: i.LimitedToNamespaces, NodeAddrByExternalIP: i.NodesByExternalIP,
-		Assumptions: i.Assumptions, FlannelVXLAN: i.FlannelVXLAN, CalicoTunnels: i.CalicoTunnels,
-		NodesUnreadable: slices.Contains(i.ForbiddenResources, "nodes"), UnreadReason: i.UnseenReason}
+	w := explain.World{
+		Snapshot:             s,
+		Zone:                 zone,
+		DNSService:           i.DNSService,
+		Pods:                 i.Pods,
+		ServiceCIDRs:         i.ServiceCIDRs,
+		IngressClasses:       i.Classes,
+		Workloads:            i.Pods,
+		APIOnly:              true,
+		PoliciesEnforced:     true,
+		VisibleNamespaces:    i.LimitedToNamespaces,
+		NodeAddrByExternalIP: i.NodesByExternalIP,
+		Assumptions:          i.Assumptions,
+		FlannelVXLAN:         i.FlannelVXLAN,
+		CalicoTunnels:        i.CalicoTunnels,
+		NodesUnreadable:      slices.Contains(i.ForbiddenResources, "nodes"),
+		UnreadReason:         i.UnseenReason,
+	}
 	if proxy, err := kubeproxy.ParseConfig(i.KubeProxyConfig); err == nil { // many clusters have no such file
 		w.ProxySettings = &proxy.Proxy
 		w.IPTables = proxy.Mode == "iptables"
@@ -166,8 +185,12 @@ var resolvers = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
 // readCorefile applies a Corefile to a table, and returns the rest of it.
 func readCorefile(c *model.DNSConfig, table *dns.Table, i *inventory.Inventory) explain.Corefile {
-	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{Domain: i.Domain, InPod: true, Resolvers: resolvers,
-		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile }}) // its volumes are not read
+	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{
+		Domain:         i.Domain,
+		InPod:          true,
+		Resolvers:      resolvers,
+		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile },
+	}) // its volumes are not read
 	if err != nil {
 		return explain.Corefile{Unsupported: []string{err.Error()}}
 	}

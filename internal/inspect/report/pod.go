@@ -106,8 +106,14 @@ func HeartbeatsFromPeers(peers []model.Peer) (all []Heartbeat) {
 func PeersFromHeartbeats(heartbeats []Heartbeat) (all []model.Peer) {
 	for _, h := range heartbeats {
 		if i := slices.Index(peerStates[:], h.State); i >= 0 {
-			all = append(all, model.Peer{NodeName: h.Node, State: model.PeerState(i), Interfaces: h.Links,
-				SupportsDSR: h.SupportsDSR, ElectionV2: h.ElectionV2, SeenAllPeers: h.HeardAll})
+			all = append(all, model.Peer{
+				NodeName:     h.Node,
+				State:        model.PeerState(i),
+				Interfaces:   h.Links,
+				SupportsDSR:  h.SupportsDSR,
+				ElectionV2:   h.ElectionV2,
+				SeenAllPeers: h.HeardAll,
+			})
 		}
 	}
 	return all

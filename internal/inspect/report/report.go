@@ -84,8 +84,10 @@ func conflicts(s *model.Snapshot) (warnings []ComponentError) {
 		warnings = append(warnings, ComponentError{Part: "Service " + c.Loser.String(), Error: c.String()})
 	}
 	if len(all) > listed {
-		warnings = append(warnings, ComponentError{Part: "addresses",
-			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(all)-listed)})
+		warnings = append(warnings, ComponentError{
+			Part:  "addresses",
+			Error: fmt.Sprintf("%d more are taken; `minato explain --all` lists them", len(all)-listed),
+		})
 	}
 	return warnings
 }

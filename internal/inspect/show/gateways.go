@@ -60,8 +60,13 @@ func gateways(p *route.Plan, only model.ServiceName) (out []Gateway) {
 	for g, listeners := range p.Gateways() {
 		row := Gateway{g.Ref.ObjectName.String(), g.Class, []Listener{}, g.Parameters.ParameterKeys()}
 		for _, l := range listeners {
-			listener := Listener{Name: l.Ref.Name, Port: l.Port, Protocol: string(l.Protocol), Hostname: l.Hostname,
-				Rules: []GatewayRule{}}
+			listener := Listener{
+				Name:     l.Ref.Name,
+				Port:     l.Port,
+				Protocol: string(l.Protocol),
+				Hostname: l.Hostname,
+				Rules:    []GatewayRule{},
+			}
 			if l.Ref.Owner != g.Ref {
 				listener.ListenerSet = l.Ref.Owner.ObjectName.String()
 			}

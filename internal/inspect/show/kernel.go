@@ -77,10 +77,16 @@ func rules(p *nftables.Plan, held func(nftables.Key) (nftables.ObservedFrontend,
 		for _, f := range s.Frontends {
 			pool := &s.Pools[f.Pool]
 			r := Rule{
-				Service: s.Name.String(), Address: netip.AddrPortFrom(f.Addr, f.Port), Protocol: f.Protocol.String(),
-				Scope: f.Scope.String(),
-				Kind:  f.Kind.String(), Verdict: pool.Class.Verdict.String(), AffinitySeconds: int(pool.Class.Affinity.Seconds()),
-				Masquerade: f.Masquerade, Sources: f.SourceRanges, Endpoints: append([]netip.AddrPort{}, pool.Endpoints...),
+				Service:         s.Name.String(),
+				Address:         netip.AddrPortFrom(f.Addr, f.Port),
+				Protocol:        f.Protocol.String(),
+				Scope:           f.Scope.String(),
+				Kind:            f.Kind.String(),
+				Verdict:         pool.Class.Verdict.String(),
+				AffinitySeconds: int(pool.Class.Affinity.Seconds()),
+				Masquerade:      f.Masquerade,
+				Sources:         f.SourceRanges,
+				Endpoints:       append([]netip.AddrPort{}, pool.Endpoints...),
 			}
 			if held != nil {
 				h, err := held(f.Key)

@@ -157,11 +157,17 @@ func services(s *model.Snapshot) []Service {
 	out := []Service{}
 	for svc := range s.Services() {
 		r := Service{
-			Service: svc.Name.String(), Type: svc.Type.String(), Headless: svc.Headless, ExternalName: svc.ExternalName,
-			ClusterIPs: svc.ClusterIPs,
-			Selector:   svc.Selector, Backends: []Backend{}, Warnings: svc.Findings.Texts(),
+			Service:               svc.Name.String(),
+			Type:                  svc.Type.String(),
+			Headless:              svc.Headless,
+			ExternalName:          svc.ExternalName,
+			ClusterIPs:            svc.ClusterIPs,
+			Selector:              svc.Selector,
+			Backends:              []Backend{},
+			Warnings:              svc.Findings.Texts(),
 			AffinitySeconds:       int(svc.SessionAffinity.Seconds()),
-			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(), ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
+			InternalTrafficPolicy: svc.InternalTrafficPolicy.String(),
+			ExternalTrafficPolicy: svc.ExternalTrafficPolicy.String(),
 		}
 		for _, p := range svc.Ports {
 			r.Ports = append(r.Ports, Port{p.Name, p.Port, p.Protocol.String(), p.TargetPort, p.NodePort})
@@ -286,8 +292,12 @@ func hosts(p *route.Plan, class string, wanted func(table.PoolName) bool) (all [
 			}
 			r = p.EffectiveRule(r)
 			main := r.MainBackend()
-			row := Route{Path: r.Path, Type: r.Type.String(), Ingress: main.Source.ObjectName.String(),
-				Policies: route.RuleAttributes(h, r)}
+			row := Route{
+				Path:     r.Path,
+				Type:     r.Type.String(),
+				Ingress:  main.Source.ObjectName.String(),
+				Policies: route.RuleAttributes(h, r),
+			}
 			if r.Policy.StaticResponse == nil {
 				row.Service, row.Port = main.Pool.Service.String(), main.Pool.ServicePort()
 			}

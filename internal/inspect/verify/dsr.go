@@ -44,8 +44,12 @@ func (p *planner) directReturn() {
 	if p.services[directService] == nil {
 		return
 	}
-	e := expectation{answers: p.sharedPods(), source: keptSource, spreads: true,
-		direct: p.find(kindNetwork, "node "+p.balanced().name)}
+	e := expectation{
+		answers: p.sharedPods(),
+		source:  keptSource,
+		spreads: true,
+		direct:  p.find(kindNetwork, "node "+p.balanced().name),
+	}
 	p.add(kindLoadBalancer, "real load balancer, direct server return", tcp, p.balancer(directService), e).
 		probe.Count = manyConnections
 }

@@ -36,8 +36,14 @@ func (s *Session) exec(ctx context.Context, pod string, q probe.Request) (r prob
 	if err != nil {
 		return r, err
 	}
-	out, err := podexec.Command{API: s.api, REST: s.cfg.REST, Namespace: s.layout.namespace, Pod: pod,
-		Container: "probe", Argv: []string{program, "--probe-client"}}.Output(ctx, in, math.MaxInt)
+	out, err := podexec.Command{
+		API:       s.api,
+		REST:      s.cfg.REST,
+		Namespace: s.layout.namespace,
+		Pod:       pod,
+		Container: "probe",
+		Argv:      []string{program, "--probe-client"},
+	}.Output(ctx, in, math.MaxInt)
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &r)
 	}

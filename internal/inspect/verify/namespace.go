@@ -48,8 +48,10 @@ func newNamespace(api kubernetes.Interface, say func(string, ...any)) *namespace
 func (n *namespace) create(ctx context.Context) error {
 	// If Ctrl-C ended the request, the namespace could appear after its deletion.
 	lasting := context.WithoutCancel(ctx)
-	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: n.name,
-		Labels: map[string]string{ownLabel: "true", levelLabel: "privileged"}}} // for the host network
+	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
+		Name:   n.name,
+		Labels: map[string]string{ownLabel: "true", levelLabel: "privileged"},
+	}} // for the host network
 	_, err := n.api.CoreV1().Namespaces().Create(lasting, object, metav1.CreateOptions{})
 	if refused(err) {
 		delete(object.Labels, levelLabel)

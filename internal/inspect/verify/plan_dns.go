@@ -48,8 +48,14 @@ func (p *insider) query(what, network, name string, recordType uint16, want ...s
 	}
 	c := p.add(kindDNS, "DNS, "+what, network, target{}, expectation{answers: []string{probe.RecordsAnswer(want...)}})
 	c.Address = p.nameserver
-	c.probe = probe.Probe{Kind: probe.KindRecords, Network: network, Address: p.nameserver, Name: name, Type: recordType,
-		Count: dnsQueries}
+	c.probe = probe.Probe{
+		Kind:    probe.KindRecords,
+		Network: network,
+		Address: p.nameserver,
+		Name:    name,
+		Type:    recordType,
+		Count:   dnsQueries,
+	}
 	if p.domain == "" {
 		c.Verdict = Failed
 		c.Outcome = Errored

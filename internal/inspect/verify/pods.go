@@ -34,25 +34,35 @@ func newPod(name, node string, img image) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: onlyPod(name)},
 		Spec: corev1.PodSpec{
-			NodeName: node, Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-			ServiceAccountName: ownName, AutomountServiceAccountToken: new(false), EnableServiceLinks: new(false),
-			ImagePullSecrets: img.secrets, TerminationGracePeriodSeconds: new(int64(1)),
-			ActiveDeadlineSeconds: new(int64(podLifetime.Seconds())),
+			NodeName:                      node,
+			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			ServiceAccountName:            ownName,
+			AutomountServiceAccountToken:  new(false),
+			EnableServiceLinks:            new(false),
+			ImagePullSecrets:              img.secrets,
+			TerminationGracePeriodSeconds: new(int64(1)),
+			ActiveDeadlineSeconds:         new(int64(podLifetime.Seconds())),
 			SecurityContext: &corev1.PodSecurityContext{
-				RunAsNonRoot: new(true), RunAsUser: new(int64(65532)), RunAsGroup: new(int64(65532)),
+				RunAsNonRoot:   new(true),
+				RunAsUser:      new(int64(65532)),
+				RunAsGroup:     new(int64(65532)),
 				SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
 			},
 			Containers: []corev1.Container{{
-				Name: "probe", Image: img.name, ImagePullPolicy: corev1.PullIfNotPresent,
-				Command: []string{program, "--probe-server"}, Env: []corev1.EnvVar{{Name: "POD_NAME", Value: name}},
+				Name:                     "probe",
+				Image:                    img.name,
+				ImagePullPolicy:          corev1.PullIfNotPresent,
+				Command:                  []string{program, "--probe-server"},
+				Env:                      []corev1.EnvVar{{Name: "POD_NAME", Value: name}},
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				Resources: corev1.ResourceRequirements{ // requests of zero fit on a full node
 					Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
 					Limits:   corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("128Mi")},
 				},
 				SecurityContext: &corev1.SecurityContext{
-					AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
-					Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+					AllowPrivilegeEscalation: new(false),
+					ReadOnlyRootFilesystem:   new(true),
+					Capabilities:             &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
 				},
 			}},
 		},
@@ -69,8 +79,11 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 	for _, ref := range img.secrets {
 		secret, err := core.Secrets(img.namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 		if err == nil {
-			_, err = core.Secrets(l.namespace).Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: ref.Name},
-				Type: secret.Type, Data: secret.Data}, metav1.CreateOptions{})
+			_, err = core.Secrets(l.namespace).Create(ctx, &corev1.Secret{
+				ObjectMeta: metav1.ObjectMeta{Name: ref.Name},
+				Type:       secret.Type,
+				Data:       secret.Data,
+			}, metav1.CreateOptions{})
 		}
 		if err != nil {
 			s.say("continuing without the pull secret %s: %v", ref.Name, err)
@@ -131,7 +144,9 @@ func (s *Session) readPods(ctx context.Context, starting bool, waited time.Durat
 	}
 	for _, site := range l.sites {
 		for kind, into := range map[string]*[]netip.Addr{
-			clientPod: &site.client, backendPod: &site.backend, hostPod: &site.host,
+			clientPod:  &site.client,
+			backendPod: &site.backend,
+			hostPod:    &site.host,
 		} {
 			name := site.object(kind)
 			if l.missing[name] != "" {

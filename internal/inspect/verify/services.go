@@ -54,13 +54,18 @@ func (v *inventor) invent(families []corev1.IPFamily) (all []string) {
 // newService returns a Service with one port for TCP and UDP.
 func newService(name string, kind corev1.ServiceType, port int32, selector map[string]string) *corev1.Service {
 	target := intstr.FromInt32(podPort)
-	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
-		Type: kind, Selector: selector, IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
-		Ports: []corev1.ServicePort{
-			{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: port, TargetPort: target},
-			{Name: "udp", Protocol: corev1.ProtocolUDP, Port: port, TargetPort: target},
+	return &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: name},
+		Spec: corev1.ServiceSpec{
+			Type:           kind,
+			Selector:       selector,
+			IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
+			Ports: []corev1.ServicePort{
+				{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: port, TargetPort: target},
+				{Name: "udp", Protocol: corev1.ProtocolUDP, Port: port, TargetPort: target},
+			},
 		},
-	}}
+	}
 }
 
 func onlyPod(name string) map[string]string { return map[string]string{ownLabel: name} }
@@ -234,12 +239,24 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	if err := s.create(ctx, backend); err != nil {
 		return err
 	}
-	paths := []networkingv1.HTTPIngressPath{{Path: "/", PathType: new(networkingv1.PathTypePrefix),
+	paths := []networkingv1.HTTPIngressPath{{
+		Path:     "/",
+		PathType: new(networkingv1.PathTypePrefix),
 		Backend: networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
-			Name: backend.Name, Port: networkingv1.ServiceBackendPort{Number: port}}}}}
-	ingress := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Name: ingressName}, Spec: networkingv1.IngressSpec{
-		IngressClassName: &l.ingressClass, Rules: []networkingv1.IngressRule{{Host: l.ingressHost(),
-			IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{Paths: paths}}}}}}
+			Name: backend.Name,
+			Port: networkingv1.ServiceBackendPort{Number: port},
+		}},
+	}}
+	ingress := &networkingv1.Ingress{
+		ObjectMeta: metav1.ObjectMeta{Name: ingressName},
+		Spec: networkingv1.IngressSpec{
+			IngressClassName: &l.ingressClass,
+			Rules: []networkingv1.IngressRule{{
+				Host:             l.ingressHost(),
+				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{Paths: paths}},
+			}},
+		},
+	}
 	if _, err := s.api.NetworkingV1().Ingresses(l.namespace).Create(ctx, ingress, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create an Ingress: %w", err)
 	}
@@ -248,8 +265,10 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 
 // createAlias creates the ExternalName. It stands for a name of the cluster, so no query has to leave the cluster.
 func (s *Session) createAlias(ctx context.Context) error {
-	return s.create(ctx, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: aliasService},
-		Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.fullName(spreadService)}})
+	return s.create(ctx, &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: aliasService},
+		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.fullName(spreadService)},
+	})
 }
 
 func (l *layout) fullName(name string) string {

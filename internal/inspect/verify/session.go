@@ -65,8 +65,11 @@ func (s *Session) start(ctx context.Context) error {
 	}
 	s.namespace = newNamespace(s.api, s.say)
 	s.layout = layout{
-		namespace: s.namespace.name, proxy: readProxySettings(ctx, s.api), ingressClass: s.cfg.IngressClass,
-		services: map[string]*corev1.Service{}, missing: map[string]string{},
+		namespace:    s.namespace.name,
+		proxy:        readProxySettings(ctx, s.api),
+		ingressClass: s.cfg.IngressClass,
+		services:     map[string]*corev1.Service{},
+		missing:      map[string]string{},
 	}
 	s.layout.proxy.MasqueradeAll = s.layout.proxy.MasqueradeAll || s.cfg.MasqueradeAll
 	if image.namespace != "" {

@@ -71,8 +71,12 @@ func of(s *model.Service, n *model.Node) (c Check, ok bool) {
 			continue // every node serves this port, so the others decide
 		}
 		for _, ip := range s.ClusterIPs {
-			f := model.Frontend{Addr: netip.AddrPortFrom(ip, p.Port), Protocol: p.Protocol, Kind: model.LoadBalancer,
-				PortName: p.Name}
+			f := model.Frontend{
+				Addr:     netip.AddrPortFrom(ip, p.Port),
+				Protocol: p.Protocol,
+				Kind:     model.LoadBalancer,
+				PortName: p.Name,
+			}
 			sel := model.Select(s, f, n, model.Outside)
 			for _, b := range sel.Backends {
 				if !sel.Fallback {

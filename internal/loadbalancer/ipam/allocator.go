@@ -25,10 +25,17 @@ type allocator struct {
 }
 
 func newAllocator(s *model.Snapshot) *allocator {
-	a := &allocator{l: s.LoadBalancing, other: map[netip.Addr]string{}, named: map[netip.Addr][]*model.Service{},
-		pods: map[netip.Prefix]string{}, users: map[netip.Addr][]*request{},
-		known: map[model.ServiceName]*request{}, shared: map[string][]netip.Addr{}, assigned: map[PoolFamily]int{},
-		searches: map[cursor]*search{}}
+	a := &allocator{
+		l:        s.LoadBalancing,
+		other:    map[netip.Addr]string{},
+		named:    map[netip.Addr][]*model.Service{},
+		pods:     map[netip.Prefix]string{},
+		users:    map[netip.Addr][]*request{},
+		known:    map[model.ServiceName]*request{},
+		shared:   map[string][]netip.Addr{},
+		assigned: map[PoolFamily]int{},
+		searches: map[cursor]*search{},
+	}
 	for n := range s.Nodes() {
 		for _, addr := range n.Addrs {
 			a.other[addr] = "node " + n.Name

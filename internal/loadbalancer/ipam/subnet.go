@@ -52,10 +52,13 @@ func offLink(s *model.Snapshot) (all []model.ConfigNote) {
 		}
 		for _, r := range p.Ranges {
 			if !model.PrefixesContain(links.Networks, r.First) || !model.PrefixesContain(links.Networks, r.Last) {
-				all = append(all, model.ConfigNote{Object: p.Object, Reason: model.PoolOutsideNetwork,
+				all = append(all, model.ConfigNote{
+					Object: p.Object,
+					Reason: model.PoolOutsideNetwork,
 					Text: fmt.Sprintf("pool %q: %s is not all inside the networks %v of the links of node %s, so machines on its "+
 						"LANs may not reach the addresses outside; use other addresses, or route them to a node", p.Name, r,
-						links.Networks, links.Node)})
+						links.Networks, links.Node),
+				})
 			}
 		}
 	}

@@ -71,8 +71,10 @@ func planIngress(m *mover, class string) (plan, error) {
 	old := nginxPods{i}
 	own := minatoPods{i}
 	r := requests{ingress: i, from: old.server(), to: own.server()}
-	p := plan{route: func(context.Context, []route) error { return nil },
-		down: i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0}
+	p := plan{
+		route: func(context.Context, []route) error { return nil },
+		down:  i.Deployment == nil || i.Deployment.Status.AvailableReplicas == 0,
+	}
 	prepare := own.await
 	if m.Direction == Revert {
 		r.from, r.to, prepare = r.to, r.from, old.startFenced

@@ -89,8 +89,11 @@ func familiesOf(s *corev1.Service) []corev1.IPFamily {
 
 // grant lets the pods change their slices, and nothing else.
 func (p minatoPods) grant(ctx context.Context) error {
-	rule := rbacv1.PolicyRule{APIGroups: []string{discoveryv1.GroupName}, Resources: []string{"endpointslices"},
-		Verbs: []string{"patch"}}
+	rule := rbacv1.PolicyRule{
+		APIGroups: []string{discoveryv1.GroupName},
+		Resources: []string{"endpointslices"},
+		Verbs:     []string{"patch"},
+	}
 	for _, s := range p.Services {
 		for _, family := range familiesOf(s) {
 			rule.ResourceNames = append(rule.ResourceNames, s.Name+sliceSuffix(family))
@@ -108,8 +111,10 @@ func (p minatoPods) grant(ctx context.Context) error {
 		func(o *rbacv1.Role) { o.Rules = []rbacv1.PolicyRule{rule} }); err != nil {
 		return err
 	}
-	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{ObjectMeta: meta,
-		RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()}},
+	return ensure(ctx, p.env, api.RoleBindings(p.namespace()), &rbacv1.RoleBinding{
+		ObjectMeta: meta,
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: p.role()},
+	},
 		func(o *rbacv1.RoleBinding) { o.Subjects = subjects })
 }
 
@@ -152,7 +157,8 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 		ports, _ := p.MapPorts(s)
 		for _, family := range familiesOf(s) {
 			if err := ensure(ctx, p.env, p.Client.DiscoveryV1().EndpointSlices(s.Namespace), &discoveryv1.EndpointSlice{
-				ObjectMeta: sliceOf(s, s.Name+sliceSuffix(family), p.Deployment.Name), AddressType: discoveryv1.AddressType(family),
+				ObjectMeta:  sliceOf(s, s.Name+sliceSuffix(family), p.Deployment.Name),
+				AddressType: discoveryv1.AddressType(family),
 			}, func(o *discoveryv1.EndpointSlice) {
 				o.Labels[discoveryv1.LabelManagedBy], o.Ports = p.Deployment.Name, ports
 			}); err != nil {

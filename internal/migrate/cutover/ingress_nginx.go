@@ -162,10 +162,15 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 		pods, err := p.livePods(ctx, p.namespace(), p.Nginx.Selector)
 		for _, of := range pods {
 			// With an owner, the pod is not adopted by the workload whose labels it has.
-			pod := &corev1.Pod{Spec: *p.Nginx.Template.Spec.DeepCopy(), ObjectMeta: metav1.ObjectMeta{
-				Name: of.Name + "-placeholder", Labels: maps.Clone(of.Labels), OwnerReferences: []metav1.OwnerReference{
-					{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
-			}}
+			pod := &corev1.Pod{
+				Spec: *p.Nginx.Template.Spec.DeepCopy(),
+				ObjectMeta: metav1.ObjectMeta{
+					Name:   of.Name + "-placeholder",
+					Labels: maps.Clone(of.Labels),
+					OwnerReferences: []metav1.OwnerReference{
+						{APIVersion: "v1", Kind: "Service", Name: p.Services[0].Name, UID: p.Services[0].UID, Controller: new(true)}},
+				},
+			}
 			pod.Labels[placeholderLabel] = p.Class
 			pod.Spec.NodeName = ""
 			pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: placeholderLabel}}

@@ -45,7 +45,10 @@ func (j journal) begin(ctx context.Context, part part, p plan) (*entry, error) {
 		j.say("%s: resuming an interrupted migration", part)
 	} else {
 		e = &entry{
-			Direction: j.Direction, FromServed: p.from.serves, ToServed: p.to.serves, Agents: p.agents,
+			Direction:     j.Direction,
+			FromServed:    p.from.serves,
+			ToServed:      p.to.serves,
+			Agents:        p.agents,
 			AddonDisabled: addons(j).disabled(part.component),
 			Down:          e.Down, // the interrupted move may have left a node without sessions
 		}

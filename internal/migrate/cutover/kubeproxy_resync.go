@@ -14,10 +14,13 @@ import (
 // wakeUps are empty EndpointSlices of no Service. kube-proxy syncs each IP family on its own.
 func wakeUps() (all []*discoveryv1.EndpointSlice) {
 	for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-		all = append(all, &discoveryv1.EndpointSlice{AddressType: family, ObjectMeta: metav1.ObjectMeta{
-			Name:   ownName + "-" + strings.ToLower(string(family)),
-			Labels: map[string]string{discoveryv1.LabelServiceName: ownName},
-		}})
+		all = append(all, &discoveryv1.EndpointSlice{
+			AddressType: family,
+			ObjectMeta: metav1.ObjectMeta{
+				Name:   ownName + "-" + strings.ToLower(string(family)),
+				Labels: map[string]string{discoveryv1.LabelServiceName: ownName},
+			},
+		})
 	}
 	return all
 }

@@ -35,9 +35,10 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 			return 0, nil // no client can ask for this path
 		}
 		request.Header.Set("User-Agent", ownName)
-		answer, err := (&http.Transport{DisableKeepAlives: true,
-			DialContext:     func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the API has vouched for the pod
+		answer, err := (&http.Transport{
+			DisableKeepAlives: true,
+			DialContext:       func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the API has vouched for the pod
 		}).RoundTrip(request)
 		if err != nil {
 			return 0, ctx.Err()

@@ -20,8 +20,12 @@ const kubeProxyWarmUp = 10 * time.Second
 
 func (m *mover) planProxy() (plan, error) {
 	c := m.cluster
-	old := &proxy{daemons: daemons{m, c.KubeProxies(), "minato.io/kube-proxy", "off"}, name: "kube-proxy",
-		cleanup: "--cleanup-kube-proxy", warmUp: kubeProxyWarmUp}
+	old := &proxy{
+		daemons: daemons{m, c.KubeProxies(), "minato.io/kube-proxy", "off"},
+		name:    "kube-proxy",
+		cleanup: "--cleanup-kube-proxy",
+		warmUp:  kubeProxyWarmUp,
+	}
 	agents := &proxy{daemons: daemons{m, nil, "minato.io/agent", "off"}, name: preflight.AgentName, cleanup: "--cleanup"}
 	for _, d := range c.Agents() {
 		if slices.Contains(c.AgentComponents(d), preflight.Proxy) {

@@ -197,7 +197,9 @@ func copyLeaving(ctx context.Context, env *env, s *corev1.Service, from []discov
 		}
 		_, err := env.Client.DiscoveryV1().EndpointSlices(s.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
 			ObjectMeta:  sliceOf(s, slice.Name+leavingSuffix, ownName),
-			AddressType: slice.AddressType, Ports: slice.Ports, Endpoints: leaving,
+			AddressType: slice.AddressType,
+			Ports:       slice.Ports,
+			Endpoints:   leaving,
 		}, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {
 			return err

@@ -25,8 +25,14 @@ type successor struct {
 
 // succeed chooses the settings for the successor of a controller, and tries them.
 func (m migrator) succeed(ctx context.Context, c *installation.Controller) (*successor, error) {
-	s := &successor{Controller: c, config: ClassConfig{Class: strings.Join(c.Classes, ","), Flags: flagsToKeep(c),
-		ShareHosts: m.chosen.ShareHosts || sharesHosts(c)}}
+	s := &successor{
+		Controller: c,
+		config: ClassConfig{
+			Class:      strings.Join(c.Classes, ","),
+			Flags:      flagsToKeep(c),
+			ShareHosts: m.chosen.ShareHosts || sharesHosts(c),
+		},
+	}
 	try := func() error {
 		policy, err := s.config.policy()
 		if err != nil {

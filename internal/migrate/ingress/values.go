@@ -85,8 +85,13 @@ func (v *Values) add(s *successor) (key string) {
 	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
 		key = fmt.Sprint(name, "-", n)
 	}
-	c := ClassValues{Replicas: s.Replicas, HostPorts: s.usesHostPorts(), NodeSelector: s.NodeSelector,
-		Tolerations: s.Tolerations, Config: s.config}
+	c := ClassValues{
+		Replicas:     s.Replicas,
+		HostPorts:    s.usesHostPorts(),
+		NodeSelector: s.NodeSelector,
+		Tolerations:  s.Tolerations,
+		Config:       s.config,
+	}
 	for _, stream := range s.settings().Streams {
 		switch {
 		case !s.exposes(stream):

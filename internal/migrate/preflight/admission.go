@@ -27,8 +27,13 @@ func tryAgentPod(ctx context.Context, client kubernetes.Interface) error {
 		if err != nil {
 			return err
 		}
-		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "minato-dry-run"}, Spec: corev1.PodSpec{HostNetwork: true,
-			Containers: []corev1.Container{{Name: "agent", Image: "localhost/" + AgentName}}}}
+		pod := &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: "minato-dry-run"},
+			Spec: corev1.PodSpec{
+				HostNetwork: true,
+				Containers:  []corev1.Container{{Name: "agent", Image: "localhost/" + AgentName}},
+			},
+		}
 		_, err = client.CoreV1().Pods(name).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		return err
 	}

@@ -35,8 +35,12 @@ func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Over
 }
 
 func overviewOf(c *Cluster) report.Overview {
-	o := report.Overview{Installed: c.installed(), Hints: neededValues(c),
-		AdvertisedByCNI: podNetworkRoutes(c), Warnings: append(withoutPool(c), c.undoneSteps()...)}
+	o := report.Overview{
+		Installed:       c.installed(),
+		Hints:           neededValues(c),
+		AdvertisedByCNI: podNetworkRoutes(c),
+		Warnings:        append(withoutPool(c), c.undoneSteps()...),
+	}
 	for _, judge := range []func(*Cluster, *report.ClusterComponent){judgeProxy, judgeDNS, judgeBalancer, judgeIngress} {
 		j := report.ClusterComponent{ServedBy: []string{}}
 		judge(c, &j)

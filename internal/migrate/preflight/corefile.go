@@ -68,8 +68,11 @@ func checkCorefile(c *checker) {
 func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 	config := c.ConfigMaps.dnsConfig()
 	return corefile.Parse(config.Corefile, config.Custom, corefile.Environment{
-		Domain: kube.CorefileDomain(config.Corefile, config.Custom), PodsUnavailable: !withPods, InPod: true,
-		Resolvers: forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}, CoreDNSHasFile: c.coreDNSHas,
+		Domain:          kube.CorefileDomain(config.Corefile, config.Custom),
+		PodsUnavailable: !withPods,
+		InPod:           true,
+		Resolvers:       forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"},
+		CoreDNSHasFile:  c.coreDNSHas,
 	})
 }
 

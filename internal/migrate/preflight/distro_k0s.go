@@ -6,8 +6,14 @@ import "fmt"
 func k0sDistro() distro {
 	const set = "set `spec.network.kubeProxy.disabled: %t` in k0s.yaml and restart the controllers, or with " +
 		"`k0s config edit` if the configuration is dynamic"
-	return distro{name: K0s, made: versionHas("+k0s"), deletesProxyConfig: true,
-		checkProxy: addManagedProxy, checkDNS: addManagedDNS, startProxy: fmt.Sprintf(set, false),
+	return distro{
+		name:               K0s,
+		made:               versionHas("+k0s"),
+		deletesProxyConfig: true,
+		checkProxy:         addManagedProxy,
+		checkDNS:           addManagedDNS,
+		startProxy:         fmt.Sprintf(set, false),
 		stopProxy: fmt.Sprintf(set, true) + ". That deletes kube-proxy's ConfigMap, so the agents must have the values of " +
-			"`minato migrate cluster --values` first"}
+			"`minato migrate cluster --values` first",
+	}
 }

@@ -24,14 +24,22 @@ import (
 func k3sDistro() distro {
 	const set = "set `disable-kube-proxy: %t` in /etc/rancher/k3s on every server, restart k3s on the servers one " +
 		"after another, then k3s-agent on the other nodes"
-	return distro{name: K3s, made: versionHas("+k3s"), network: k3sNetwork, builtInProxy: k3sRunsProxy,
-		stopProxy: fmt.Sprintf(set, true), startProxy: fmt.Sprintf(set, false), check: checkTraefik, addSteps: addK3sSteps,
+	return distro{
+		name:         K3s,
+		made:         versionHas("+k3s"),
+		network:      k3sNetwork,
+		builtInProxy: k3sRunsProxy,
+		stopProxy:    fmt.Sprintf(set, true),
+		startProxy:   fmt.Sprintf(set, false),
+		check:        checkTraefik,
+		addSteps:     addK3sSteps,
 		checkDNS: func(c *checker, _ *appsv1.Deployment) {
 			if !k3sDisables(c.Cluster, "coredns") { // its manifest has no replicas, so CoreDNS stays stopped
 				c.add(Differs, DNS, "managed", "`--disable=coredns` deletes the DNS Service and the Corefile, which minato "+
 					"needs too", "leave coredns enabled after the switch; k3s does not scale it up again")
 			}
-		}}
+		},
+	}
 }
 
 // k3sServers returns the command line of each server that has a Node.
@@ -172,23 +180,32 @@ func addK3sSteps(c *Cluster, g *guide) {
 		}}
 	}
 	if g.switches(Proxy) && k3sRunsProxy(c) {
-		g.beforeSwitch = []Step{{NodeRole: OnServers, Commands: set("minato.yaml", "disable-kube-proxy: true"),
-			Text: "Turn off kube-proxy. Pods and Services keep working, but that server's API is down while it restarts."}}
+		g.beforeSwitch = []Step{{
+			NodeRole: OnServers,
+			Commands: set("minato.yaml", "disable-kube-proxy: true"),
+			Text:     "Turn off kube-proxy. Pods and Services keep working, but that server's API is down while it restarts.",
+		}}
 	}
 	if g.switches(Proxy) { // the API does not show whether they have restarted
 		g.beforeSwitch = append(g.beforeSwitch, agents...)
 	}
 	if hasBundledTraefik(c) {
 		g.optional = append(g.optional,
-			Step{NodeRole: OnServers, Commands: []string{"sudo touch " + skip},
-				Text: "To remove Traefik, first keep k3s from installing it again."},
+			Step{
+				NodeRole: OnServers,
+				Commands: []string{"sudo touch " + skip},
+				Text:     "To remove Traefik, first keep k3s from installing it again.",
+			},
 			step("Then uninstall Traefik, but not its CRDs. Ingresses and routes that it still serves stop working.",
 				"kubectl -n kube-system delete helmchart traefik"))
 	}
 	if runsServiceLB(c) && g.balances {
-		g.optional = append(g.optional, Step{NodeRole: OnServers, Commands: set("minato-lb.yaml", "disable+: [servicelb]"),
+		g.optional = append(g.optional, Step{
+			NodeRole: OnServers,
+			Commands: set("minato-lb.yaml", "disable+: [servicelb]"),
 			Text: "To replace ServiceLB, first turn it off. Start with the servers that run etcd, and give the same file " +
-				"to servers that join later."},
+				"to servers that join later.",
+		},
 			step("Delete its DaemonSets, which stay if k3s runs without its cloud controller.",
 				"kubectl delete daemonsets -A -l svccontroller.k3s.cattle.io/svcname"))
 	}
@@ -209,10 +226,12 @@ func addK3sSteps(c *Cluster, g *guide) {
 	}
 	// This comes last, because ServiceLB and minato's pools replace each other's addresses.
 	if k3sEnables(c, "traefik") || g.balances {
-		g.afterRemoval = []Step{{NodeRole: OnServers,
+		g.afterRemoval = []Step{{
+			NodeRole: OnServers,
 			Commands: []string{"sudo rm -f " + dropIns + "/minato-lb.yaml " + skip, restart},
 			Text: "If you have removed ServiceLB or Traefik, turn them on again. Load balancers are down until then, and " +
-				"get the nodes' addresses."}}
+				"get the nodes' addresses.",
+		}}
 	}
 }
 

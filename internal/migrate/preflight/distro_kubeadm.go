@@ -13,7 +13,9 @@ import (
 const kubeletConfig = "kubelet-config"
 
 func kubeadmDistro() distro {
-	return distro{name: Kubeadm, network: kubeadmNetwork,
+	return distro{
+		name:       Kubeadm,
+		network:    kubeadmNetwork,
 		startProxy: "run `kubeadm init phase addon kube-proxy` with the cluster's configuration",
 		checkProxy: func(c *checker, d *appsv1.DaemonSet) {
 			if reconciled(d) {
@@ -24,7 +26,8 @@ func kubeadmDistro() distro {
 			if reconciled(d) {
 				c.addReapplied(DNS, "Deployment "+nameOf(d))
 			}
-		}}
+		},
+	}
 }
 
 func kubeadmNetwork(c *Cluster) network {

@@ -6,6 +6,11 @@ import "fmt"
 func rke2Distro() distro {
 	const set = "set `disable-kube-proxy: %t` in /etc/rancher/rke2/config.yaml on every server, restart rke2-server on " +
 		"the servers one after another, then rke2-agent on the other nodes"
-	return distro{name: RKE2, made: versionHas("+rke2"), network: k3sNetwork,
-		stopProxy: fmt.Sprintf(set, true), startProxy: fmt.Sprintf(set, false)}
+	return distro{
+		name:       RKE2,
+		made:       versionHas("+rke2"),
+		network:    k3sNetwork,
+		stopProxy:  fmt.Sprintf(set, true),
+		startProxy: fmt.Sprintf(set, false),
+	}
 }

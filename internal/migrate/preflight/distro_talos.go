@@ -26,8 +26,15 @@ const (
 
 // talosDistro creates missing manifests at each boot, and applies all of them at `talosctl upgrade-k8s`.
 func talosDistro() distro {
-	return distro{name: Talos, made: runsTalos, network: talosNetwork, countsPods: true, configMap: talosInventory,
-		undone: undoneOnTalos, addSteps: addTalosSteps, unexclude: unexcludeOnTalos,
+	return distro{
+		name:       Talos,
+		made:       runsTalos,
+		network:    talosNetwork,
+		countsPods: true,
+		configMap:  talosInventory,
+		undone:     undoneOnTalos,
+		addSteps:   addTalosSteps,
+		unexclude:  unexcludeOnTalos,
 		startProxy: "enable kube-proxy in the machine configuration, with the patch that `minato migrate cluster` prints",
 		checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
 			c.add(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
@@ -39,7 +46,8 @@ func talosDistro() distro {
 					"deletes the DNS Service and the Corefile instead, from Talos 1.13",
 					"after the switch, follow the steps of `minato migrate cluster`, which prevent both")
 			}
-		}}
+		},
+	}
 }
 
 func runsTalos(n *corev1.Node) bool { return strings.HasPrefix(n.Status.NodeInfo.OSImage, "Talos") }
@@ -132,9 +140,11 @@ func inventoryHasDNS(c *Cluster) bool {
 
 func undoneOnTalos(c *Cluster) (all []report.Fault) {
 	if c.MinatoServesDNS() && inventoryHasDNS(c) {
-		all = append(all, report.Fault{Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
-			"disabled, and starts CoreDNS otherwise",
-			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`"})
+		all = append(all, report.Fault{
+			Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
+				"disabled, and starts CoreDNS otherwise",
+			Advice: "disable CoreDNS on all control planes as `minato migrate cluster` shows, then run `" + keepTalosDNS + "`",
+		})
 	}
 	var counted []Component
 	if slices.ContainsFunc(c.KubeProxies(), func(d *appsv1.DaemonSet) bool {
@@ -148,8 +158,11 @@ func undoneOnTalos(c *Cluster) (all []report.Fault) {
 		counted = append(counted, DNS)
 	}
 	if len(counted) > 0 {
-		all = append(all, report.Fault{Text: "`talosctl health` fails, because it counts the pods of a workload that " +
-			"minato has replaced", Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again"})
+		all = append(all, report.Fault{
+			Text: "`talosctl health` fails, because it counts the pods of a workload that " +
+				"minato has replaced",
+			Advice: "run `" + MigrateCommand("switch", counted, nil) + "` again",
+		})
 	}
 	return all
 }

@@ -19,9 +19,11 @@ import (
 func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
 	namespace := c.PoolNamespace()
 	s, unread, err := source.Load(ctx, poolReader{kube.ClientReader(client), namespace}, source.LoadOptions{
-		Components: source.Components{Nodes: true, LoadBalancing: true}, SkipSecrets: true,
+		Components:    source.Components{Nodes: true, LoadBalancing: true},
+		SkipSecrets:   true,
 		LoadBalancing: source.LoadBalancerDefaults{PoolNamespace: namespace, Class: c.balancerSetting("load-balancer-class")},
-		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) }})
+		Omit:          func(in source.Input) bool { return in.IsOneOf(source.PodKind) },
+	})
 	for _, u := range unread {
 		if !u.Kind.IsOneOf(source.ConfigMapKind) { // Read reports that one
 			s = nil

@@ -31,8 +31,12 @@ func runs(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning && !s
 
 // checkPods reports the first pod that cannot start. The others mostly have the same reason.
 func checkPods(c *checker, component Component) {
-	pods := c.MinatoPods.podsOf(map[Component]string{Proxy: AgentName, DNS: DNSName, LoadBalancer: controllerName,
-		Ingress: ingressName}[component])
+	pods := c.MinatoPods.podsOf(map[Component]string{
+		Proxy:        AgentName,
+		DNS:          DNSName,
+		LoadBalancer: controllerName,
+		Ingress:      ingressName,
+	}[component])
 	if i := slices.IndexFunc(pods, stuck); i >= 0 {
 		c.add(Blocks, component, TopicPods, "pod "+nameOf(pods[i])+" cannot start: "+kube.DiagnosePod(pods[i]).Message,
 			`correct the image or the settings; see docs/operate/troubleshooting.md`)
@@ -94,7 +98,9 @@ func refusedPods(c *Cluster) (all []refusal) {
 		if lacksPods(d) && len(events) > 0 {
 			last := slices.MaxFunc(events, func(a, b *corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
 			all = append(all, refusal{Proxy, report.Fault{
-				Text: "the API rejects the pods of DaemonSet " + nameOf(d) + ": " + last.Message, Advice: admit(d.Namespace)}})
+				Text:   "the API rejects the pods of DaemonSet " + nameOf(d) + ": " + last.Message,
+				Advice: admit(d.Namespace),
+			}})
 		}
 	}
 	for _, d := range ownDeployments(c) {
@@ -103,7 +109,8 @@ func refusedPods(c *Cluster) (all []refusal) {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
 				all = append(all, refusal{cmp.Or(component, LoadBalancer), report.Fault{
 					Text:   "the API rejects the pods of Deployment " + nameOf(d) + ": " + condition.Message,
-					Advice: admit(d.Namespace)}})
+					Advice: admit(d.Namespace),
+				}})
 			}
 		}
 	}
@@ -133,11 +140,21 @@ func (w *Workloads) own(name string) []*appsv1.Deployment {
 // AsDeployment describes a DaemonSet as a Deployment with a replica for each of its nodes. Its Kind stays DaemonSet.
 func AsDeployment(d *appsv1.DaemonSet) *appsv1.Deployment {
 	s := d.Status
-	view := &appsv1.Deployment{ObjectMeta: d.ObjectMeta,
-		Spec: appsv1.DeploymentSpec{Replicas: &s.DesiredNumberScheduled, Selector: d.Spec.Selector,
-			Template: d.Spec.Template},
-		Status: appsv1.DeploymentStatus{ObservedGeneration: s.ObservedGeneration, Replicas: s.CurrentNumberScheduled,
-			UpdatedReplicas: s.UpdatedNumberScheduled, ReadyReplicas: s.NumberReady, AvailableReplicas: s.NumberAvailable}}
+	view := &appsv1.Deployment{
+		ObjectMeta: d.ObjectMeta,
+		Spec: appsv1.DeploymentSpec{
+			Replicas: &s.DesiredNumberScheduled,
+			Selector: d.Spec.Selector,
+			Template: d.Spec.Template,
+		},
+		Status: appsv1.DeploymentStatus{
+			ObservedGeneration: s.ObservedGeneration,
+			Replicas:           s.CurrentNumberScheduled,
+			UpdatedReplicas:    s.UpdatedNumberScheduled,
+			ReadyReplicas:      s.NumberReady,
+			AvailableReplicas:  s.NumberAvailable,
+		},
+	}
 	view.Kind = "DaemonSet"
 	return view
 }

@@ -188,8 +188,12 @@ func readJobs(ctx context.Context, client kubernetes.Interface) (*Cluster, error
 		return nil, fmt.Errorf("read the cluster: %w", err)
 	}
 	c := &Cluster{
-		Workloads: Workloads{DaemonSets: sets.Items, Deployments: deployments.Items}, Nodes: nodes.Items,
-		Services: services.Items, SystemPods: pods.Items, ConfigMaps: ConfigMaps{}, CustomObjects: CustomObjects{},
+		Workloads:     Workloads{DaemonSets: sets.Items, Deployments: deployments.Items},
+		Nodes:         nodes.Items,
+		Services:      services.Items,
+		SystemPods:    pods.Items,
+		ConfigMaps:    ConfigMaps{},
+		CustomObjects: CustomObjects{},
 	}
 	c.readPrivileged(ctx, client)
 	if list, err := client.NetworkingV1().Ingresses("").List(ctx, all); c.found("Ingresses", err) {

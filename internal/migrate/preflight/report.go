@@ -94,8 +94,12 @@ type checker struct {
 // Check returns the report about a cluster. It does no I/O.
 func Check(cluster *Cluster) Report {
 	c := checker{cluster, Report{
-		Distribution: cluster.Distribution(), Version: cluster.version(), Nodes: len(cluster.Nodes),
-		Programs: []Implementation{}, Findings: []Item{}, Blocked: []Component{},
+		Distribution: cluster.Distribution(),
+		Version:      cluster.version(),
+		Nodes:        len(cluster.Nodes),
+		Programs:     []Implementation{},
+		Findings:     []Item{},
+		Blocked:      []Component{},
 	}}
 	for _, check := range []func(checker *checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,

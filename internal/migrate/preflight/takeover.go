@@ -105,9 +105,12 @@ func (m ConfigMaps) policyOf(namespace string, pod *corev1.PodSpec) (p model.Ing
 		return func(v string) (err error) { *field, err = strconv.ParseBool(v); return err }
 	}
 	for key, add := range map[string]func(string) error{
-		"take-over-class": p.AddTakeOverClasses, "take-over-configmap": p.AddTakeOverConfigMaps,
-		"take-over-flag": p.AddTakeOverFlag, "take-over-default": p.AddTakeOverDefault,
-		"share-hosts": boolean(&p.ShareHosts), "ssl-passthrough": boolean(&p.SSLPassthrough),
+		"take-over-class":           p.AddTakeOverClasses,
+		"take-over-configmap":       p.AddTakeOverConfigMaps,
+		"take-over-flag":            p.AddTakeOverFlag,
+		"take-over-default":         p.AddTakeOverDefault,
+		"share-hosts":               boolean(&p.ShareHosts),
+		"ssl-passthrough":           boolean(&p.SSLPassthrough),
 		"disable-svc-external-name": boolean(&p.NoExternalNames),
 	} {
 		for _, value := range m.setting(namespace, pod, key) {
@@ -122,8 +125,11 @@ func (c *Cluster) TakeOvers() (all []*TakeOver) {
 	byClass := map[string]*TakeOver{}
 	controllers := c.controllers()
 	for _, d := range c.ingressDeployments() {
-		t := &TakeOver{Class: d.Spec.Template.Labels[classLabel], Deployment: d,
-			policy: c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec)}
+		t := &TakeOver{
+			Class:      d.Spec.Template.Labels[classLabel],
+			Deployment: d,
+			policy:     c.ConfigMaps.policyOf(d.Namespace, &d.Spec.Template.Spec),
+		}
 		if len(t.policy.TakenOverClasses()) == 0 {
 			continue
 		}

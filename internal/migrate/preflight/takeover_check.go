@@ -43,8 +43,11 @@ func (c *Cluster) readOutlook(ctx context.Context, client kubernetes.Interface, 
 	o.oldNodes, oldRead = nodes(t.Nginx.GetNamespace(), t.Nginx.Selector)
 	o.ownNodes, ownRead = nodes(t.Deployment.Namespace, t.Deployment.Spec.Selector)
 	var err error
-	o.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{From: model.NameOf(t.Nginx), Class: t.Class,
-		Policy: t.policy})
+	o.Verdict, err = ingress.CheckCutover(ctx, client, ingress.Cutover{
+		From:   model.NameOf(t.Nginx),
+		Class:  t.Class,
+		Policy: t.policy,
+	})
 	if !c.found("the routes of class "+t.Class, err) || !oldRead || !ownRead {
 		return nil
 	}
@@ -59,8 +62,14 @@ type takeOverChecker struct {
 }
 
 func (c takeOverChecker) add(level Level, topic, text, advice string) {
-	c.report.Findings = append(c.report.Findings, Item{Level: level, Component: Ingress, Class: c.Class, Topic: topic,
-		Text: "class " + c.Class + ": " + text, Advice: advice})
+	c.report.Findings = append(c.report.Findings, Item{
+		Level:     level,
+		Component: Ingress,
+		Class:     c.Class,
+		Topic:     topic,
+		Text:      "class " + c.Class + ": " + text,
+		Advice:    advice,
+	})
 }
 
 // value names a value of the chart.

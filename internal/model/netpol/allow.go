@@ -62,9 +62,14 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		}
 		apart[d] = append(apart[d], model.Requirement{Key: keys[0], Not: true})
 	}
-	g := grant{own: selectorOf(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])), scope: scope{direction: d,
-		namespace: cmp.Or(isolating.Namespace, own.Pod.Namespace),
-		port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String()))}}
+	g := grant{
+		own: selectorOf(own.Pod.Labels, slices.Concat(isolating.Pods, apart[Egress])),
+		scope: scope{
+			direction: d,
+			namespace: cmp.Or(isolating.Namespace, own.Pod.Namespace),
+			port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
+		},
+	}
 	var p model.PolicyPeer
 	switch {
 	case peer.Pod == nil:
@@ -80,8 +85,10 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		g.peersArePods, g.peers = true, selectorOf(peer.Pod.Labels, apart[Ingress])
 		p.Pods = g.peers.Selector
 	}
-	g.rule = model.PolicyRule{Peers: []model.PolicyPeer{p},
-		Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}}}
+	g.rule = model.PolicyRule{
+		Peers: []model.PolicyPeer{p},
+		Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}},
+	}
 	if a.grants == nil {
 		a.grants = map[string]grant{}
 	}
@@ -93,9 +100,15 @@ func (a *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 func (a *PolicyBuilder) Policies() (all []model.NetworkPolicy) {
 	for _, g := range a.grants {
 		rules := []model.PolicyRule{g.rule}
-		all = append(all, model.NetworkPolicy{Namespace: g.namespace, Name: "allow-" + string(g.direction),
-			Pods: g.own.Selector, Ingress: g.direction == Ingress, Egress: g.direction == Egress, IngressRules: rules,
-			EgressRules: rules})
+		all = append(all, model.NetworkPolicy{
+			Namespace:    g.namespace,
+			Name:         "allow-" + string(g.direction),
+			Pods:         g.own.Selector,
+			Ingress:      g.direction == Ingress,
+			Egress:       g.direction == Egress,
+			IngressRules: rules,
+			EgressRules:  rules,
+		})
 	}
 	return all
 }

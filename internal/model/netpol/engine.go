@@ -86,8 +86,12 @@ func NewPod(namespace string, namespaceLabels, labels map[string]string, ports [
 	if len(namespaceLabels) == 0 {
 		namespaceLabels = map[string]string{NamespaceNameLabel: namespace}
 	}
-	return &Pod{Namespace: namespace, Labels: Labels{Known: labels, Complete: true},
-		NamespaceLabels: Labels{Known: namespaceLabels, Complete: true}, Ports: ports}
+	return &Pod{
+		Namespace:       namespace,
+		Labels:          Labels{Known: labels, Complete: true},
+		NamespaceLabels: Labels{Known: namespaceLabels, Complete: true},
+		Ports:           ports,
+	}
 }
 
 // DNSPod stands for the cluster's DNS. It looks like the pods of kubeadm.
@@ -113,8 +117,14 @@ func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 		if !named {
 			release = nginx
 		}
-		all = append(all, VirtualPod{Namespace: cmp.Or(c.ConfigMap.Namespace, nginx), Labels: map[string]string{name: nginx,
-			"app.kubernetes.io/instance": release, "app.kubernetes.io/component": "controller"}})
+		all = append(all, VirtualPod{
+			Namespace: cmp.Or(c.ConfigMap.Namespace, nginx),
+			Labels: map[string]string{
+				name:                          nginx,
+				"app.kubernetes.io/instance":  release,
+				"app.kubernetes.io/component": "controller",
+			},
+		})
 	}
 	return all
 }

@@ -82,8 +82,11 @@ func (c Connection) unresolved(p model.NetworkPolicy, d Direction, r model.Polic
 		return false
 	}
 	return !slices.ContainsFunc(pods(c.To.Pod.Namespace), func(pod model.Pod) bool {
-		server := Endpoint{Pod: &Pod{Namespace: c.To.Pod.Namespace, NamespaceLabels: c.To.Pod.NamespaceLabels,
-			Labels: Labels{Known: pod.Labels, Complete: true}}}
+		server := Endpoint{Pod: &Pod{
+			Namespace:       c.To.Pod.Namespace,
+			NamespaceLabels: c.To.Pod.NamespaceLabels,
+			Labels:          Labels{Known: pod.Labels, Complete: true},
+		}}
 		meant := server.SelectedBy(p)
 		if d == Egress {
 			meant = server.isAny(r.Peers, p.Namespace)

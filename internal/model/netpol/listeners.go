@@ -90,9 +90,11 @@ func (all ProxyListeners) Expand(p model.NetworkPolicy) model.NetworkPolicy {
 			continue
 		}
 		for _, at := range e.Addrs {
-			p.EgressRules = append(p.EgressRules, model.PolicyRule{Implied: true,
-				Peers: []model.PolicyPeer{{CIDR: netip.PrefixFrom(at.Addr(), at.Addr().BitLen())}},
-				Ports: []model.PolicyPort{{Protocol: e.Protocol, First: at.Port(), Last: at.Port()}}})
+			p.EgressRules = append(p.EgressRules, model.PolicyRule{
+				Implied: true,
+				Peers:   []model.PolicyPeer{{CIDR: netip.PrefixFrom(at.Addr(), at.Addr().BitLen())}},
+				Ports:   []model.PolicyPort{{Protocol: e.Protocol, First: at.Port(), Last: at.Port()}},
+			})
 		}
 	}
 	return p

@@ -16,8 +16,15 @@ func keepSession(x *exchange) {
 	if have == id || (x.pool.HasEndpoint(have) && !a.ChangeOnFailure) {
 		return
 	}
-	c := http.Cookie{Name: a.Cookie, Value: id, Path: x.rule.CookiePath, Domain: a.Domain, MaxAge: a.MaxAge,
-		HttpOnly: true, Secure: a.Secure || x.scheme == "https"}
+	c := http.Cookie{
+		Name:     a.Cookie,
+		Value:    id,
+		Path:     x.rule.CookiePath,
+		Domain:   a.Domain,
+		MaxAge:   a.MaxAge,
+		HttpOnly: true,
+		Secure:   a.Secure || x.scheme == "https",
+	}
 	switch a.SameSite {
 	case "None":
 		c.SameSite = http.SameSiteNoneMode

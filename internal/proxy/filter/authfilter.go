@@ -37,8 +37,14 @@ func checkAuthFilter(x *exchange, f *model.AuthFilter) (answered bool) {
 	if _, port := model.SplitHost(x.in.Host); port != "" {
 		host += ":" + port
 	}
-	r := &message.Request{Method: x.in.Method, Host: host, Path: f.Prefix + x.path.Escaped, Query: x.in.Query,
-		Header: h, Body: x.out.Body}
+	r := &message.Request{
+		Method: x.in.Method,
+		Host:   host,
+		Path:   f.Prefix + x.path.Escaped,
+		Query:  x.in.Query,
+		Header: h,
+		Body:   x.out.Body,
+	}
 	answer, err := x.routes.Pools.Get(*x.rule.AuthPool).Fetch(x.ctx, r, maxDenial)
 	switch {
 	case err != nil || answer.Status >= http.StatusInternalServerError:

@@ -98,8 +98,12 @@ func (c *Chain) begin(ctx context.Context, in *message.Request, responder messag
 // end frees what the request has used, counts it, and logs it.
 func (x *exchange) end() {
 	c := x.chain
-	r := record.Request{StartTime: x.start, Status: cmp.Or(x.counted, x.response.Status), BytesSent: x.sent,
-		Retries: x.call.Retries}
+	r := record.Request{
+		StartTime: x.start,
+		Status:    cmp.Or(x.counted, x.response.Status),
+		BytesSent: x.sent,
+		Retries:   x.call.Retries,
+	}
 	head := x.closeResponse()
 	r.BytesReceived = x.endBody()
 	if x.release != nil {
@@ -128,8 +132,12 @@ func (x *exchange) end() {
 		x.reportToClass(r, head)
 	}
 	c.Metrics.EndRequest(&r)
-	*x = exchange{chain: c, variable: x.variable, out: message.Request{Header: x.out.Header.Reset()},
-		response: message.Response{Header: x.response.Header.Reset()}}
+	*x = exchange{
+		chain:    c,
+		variable: x.variable,
+		out:      message.Request{Header: x.out.Header.Reset()},
+		response: message.Response{Header: x.response.Header.Reset()},
+	}
 	c.exchanges.Put(x)
 }
 

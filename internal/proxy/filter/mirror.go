@@ -117,8 +117,11 @@ func (x *exchange) copyTo(m *model.Mirror, pool *upstream.Pool, limit int, mark 
 	if !strings.HasPrefix(target, "/") {
 		target = "/" + target // a variable must not change the host
 	}
-	c.request = message.Request{Method: strings.Clone(out.Method), Host: strings.Clone(cmp.Or(m.Host, out.Host)),
-		Header: out.Header.Clone()}
+	c.request = message.Request{
+		Method: strings.Clone(out.Method),
+		Host:   strings.Clone(cmp.Or(m.Host, out.Host)),
+		Header: out.Header.Clone(),
+	}
 	c.request.SetTarget(strings.Clone(target))
 	if !pool.Upstream.Protocol.UsesHTTP2() {
 		c.request.Header.Del("TE")

@@ -104,8 +104,12 @@ func (l *limiters) add(i model.IngressName, limits *model.RateLimits, now time.T
 	if l.all == nil {
 		l.all = map[model.IngressName]*limiter{}
 	}
-	l.all[i] = &limiter{limits: limits, second: newRate(limits.PerSecond, limits.Burst, time.Second),
-		minute: newRate(limits.PerMinute, limits.Burst, time.Minute), running: map[netip.Addr]int{}}
+	l.all[i] = &limiter{
+		limits:  limits,
+		second:  newRate(limits.PerSecond, limits.Burst, time.Second),
+		minute:  newRate(limits.PerMinute, limits.Burst, time.Minute),
+		running: map[netip.Addr]int{},
+	}
 	return l.all[i]
 }
 

@@ -66,8 +66,14 @@ func replaceField(h *message.Header, name, value string) {
 }
 
 // answerTypes are the types that nginx gives its own answers by the path, as far as people use them.
-var answerTypes = map[string]string{".txt": "text/plain", ".json": "application/json", ".xml": "text/xml",
-	".html": "text/html", ".js": "application/javascript", ".css": "text/css"}
+var answerTypes = map[string]string{
+	".txt":  "text/plain",
+	".json": "application/json",
+	".xml":  "text/xml",
+	".html": "text/html",
+	".js":   "application/javascript",
+	".css":  "text/css",
+}
 
 // prepareResponse removes the headers of a backend that a snippet hides, and gives the text of a "return" its type.
 func (x *exchange) prepareResponse(s *model.Snippet) {

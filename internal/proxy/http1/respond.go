@@ -129,8 +129,11 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 func (x *exchange) refuse(status int) error {
 	text := fmt.Sprintf("%d %s\n", status, http.StatusText(status))
 	x.last = true
-	out := x.appendHead(x.out[:0], &message.Response{Status: status, Body: message.BytesBody([]byte(text)),
-		Header: message.Header{{Name: "Content-Type", Value: "text/plain; charset=utf-8"}}}, false)
+	out := x.appendHead(x.out[:0], &message.Response{
+		Status: status,
+		Body:   message.BytesBody([]byte(text)),
+		Header: message.Header{{Name: "Content-Type", Value: "text/plain; charset=utf-8"}},
+	}, false)
 	if x.request.Method != http.MethodHead {
 		out = append(out, text...)
 	}

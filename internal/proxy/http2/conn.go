@@ -70,8 +70,15 @@ const pause = 100 * time.Millisecond
 var errFinished = errors.New("the connection has served its last request")
 
 func newConn(s *Server, socket net.Conn, about *message.Conn) *conn {
-	c := &conn{server: s, socket: socket, about: about, streams: map[uint32]*stream{}, idleSince: time.Now(),
-		inflow: inflow{left: s.Window.ConnectionBytes()}, outflow: outflow{window: initialWindow, initial: initialWindow}}
+	c := &conn{
+		server:    s,
+		socket:    socket,
+		about:     about,
+		streams:   map[uint32]*stream{},
+		idleSince: time.Now(),
+		inflow:    inflow{left: s.Window.ConnectionBytes()},
+		outflow:   outflow{window: initialWindow, initial: initialWindow},
+	}
 	c.relieved.L = &c.mu
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wake)

@@ -23,8 +23,12 @@ type upload struct {
 }
 
 func newUpload(s *stream) *upload {
-	return &upload{stream: s, inflow: inflow{left: s.conn.server.Window.StreamBytes}, missing: s.request.Body.Length,
-		expects: s.request.Header.HasToken("Expect", "100-continue")}
+	return &upload{
+		stream:  s,
+		inflow:  inflow{left: s.conn.server.Window.StreamBytes},
+		missing: s.request.Body.Length,
+		expects: s.request.Header.HasToken("Expect", "100-continue"),
+	}
 }
 
 // complete reports whether the client has sent its whole request. It may be called on nil.

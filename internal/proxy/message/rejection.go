@@ -20,8 +20,15 @@ const (
 	BadFrame
 )
 
-var faultNames = [...]string{OtherReason: "other", BadRequestLine: "request_line", BadHost: "host", BadHeader: "header",
-	HeaderTooLarge: "header_size", BadLength: "body_length", BadFrame: "frame"}
+var faultNames = [...]string{
+	OtherReason:    "other",
+	BadRequestLine: "request_line",
+	BadHost:        "host",
+	BadHeader:      "header",
+	HeaderTooLarge: "header_size",
+	BadLength:      "body_length",
+	BadFrame:       "frame",
+}
 
 // RejectReasonForStatus returns the fault that the status of a refusal stands for.
 func RejectReasonForStatus(status int) RejectReason {

@@ -101,8 +101,11 @@ func (c *Client) send(ctx context.Context, by http.RoundTripper, req *message.Re
 	if err != nil {
 		return err
 	}
-	*res = message.Response{Status: in.StatusCode, Header: appendHeader(res.Header, in.Header),
-		Body: message.Body{Length: in.ContentLength, Stream: &responseBody{response: in}}}
+	*res = message.Response{
+		Status: in.StatusCode,
+		Header: appendHeader(res.Header, in.Header),
+		Body:   message.Body{Length: in.ContentLength, Stream: &responseBody{response: in}},
+	}
 	if in.StatusCode == http.StatusSwitchingProtocols {
 		switched, ok := in.Body.(io.ReadWriter)
 		if !ok || !res.AcceptUpgrade(req) {
@@ -143,9 +146,14 @@ func (c *call) convert(ctx context.Context, server string, req *message.Request)
 	query, has := strings.CutPrefix(req.Query, "?")
 	u.RawQuery = strings.Clone(query)
 	u.ForceQuery = has
-	out := &http.Request{Method: strings.Clone(req.Method), URL: u, Host: strings.Clone(req.Host),
-		Header: make(http.Header, len(req.Header)+1), ContentLength: req.Body.Length,
-		Close: req.CloseConn && req.Upgrade == ""}
+	out := &http.Request{
+		Method:        strings.Clone(req.Method),
+		URL:           u,
+		Host:          strings.Clone(req.Host),
+		Header:        make(http.Header, len(req.Header)+1),
+		ContentLength: req.Body.Length,
+		Close:         req.CloseConn && req.Upgrade == "",
+	}
 	copyHeader(out.Header, req.Header)
 	if out.Header["User-Agent"] == nil {
 		out.Header["User-Agent"] = []string{""} // or it sends its own

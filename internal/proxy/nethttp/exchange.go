@@ -43,10 +43,21 @@ func serve(h message.Handler, w http.ResponseWriter, r *http.Request, silence ti
 		defer r.Body.Close() // or its buffer stays, uncounted, while the end of the response waits for the client
 	}
 	x := exchanges.Get().(*exchange)
-	*x = exchange{w: w, control: *http.NewResponseController(w), silence: silence,
-		client: r.Context().Value(clientKey{}).(*client)}
-	x.request = message.Request{Method: r.Method, Host: r.Host, Path: cmp.Or(r.URL.RawPath, r.URL.EscapedPath(), "/"),
-		Header: appendHeader(x.fields[:0], r.Header), Target: r.RequestURI, Protocol: r.Proto, Conn: x.client.about}
+	*x = exchange{
+		w:       w,
+		control: *http.NewResponseController(w),
+		silence: silence,
+		client:  r.Context().Value(clientKey{}).(*client),
+	}
+	x.request = message.Request{
+		Method:   r.Method,
+		Host:     r.Host,
+		Path:     cmp.Or(r.URL.RawPath, r.URL.EscapedPath(), "/"),
+		Header:   appendHeader(x.fields[:0], r.Header),
+		Target:   r.RequestURI,
+		Protocol: r.Proto,
+		Conn:     x.client.about,
+	}
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		x.request.Query = "?" + r.URL.RawQuery
 	}
@@ -260,8 +271,11 @@ func (x *exchange) write(p []byte, before int64) error {
 // mayStall prepares for writes that can wait for the client. Most responses are short, and have none.
 func (x *exchange) mayStall() {
 	if x.client.framed == nil && x.stall == nil {
-		x.stall = &stall{limit: x.silence, writers: &x.client.writers,
-			reset: func() { _ = x.control.SetWriteDeadline(wire.ExpiredDeadline()) }} // HTTP/2 supports it
+		x.stall = &stall{
+			limit:   x.silence,
+			writers: &x.client.writers,
+			reset:   func() { _ = x.control.SetWriteDeadline(wire.ExpiredDeadline()) },
+		} // HTTP/2 supports it
 	}
 }
 

@@ -69,7 +69,9 @@ const streamMemory = 80 << 10
 // Serve accepts clients until stop ends. It then refuses new ones and new requests, and returns when the running
 // requests have ended, or life has. The caller closes the socket afterwards.
 func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) error {
-	transport := &quic.Transport{Conn: socket, StatelessResetKey: (*quic.StatelessResetKey)(&h.StatelessResetKey),
+	transport := &quic.Transport{
+		Conn:              socket,
+		StatelessResetKey: (*quic.StatelessResetKey)(&h.StatelessResetKey),
 		// As with TCP, a forged address must not count for source ranges, or use up the connections of its owner.
 		VerifySourceAddress: func(net.Addr) bool { return true },
 		ConnContext: func(ctx context.Context, from *quic.ClientInfo) (_ context.Context, err error) {
@@ -83,15 +85,22 @@ func (h *HTTP3Server) Serve(life, stop context.Context, socket net.PacketConn) e
 				return nil, err
 			}
 			return context.WithValue(c.Context, quicKey{}, c), nil
-		}}
+		},
+	}
 	defer transport.Close()
 	window := h.Budget.HTTP3Window()
 	streamWindow, connWindow := uint64(window.StreamBytes), uint64(window.ConnectionBytes())
 	listener, err := transport.Listen(http3.ConfigureTLSConfig(h.TLS), &quic.Config{
-		MaxIncomingStreams: message.MaxStreams, MaxIncomingUniStreams: 16, RequireStreamCreditRelease: true,
-		InitialStreamReceiveWindow: streamWindow, InitialConnectionReceiveWindow: connWindow,
-		MaxStreamReceiveWindow: streamWindow, MaxConnectionReceiveWindow: connWindow,
-		MaxIdleTimeout: h.IOTimeout, KeepAlivePeriod: 20 * time.Second}) // conntrack must not forget a slow request
+		MaxIncomingStreams:             message.MaxStreams,
+		MaxIncomingUniStreams:          16,
+		RequireStreamCreditRelease:     true,
+		InitialStreamReceiveWindow:     streamWindow,
+		InitialConnectionReceiveWindow: connWindow,
+		MaxStreamReceiveWindow:         streamWindow,
+		MaxConnectionReceiveWindow:     connWindow,
+		MaxIdleTimeout:                 h.IOTimeout,
+		KeepAlivePeriod:                20 * time.Second,
+	}) // conntrack must not forget a slow request
 	if err != nil {
 		return err
 	}
@@ -139,11 +148,14 @@ func (h *HTTP3Server) serveConn(stop context.Context, conn *quic.Conn) {
 	c.leave = leave
 	// No route is known yet. All heads count as one site, so together they leave a quarter of the budget to TCP.
 	holder := connlimit.Holder{Client: c.about.SocketAddr, Namespace: "(HTTP/3)"}
-	server := &http3.Server{MaxHeaderBytes: message.MaxRequestHead, ReadHeaderTimeout: c.ReadHeaderTimeout,
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
+	server := &http3.Server{
+		MaxHeaderBytes:    message.MaxRequestHead,
+		ReadHeaderTimeout: c.ReadHeaderTimeout,
+		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
 			return context.WithValue(ctx, clientKey{}, &c.client)
-		}}
+		},
+	}
 	raw, err := server.NewRawServerConn(conn)
 	if err != nil {
 		h.Log.Debug("ingress: connection closed", "client", conn.RemoteAddr(), "error", err)

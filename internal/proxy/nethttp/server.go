@@ -67,9 +67,13 @@ func NewServer(ctx context.Context, h message.Handler, head, silence, idle time.
 		MaxHeaderBytes:      message.MaxRequestHead - 4<<10, // it allows 4 KB more
 		MaxHeaderValueCount: message.MaxHeaderFields,
 		Protocols:           protocols,
-		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: message.MaxStreams, MaxReadFrameSize: 16 << 10, // as in nginx
-			MaxReceiveBufferPerStream: int(window.StreamBytes), MaxReceiveBufferPerConnection: int(window.ConnectionBytes()),
-			CountError: s.countHTTP2},
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams:          message.MaxStreams,
+			MaxReadFrameSize:              16 << 10, // as in nginx
+			MaxReceiveBufferPerStream:     int(window.StreamBytes),
+			MaxReceiveBufferPerConnection: int(window.ConnectionBytes()),
+			CountError:                    s.countHTTP2,
+		},
 		TLSConfig: &tls.Config{NextProtos: []string{"h2"}}, // enables HTTP/2
 		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 

@@ -57,9 +57,22 @@ type logLine struct {
 // Write writes the line of a request that has ended.
 func (l AccessLogger) Write(in *message.Request, client, requestID string, r *Request) {
 	user, _, _ := in.Header.BasicAuth()
-	line := logLine{Time: r.StartTime, Client: client, User: user, Method: in.Method, Host: in.Host, URI: in.Target,
-		Protocol: in.Protocol, Status: r.Status, Received: r.BytesReceived, Sent: r.BytesSent, Duration: r.Duration.Seconds(),
-		Referer: in.Header.Get("Referer"), UserAgent: in.Header.Get("User-Agent"), RequestID: requestID}
+	line := logLine{
+		Time:      r.StartTime,
+		Client:    client,
+		User:      user,
+		Method:    in.Method,
+		Host:      in.Host,
+		URI:       in.Target,
+		Protocol:  in.Protocol,
+		Status:    r.Status,
+		Received:  r.BytesReceived,
+		Sent:      r.BytesSent,
+		Duration:  r.Duration.Seconds(),
+		Referer:   in.Header.Get("Referer"),
+		UserAgent: in.Header.Get("User-Agent"),
+		RequestID: requestID,
+	}
 	if r.Gateway.Name != "" {
 		line.Gateway = r.Gateway.String()
 	}

@@ -223,7 +223,9 @@ func (f *series) collect(out chan<- prometheus.Metric, d *descriptions, labels [
 	out <- prometheus.MustNewConstHistogram(d.seconds, count, time.Duration(f.nanoseconds.Load()).Seconds(), buckets,
 		labels...)
 	for desc, n := range map[*prometheus.Desc]*atomic.Uint64{
-		d.received: &f.received, d.sent: &f.sent, d.retries: &f.retries,
+		d.received: &f.received,
+		d.sent:     &f.sent,
+		d.retries:  &f.retries,
 	} {
 		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n.Load()), labels...)
 	}

@@ -37,8 +37,15 @@ type Store struct {
 // New returns a Store with files in a folder. The folder need not be usable.
 func New(folder string, l Limits, log *slog.Logger) *Store {
 	l = Limits{cmp.Or(l.Memory, 32<<20), cmp.Or(l.Disk, 1<<30), cmp.Or(l.MinFreeDisk, 512<<20), cmp.Or(l.Files, 1024)}
-	return &Store{folder: folder, limits: l, memory: budget{free: l.Memory}, disk: budget{free: l.Disk}, log: log,
-		files: budget{free: int64(l.Files)}, noRoom: rate.Sometimes{Interval: time.Hour}}
+	return &Store{
+		folder: folder,
+		limits: l,
+		memory: budget{free: l.Memory},
+		disk:   budget{free: l.Disk},
+		log:    log,
+		files:  budget{free: int64(l.Files)},
+		noRoom: rate.Sometimes{Interval: time.Hour},
+	}
 }
 
 // Fits reports whether there can ever be room for a body of this length.

@@ -60,8 +60,11 @@ func (s *Server) forward(p *port, client net.Conn, peer netip.AddrPort) error {
 			peer = unmapped(named)
 		}
 	}
-	claim, ok := s.cfg.Budget.Acquire(connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace,
-		Host: p.name}, 0)
+	claim, ok := s.cfg.Budget.Acquire(connlimit.Holder{
+		Client:    peer.Addr(),
+		Namespace: stream.Service.Namespace,
+		Host:      p.name,
+	}, 0)
 	if !ok {
 		return connlimit.ErrBudgetExhausted
 	}

@@ -109,8 +109,13 @@ func (u *udpSocket) forward(client netip.AddrPort, datagram []byte) error {
 		if err != nil {
 			return err
 		}
-		s = &session{client: client, backend: c.(*net.UDPConn), stream: stream, awaited: responses,
-			silence: stream.Class.StreamSettings.IdleTimeout}
+		s = &session{
+			client:  client,
+			backend: c.(*net.UDPConn),
+			stream:  stream,
+			awaited: responses,
+			silence: stream.Class.StreamSettings.IdleTimeout,
+		}
 		s.touch()
 		if responses == 0 || !u.begin(s) {
 			defer c.Close()

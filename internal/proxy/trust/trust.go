@@ -79,8 +79,12 @@ func chainsOf(sent []*x509.Certificate, cas *model.CABundle, depth int, purpose 
 	case cas.Roots == nil: // crypto/x509 would use those of the system
 		return nil, whyUnknown(sent)
 	}
-	options := x509.VerifyOptions{Roots: cas.Roots, Intermediates: x509.NewCertPool(), CurrentTime: now,
-		KeyUsages: []x509.ExtKeyUsage{purpose}}
+	options := x509.VerifyOptions{
+		Roots:         cas.Roots,
+		Intermediates: x509.NewCertPool(),
+		CurrentTime:   now,
+		KeyUsages:     []x509.ExtKeyUsage{purpose},
+	}
 	for _, c := range slices.Concat(cas.Intermediates, sent[1:]) {
 		options.Intermediates.AddCert(c)
 	}

@@ -66,8 +66,11 @@ func (all *BackendConns) List(services map[model.ServiceName]*model.Service, _ *
 	for name, service := range services {
 		for id, s := range all.byService[name] {
 			if !slices.Contains(service.ClusterIPs, s.backend.Addr()) {
-				found = append(found, model.Connection{Service: name, ID: id,
-					BackendKey: model.BackendKey{Backend: s.backend, Protocol: model.TCP}})
+				found = append(found, model.Connection{
+					Service:    name,
+					ID:         id,
+					BackendKey: model.BackendKey{Backend: s.backend, Protocol: model.TCP},
+				})
 			}
 		}
 	}

@@ -145,9 +145,12 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
 		for _, server := range servers {
-			resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-				return new(net.Dialer).DialContext(ctx, network, server.String())
-			}}
+			resolver := net.Resolver{
+				PreferGo: true,
+				Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
+					return new(net.Dialer).DialContext(ctx, network, server.String())
+				},
+			}
 			turn, cancel := context.WithTimeout(ctx, lookupTimeout/time.Duration(len(servers)))
 			addrs, err = resolver.LookupNetIP(turn, "ip", host)
 			cancel()

@@ -133,8 +133,14 @@ func (c *Compiled) replaceGateway(old, now *model.Gateway) {
 			continue
 		}
 		name := portName{now.Ref.ObjectName, p.Number}
-		port := &table.Port{Number: p.TargetPort, Owner: name.gateway, Public: p.Number, Controller: now.Parameters,
-			HTTP3: p.HTTP3, TLS: true} // see Uncertified
+		port := &table.Port{
+			Number:     p.TargetPort,
+			Owner:      name.gateway,
+			Public:     p.Number,
+			Controller: now.Parameters,
+			HTTP3:      p.HTTP3,
+			TLS:        true,
+		} // see Uncertified
 		for _, l := range listeners {
 			if l.Port == p.Number && l.Protocol.IsProxied() && l.Valid {
 				c.addListener(port, l)

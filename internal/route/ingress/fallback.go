@@ -90,9 +90,15 @@ func classFallback(c *model.ProxyConfig) *table.Rule {
 	if len(c.BlockedCIDRs) > 0 {
 		policy.Access = &model.AccessControl{Deny: c.BlockedCIDRs}
 	}
-	return withClassSnippets(table.Rule{Default: true, Controller: c, HeaderBlocks: c.BlockedHeaders, HSTS: c.Headers.HSTS,
-		Policy: policy, FailClosedReason: strings.Join(c.FailClosedSettings, ", "),
-		Backends: []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}}})
+	return withClassSnippets(table.Rule{
+		Default:          true,
+		Controller:       c,
+		HeaderBlocks:     c.BlockedHeaders,
+		HSTS:             c.Headers.HSTS,
+		Policy:           policy,
+		FailClosedReason: strings.Join(c.FailClosedSettings, ", "),
+		Backends:         []table.Backend{{Pool: table.PoolName{Service: c.Flags.DefaultBackend}, Weight: 1}},
+	})
 }
 
 // healthRule returns the rule with which ingress-nginx answers probes for every unknown host. c may be nil.

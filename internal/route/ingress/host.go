@@ -56,8 +56,15 @@ func (h *host) compile(all []*model.Ingress, named func(key string) []*model.Ing
 // finish returns the host for the table, and completes its report.
 func (h *host) finish() *table.Host {
 	// A host that has only a certificate leaves its requests to its wildcard, or to the rules without a host.
-	out := &table.Host{HostPattern: patternOf(h.key), TLS: h.tls, Security: h.security, FallThrough: !h.ruled,
-		ServerBlock: h.server, OwnerNamespace: h.namespace, OtherNamespacesTLS: h.othersTLS}
+	out := &table.Host{
+		HostPattern:        patternOf(h.key),
+		TLS:                h.tls,
+		Security:           h.security,
+		FallThrough:        !h.ruled,
+		ServerBlock:        h.server,
+		OwnerNamespace:     h.namespace,
+		OtherNamespacesTLS: h.othersTLS,
+	}
 	if h.unmatched != nil {
 		out.Unmatched = h.unmatched.finish(h.name)
 	}

@@ -66,8 +66,11 @@ type HostChange struct{ Old, New *table.Host }
 
 // New returns the result for no Ingresses.
 func New() *Compiled {
-	return &Compiled{adopted: map[string]int{}, claims: model.NewOrderedMap[string, *claims](strings.Compare),
-		reports: model.NewOrderedMap[string, *report](strings.Compare)}
+	return &Compiled{
+		adopted: map[string]int{},
+		claims:  model.NewOrderedMap[string, *claims](strings.Compare),
+		reports: model.NewOrderedMap[string, *report](strings.Compare),
+	}
 }
 
 // Next compiles the hosts of the changed Ingresses anew, and shares all others with c.
@@ -200,8 +203,13 @@ func (c *Compiled) AddPorts(t table.Table, defaultCertificate *model.Certificate
 	}
 	var listeners table.HostMap[*table.Listener]
 	listeners = listeners.With(table.HostPattern{}, &table.Listener{Certificate: defaultCertificate, Hosts: c.hosts})
-	plain := table.Port{Number: HTTPPort, Listeners: listeners, Controller: class, Fallback: classFallback(class),
-		HealthRule: healthRule(probed)}
+	plain := table.Port{
+		Number:     HTTPPort,
+		Listeners:  listeners,
+		Controller: class,
+		Fallback:   classFallback(class),
+		HealthRule: healthRule(probed),
+	}
 	secure := plain
 	secure.Number = HTTPSPort
 	secure.TLS = true

@@ -35,8 +35,11 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 			whose, strings.Join(p.Annotations, ", ")))
 		fix = "remove them if everybody may have access"
 	}
-	return model.Finding{Code: model.Closed, Text: refused + ", because " + strings.Join(reasons, "; and because "),
-		Fix: fix}
+	return model.Finding{
+		Code: model.Closed,
+		Text: refused + ", because " + strings.Join(reasons, "; and because "),
+		Fix:  fix,
+	}
 }
 
 // widened returns an expression that matches at least the paths of one that only nginx supports, such as one with a

@@ -54,8 +54,14 @@ func newRule(i *model.Ingress, b model.IngressBackend, host string) *rule {
 
 // PoolName returns the name of the pool for a backend of an Ingress.
 func PoolName(i *model.Ingress, b model.IngressBackend, u model.Upstream) table.PoolName {
-	return table.PoolName{Service: model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service}, Port: b.Port,
-		PortName: b.PortName, Upstream: u, NoExternalNames: i.NoExternalNames, AllowTargetPort: i.AllowTargetPorts}
+	return table.PoolName{
+		Service:         model.ServiceName{Namespace: i.Name.Namespace, Name: b.Service},
+		Port:            b.Port,
+		PortName:        b.PortName,
+		Upstream:        u,
+		NoExternalNames: i.NoExternalNames,
+		AllowTargetPort: i.AllowTargetPorts,
+	}
 }
 
 // setPath sets what the rule matches. It returns a problem if that can be nothing.

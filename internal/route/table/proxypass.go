@@ -72,8 +72,10 @@ func (r *runner) passOn(to *model.ProxyPass, start string, of *Rule, settings mo
 			if to.Path == "" || start == "" {
 				start = "/"
 			}
-			p.ProxyOptions.Location = &model.Replacement{From: model.Template{{Literal: to.Origin() + cmp.Or(to.Path, "/")}},
-				To: model.Template{{Literal: start}}}
+			p.ProxyOptions.Location = &model.Replacement{
+				From: model.Template{{Literal: to.Origin() + cmp.Or(to.Path, "/")}},
+				To:   model.Template{{Literal: start}},
+			}
 		}
 	}
 	r.OmitProxyHeaders = of == r.server || len(settings.ProxyPassHeaders) > 0

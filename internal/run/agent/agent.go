@@ -84,7 +84,8 @@ type Config struct {
 
 	KeepDeadConnections bool // see drain.NewTimers
 
-	// LocalhostExplicit and MetricsAddrExplicit keep kube-proxy's configuration from changing Proxy.LocalhostNodePorts and MetricsAddr.
+	// LocalhostExplicit and MetricsAddrExplicit keep kube-proxy's configuration from changing Proxy.LocalhostNodePorts and
+	// MetricsAddr.
 	LocalhostExplicit, MetricsAddrExplicit bool
 
 	inherited inheritance
@@ -178,7 +179,13 @@ func (a *agent) start() (err error) {
 			kinds.LocalNode = a.NodeName
 			kinds.AllNodesNeeded = a.ownNode.outgrown
 		}
-		api := kube.APIAddrResolver{Client: client, Builder: a.builder, ExtraHosts: a.APIServers, Log: a.Log, FirstLookupTimeout: nodeTime / 2}
+		api := kube.APIAddrResolver{
+			Client:             client,
+			Builder:            a.builder,
+			ExtraHosts:         a.APIServers,
+			Log:                a.Log,
+			FirstLookupTimeout: nodeTime / 2,
+		}
 		return api.Run(ctx, kinds)
 	})
 	if !a.ComponentsExplicit {
@@ -232,10 +239,21 @@ const drainTime = 20 * time.Second
 
 // nodeConfig is the Service layer of this node.
 func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config {
-	c := node.Config{Node: self, Source: snapshots, Board: a.board, Sockets: a.sockets, Log: a.Log,
-		Collectors:   []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
-		MetricsAddrs: []netip.Addr{a.MetricsAddr}, RecordWarning: a.warn, DNS: a.dns, HealthOnAllAddrs: true, CheckReady: a.state.err,
-		HealthPort: a.HealthPort, KeepDeadConnections: a.KeepDeadConnections}
+	c := node.Config{
+		Node:                self,
+		Source:              snapshots,
+		Board:               a.board,
+		Sockets:             a.sockets,
+		Log:                 a.Log,
+		Collectors:          []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
+		MetricsAddrs:        []netip.Addr{a.MetricsAddr},
+		RecordWarning:       a.warn,
+		DNS:                 a.dns,
+		HealthOnAllAddrs:    true,
+		CheckReady:          a.state.err,
+		HealthPort:          a.HealthPort,
+		KeepDeadConnections: a.KeepDeadConnections,
+	}
 	if a.heartbeat != nil {
 		c.Collectors = append(c.Collectors, a.heartbeat)
 	}
@@ -243,18 +261,30 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		c.Dataplane = &a.Proxy
 	}
 	if a.Components.LoadBalancer {
-		c.LoadBalancer = &node.LoadBalancerConfig{WarnOffSubnet: true, ForwardsAfterExit: true, OnSessionChange: a.warnings.RecordBGPSession,
-			AwaitTurn: a.awaitTurn}
+		c.LoadBalancer = &node.LoadBalancerConfig{
+			WarnOffSubnet:     true,
+			ForwardsAfterExit: true,
+			OnSessionChange:   a.warnings.RecordBGPSession,
+			AwaitTurn:         a.awaitTurn,
+		}
 		if a.heartbeat != nil {
 			c.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
 			c.LoadBalancer.MayHaveFailedOver = a.heartbeat.MayHaveFailedOver
 		}
 	}
 	if a.Components.Ingress {
-		c.Ingress = &node.IngressConfig{Settings: a.Ingress, SharedNetns: true, ProxyServicePorts: statuswriter.ProxyServiceTargetPorts, GracePeriod: drainTime,
-			OnListenChange: a.ingressChanged, DefaultCertificateFile: a.stateFile("ingress-default.pem"), ClusterDomain: a.DNS.Domain,
-			Spool: spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, c.Log), Budget: a.limits.Budget,
-			OnFailure: a.api.RecordRequestFailure}
+		c.Ingress = &node.IngressConfig{
+			Settings:               a.Ingress,
+			SharedNetns:            true,
+			ProxyServicePorts:      statuswriter.ProxyServiceTargetPorts,
+			GracePeriod:            drainTime,
+			OnListenChange:         a.ingressChanged,
+			DefaultCertificateFile: a.stateFile("ingress-default.pem"),
+			ClusterDomain:          a.DNS.Domain,
+			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, c.Log),
+			Budget:                 a.limits.Budget,
+			OnFailure:              a.api.RecordRequestFailure,
+		}
 	}
 	return c
 }
@@ -298,8 +328,14 @@ func (a *agent) settle(usual func()) {
 // run works until ctx ends, or until another agent on the node has taken over; then replaced is true.
 func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
-	a := &agent{Config: cfg, builder: source.NewBuilder(), board: new(status.Board), sockets: sockets,
-		limits: connlimit.New(cfg.Log, node.BaseMemory), targets: wake.New()}
+	a := &agent{
+		Config:  cfg,
+		builder: source.NewBuilder(),
+		board:   new(status.Board),
+		sockets: sockets,
+		limits:  connlimit.New(cfg.Log, node.BaseMemory),
+		targets: wake.New(),
+	}
 	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
 	usual := sync.OnceFunc(heap.TightenGCForStartup())

@@ -121,8 +121,12 @@ func (a *agent) checkRights(ctx context.Context, have Components) error {
 		case <-time.After(2 * time.Second):
 		}
 	}
-	allowed := Components{Proxy: have.Proxy, DNS: have.DNS && kinds.DNS,
-		LoadBalancer: have.LoadBalancer && kinds.LoadBalancing, Ingress: have.Ingress && kinds.Ingresses}
+	allowed := Components{
+		Proxy:        have.Proxy,
+		DNS:          have.DNS && kinds.DNS,
+		LoadBalancer: have.LoadBalancer && kinds.LoadBalancing,
+		Ingress:      have.Ingress && kinds.Ingresses,
+	}
 	if allowed != have {
 		a.Log.Warn("the account lacks the rights for some components, so they are left out; grant the rights and "+
 			"restart the agent, or choose with --components", "running", allowed)

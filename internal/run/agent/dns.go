@@ -45,9 +45,15 @@ func (a *agent) startDNS(self model.Node) (err error) {
 	if s := a.Proxy.Settings; s != nil { // pods may ask before the API has been read
 		clients = slices.Concat(clients, s.ClusterCIDRs)
 	}
-	a.dns, err = node.NewDNS(node.DNSConfig{Node: self, Sockets: a.sockets, Log: a.Log,
-		Zone: dns.Zone{Domain: a.DNS.Domain, Service: model.DNSService}, Port: a.DNS.Port, AllowedClients: clients,
-		StateFile: a.stateFile("names")})
+	a.dns, err = node.NewDNS(node.DNSConfig{
+		Node:           self,
+		Sockets:        a.sockets,
+		Log:            a.Log,
+		Zone:           dns.Zone{Domain: a.DNS.Domain, Service: model.DNSService},
+		Port:           a.DNS.Port,
+		AllowedClients: clients,
+		StateFile:      a.stateFile("names"),
+	})
 	if err == nil {
 		a.dns.Start(a.Run, a.Serve)
 	}

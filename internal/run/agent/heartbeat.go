@@ -53,11 +53,14 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 			return n != nil && n.Ready
 		})
 	a.heartbeat = heartbeat.New(heartbeat.Config{
-		Self: heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]}, Key: key, Members: a.members(),
+		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
+		Key:     key,
+		Members: a.members(),
 		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
 			publisher.SetMembership(m)
-		}})
+		},
+	})
 	a.Run("silent nodes", publisher.Run)
 	a.Run("peers", view.Run)
 	if a.Components.LoadBalancer {
@@ -107,8 +110,12 @@ func (a *agent) members() func() []heartbeat.Member {
 		l := &list{of: s}
 		for n := range s.Nodes() {
 			if len(n.Addrs) > 0 {
-				l.all = append(l.all, heartbeat.Member{Name: n.Name, Addr: n.Addrs[0], KnownDown: !n.Ready,
-					NoAgent: s.LacksAgent(n.Name)})
+				l.all = append(l.all, heartbeat.Member{
+					Name:      n.Name,
+					Addr:      n.Addrs[0],
+					KnownDown: !n.Ready,
+					NoAgent:   s.LacksAgent(n.Name),
+				})
 			}
 			if len(l.all) > model.MaxHeartbeatNodes {
 				l.all = nil

@@ -13,8 +13,12 @@ import (
 // startLeader takes part in elections, if the components have work that only one agent of the cluster may do.
 func (a *agent) startLeader() {
 	if c := a.Components; a.ControllerDir == "" && (c.DNS || c.LoadBalancer || c.Ingress) {
-		election := leader.Election{Client: a.api.Client, Lease: allocator.LeaseName(), Identity: a.NodeName,
-			CandidateCount: a.candidates}
+		election := leader.Election{
+			Client:         a.api.Client,
+			Lease:          allocator.LeaseName(),
+			Identity:       a.NodeName,
+			CandidateCount: a.candidates,
+		}
 		a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.lead) })
 	}
 }
@@ -80,8 +84,12 @@ func (a *agent) lead(ctx context.Context) {
 }
 
 func (a *agent) writeGateways(ctx context.Context) error {
-	return gateway.New(gateway.Config{API: a.api, GatewayClass: model.DefaultGatewayClass, Changed: a.targets,
+	return gateway.New(gateway.Config{
+		API:                 a.api,
+		GatewayClass:        model.DefaultGatewayClass,
+		Changed:             a.targets,
 		ProxyService:        model.ServiceName{Namespace: a.AgentNamespace, Name: statuswriter.ProxyService.Name},
 		HasServiceProxy:     func(*model.Snapshot) bool { return a.Components.Proxy },
-		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.services.ServesTargetPort(port) }}).Run(ctx)
+		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.services.ServesTargetPort(port) },
+	}).Run(ctx)
 }

@@ -70,8 +70,11 @@ func (a Attacher) isolate(ctx context.Context, r cni.Request, got nodes.AttachRe
 	if err != nil {
 		return err
 	}
-	s := model.Sandbox{ID: r.ContainerID, UID: r.PodUID,
-		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName}}
+	s := model.Sandbox{
+		ID:  r.ContainerID,
+		UID: r.PodUID,
+		Pod: model.ObjectName{Namespace: r.PodNamespace, Name: r.PodName},
+	}
 	for _, addr := range got.Addrs {
 		s.Addrs = append(s.Addrs, addr.Addr())
 	}
@@ -110,8 +113,13 @@ func (a Attacher) Detach(ctx context.Context, r cni.Request) error {
 }
 
 func attachRequest(r cni.Request) nodes.AttachRequest {
-	return nodes.AttachRequest{Node: r.Node, Netns: r.Netns, ContainerID: r.ContainerID, IfName: r.IfName,
-		HostNetwork: r.HostNetwork}
+	return nodes.AttachRequest{
+		Node:        r.Node,
+		Netns:       r.Netns,
+		ContainerID: r.ContainerID,
+		IfName:      r.IfName,
+		HostNetwork: r.HostNetwork,
+	}
 }
 
 func portMappings(ports []cni.PortMapping) (all []nodes.PortMapping, err error) {

@@ -82,8 +82,13 @@ func openStore(ctx context.Context, inst instance.Instance) (*store.Store, error
 func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	objects iter.Seq2[store.Object, error]) error {
 	cfg.Version = cfg.MinStateVersion()
-	head := Header{Format: format, Name: inst.Name, CreatedAt: time.Now().UTC().Truncate(time.Second), Config: cfg,
-		Files: map[string][]byte{}}
+	head := Header{
+		Format:    format,
+		Name:      inst.Name,
+		CreatedAt: time.Now().UTC().Truncate(time.Second),
+		Config:    cfg,
+		Files:     map[string][]byte{},
+	}
 	state := os.DirFS(inst.StateDir)
 	for _, pattern := range files {
 		names, err := fs.Glob(state, pattern)

@@ -72,8 +72,11 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	}
 	// In a session of its own, the child gets Ctrl-C only from here. A second signal would end it without its cleanup.
 	f := follower{inst: inst}
-	f.pid, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{Env: os.Environ(),
-		Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setsid: true}})
+	f.pid, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
+		Env:   os.Environ(),
+		Files: []uintptr{0, 1, 2},
+		Sys:   &syscall.SysProcAttr{Setsid: true},
+	})
 	if err != nil {
 		return 0, fmt.Errorf("start minato below the container's first process: %w", err)
 	}

@@ -43,9 +43,18 @@ type control struct{ Config }
 func NewBackend(cfg Config) controlsocket.Backend {
 	c := control{cfg}
 	return controlsocket.Backend{
-		Status: c.status, Nodes: c.nodes, ChangeNode: cfg.Fleet.ChangeNode, Show: c.show, Diff: c.diff, Flows: c.flows,
-		Check: c.check, Probe: c.probe,
-		Explain: c.explain, ServiceURLs: c.service, ServiceNames: c.services, Dashboard: c.page(),
+		Status:       c.status,
+		Nodes:        c.nodes,
+		ChangeNode:   cfg.Fleet.ChangeNode,
+		Show:         c.show,
+		Diff:         c.diff,
+		Flows:        c.flows,
+		Check:        c.check,
+		Probe:        c.probe,
+		Explain:      c.explain,
+		ServiceURLs:  c.service,
+		ServiceNames: c.services,
+		Dashboard:    c.page(),
 	}
 }
 
@@ -55,9 +64,13 @@ func (c control) nodes(context.Context) ([]controlsocket.Node, error) {
 	var all []controlsocket.Node
 	for _, n := range c.Fleet.Nodes {
 		api := snapshot.NodeByName(n.Name)
-		all = append(all, controlsocket.Node{Name: n.Name, Addr: n.Addrs[0].String(), Netns: n.Netns,
+		all = append(all, controlsocket.Node{
+			Name:      n.Name,
+			Addr:      n.Addrs[0].String(),
+			Netns:     n.Netns,
 			Ready:     api != nil && api.Ready,
-			Condition: n.Condition()})
+			Condition: n.Condition(),
+		})
 	}
 	return all, nil
 }

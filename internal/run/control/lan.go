@@ -37,10 +37,13 @@ func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	dialer := net.Dialer{Timeout: connectTimeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
-		// No route of this machine may lead the connection elsewhere.
-		return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
-	}}
+	dialer := net.Dialer{
+		Timeout: connectTimeout,
+		Control: func(_, _ string, c syscall.RawConn) (err error) {
+			// No route of this machine may lead the connection elsewhere.
+			return errors.Join(c.Control(func(fd uintptr) { err = unix.BindToDevice(int(fd), l.Interface) }), err)
+		},
+	}
 	c, err := dialer.DialContext(ctx, t.Protocol, to.String())
 	if err != nil {
 		return nil, fmt.Errorf("%w; to learn why, run `kubectl minato explain %s --protocol %s --from %s`", err, to,

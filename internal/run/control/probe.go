@@ -75,8 +75,12 @@ func (c control) anyPod(ctx context.Context, r explain.Result) (name string) {
 
 // prober returns a prober in the network namespace of an origin. Nodes use the resolver of this machine.
 func (c control) prober(ctx context.Context, from explain.Origin) (liveprobe.LocalProber, error) {
-	d := liveprobe.LocalProber{From: "this machine", Dial: netns.NS{}.DialContext, ReadSocketTables: c.socketTables,
-		DialInPod: c.dialInPod}
+	d := liveprobe.LocalProber{
+		From:             "this machine",
+		Dial:             netns.NS{}.DialContext,
+		ReadSocketTables: c.socketTables,
+		DialInPod:        c.dialInPod,
+	}
 	switch {
 	case from.Assumed:
 		return d, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)

@@ -12,9 +12,13 @@ import (
 
 // summary is the state in a few lines, for a terminal.
 func (s state) summary(now time.Time) report.Summary {
-	sum := report.Summary{Healthy: s.healthy(now), Sessions: s.Sessions, API: s.api(),
+	sum := report.Summary{
+		Healthy:  s.healthy(now),
+		Sessions: s.Sessions,
+		API:      s.api(),
 		Headline: fmt.Sprintf("%s, %s, revision %d", plural.Count(s.nodes, "node"), plural.Count(s.Services, "Service"),
-			s.Revision)}
+			s.Revision),
+	}
 	for line := range strings.SplitSeq(s.conditions, "\n") {
 		if line != "" {
 			sum.Problems.Add("", line)

@@ -73,12 +73,20 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 	f := &Fleet{cfg: cfg, source: cfg.Source, turn: make(chan struct{}, 1)}
 	for _, n := range nodes {
 		ns := netns.FromPath(n.Netns)
-		node := &Node{Node: n, View: source.NewNodeView(cfg.Source, n.Name), is: condition(cfg.Conditions[n.Name]),
-			uplink: newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) })}
+		node := &Node{
+			Node:   n,
+			View:   source.NewNodeView(cfg.Source, n.Name),
+			is:     condition(cfg.Conditions[n.Name]),
+			uplink: newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
+		}
 		if cfg.WitnessAddr.IsValid() {
 			node.Heartbeat = heartbeat.New(heartbeat.Config{
-				Self: heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]}, Key: cfg.HeartbeatKey, Netns: ns, Witness: f.witness(),
-				Members: func() []heartbeat.Member { return f.members(node.View.Current()) }, OnChange: node.setMembership,
+				Self:     heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]},
+				Key:      cfg.HeartbeatKey,
+				Netns:    ns,
+				Witness:  f.witness(),
+				Members:  func() []heartbeat.Member { return f.members(node.View.Current()) },
+				OnChange: node.setMembership,
 			})
 			node.Heartbeat.SetPaused(node.is == paused)
 		}
@@ -109,8 +117,11 @@ func (f *Fleet) Start(run node.StartFunc) {
 		}
 	}
 	if f.cfg.WitnessAddr.IsValid() {
-		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{Self: f.witness(), Key: f.cfg.HeartbeatKey,
-			Members: func() []heartbeat.Member { return f.members(f.source.Current()) }}))
+		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
+			Self:    f.witness(),
+			Key:     f.cfg.HeartbeatKey,
+			Members: func() []heartbeat.Member { return f.members(f.source.Current()) },
+		}))
 		run("heartbeats", func(ctx context.Context) error { return heartbeat.RunInLockstep(ctx, heartbeats...) })
 	}
 }

@@ -18,11 +18,14 @@ type Family struct {
 // The default ranges. Those of IPv6 are unique local addresses (RFC 4193) that resemble those of IPv4.
 var (
 	defaults4 = Family{
-		NodeCIDR: netip.MustParsePrefix("172.30.0.0/24"), PodCIDR: netip.MustParsePrefix("10.244.0.0/16"),
+		NodeCIDR:    netip.MustParsePrefix("172.30.0.0/24"),
+		PodCIDR:     netip.MustParsePrefix("10.244.0.0/16"),
 		ServiceCIDR: netip.MustParsePrefix("10.96.0.0/12"),
 	}
 	defaults6 = Family{
-		IPv6: true, NodeCIDR: netip.MustParsePrefix("fd00:172:30::/64"), PodCIDR: netip.MustParsePrefix("fd00:10:244::/56"),
+		IPv6:        true,
+		NodeCIDR:    netip.MustParsePrefix("fd00:172:30::/64"),
+		PodCIDR:     netip.MustParsePrefix("fd00:10:244::/56"),
 		ServiceCIDR: netip.MustParsePrefix("fd00:10:96::/112"),
 	}
 )

@@ -141,18 +141,24 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		} else if errors.Is(err, ErrAddressChanged) && time.Since(gone) >= moveTimeout {
 			return err
 		}
-		board.SetFindings("machine", status.Observation{Part: "network", Broken: true,
-			Text: fmt.Sprintf("the node waits for its address %v: %v", own.Addrs, err)})
+		board.SetFindings("machine", status.Observation{
+			Part:   "network",
+			Broken: true,
+			Text:   fmt.Sprintf("the node waits for its address %v: %v", own.Addrs, err),
+		})
 	}
 }
 
 // NewNeighbors finds the other machines on the network that has these addresses of this machine. It calls taken with
 // the addresses of the others.
 func NewNeighbors(own []netip.Addr, taken func(map[netip.Addr]string), log *slog.Logger) *neighbours.Prober {
-	return neighbours.New(neighbours.Config{OnChange: taken, Log: log,
+	return neighbours.New(neighbours.Config{
+		OnChange: taken,
+		Log:      log,
 		Probe: func(ctx context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 			return owners(ctx, own, addrs)
-		}})
+		},
+	})
 }
 
 // owners asks the links of the machine's own addresses for the owners of addrs, once for each IP family.

@@ -35,8 +35,11 @@ func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.W
 	if err != nil {
 		return cfg, err
 	}
-	server := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(
-		func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, http.StatusServiceUnavailable) })}
+	server := &http.Server{
+		ReadHeaderTimeout: time.Second,
+		Handler: http.HandlerFunc(
+			func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, http.StatusServiceUnavailable) }),
+	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(socket) }()
 	defer func() { server.Close(); <-served }()

@@ -59,8 +59,11 @@ func (p *Process) report() report.Pod {
 		switch {
 		case !r.Leader && isLeaderWork(c.Component): // a former leader keeps its last entries
 		case p.waitsForKubeProxy(c):
-			r.Warnings = append(r.Warnings, report.ComponentError{Node: c.Node, Part: c.Component,
-				Error: "a port for the health checks of a load balancer is in use, probably by kube-proxy"})
+			r.Warnings = append(r.Warnings, report.ComponentError{
+				Node:  c.Node,
+				Part:  c.Component,
+				Error: "a port for the health checks of a load balancer is in use, probably by kube-proxy",
+			})
 		default:
 			r.Components = append(r.Components, c)
 		}
@@ -98,8 +101,11 @@ func unpluggedPools(s *model.Snapshot, node string) (all []report.ComponentError
 	for _, pool := range s.LoadBalancing.Pools {
 		for _, r := range pool.Ranges {
 			if link := s.Peers[i].Interfaces.DownInterface(r.First, nil); link != "" {
-				all = append(all, report.ComponentError{Node: node, Part: "link " + link,
-					Error: fmt.Sprintf("no carrier, so the node cannot announce %s of pool %q", r, pool.Name)})
+				all = append(all, report.ComponentError{
+					Node:  node,
+					Part:  "link " + link,
+					Error: fmt.Sprintf("no carrier, so the node cannot announce %s of pool %q", r, pool.Name),
+				})
 			}
 		}
 	}
@@ -124,8 +130,14 @@ func isLeaderWork(component string) bool {
 // addresses lists those for which the node is chosen on the LAN.
 func (p *Process) addresses() (rows []report.Address) {
 	for _, a := range p.Node.AnnouncedAddrs() {
-		rows = append(rows, report.Address{Address: a.Addr, Services: model.Strings(a.Services), Node: p.Node.Name(),
-			Needed: true, Announced: a.Problem == "", Reason: cmp.Or(a.Problem, a.Warning)})
+		rows = append(rows, report.Address{
+			Address:   a.Addr,
+			Services:  model.Strings(a.Services),
+			Node:      p.Node.Name(),
+			Needed:    true,
+			Announced: a.Problem == "",
+			Reason:    cmp.Or(a.Problem, a.Warning),
+		})
 	}
 	return rows
 }

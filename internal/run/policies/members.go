@@ -33,8 +33,13 @@ type members struct {
 }
 
 func newMembers(nodes []kernel.Node) *members {
-	m := &members{byID: map[string]*sandbox{}, byPod: map[model.ObjectName][]*sandbox{},
-		byAddr: map[netip.Addr]*sandbox{}, stale: map[netip.Addr]bool{}, proxies: map[netip.Addr]string{}}
+	m := &members{
+		byID:    map[string]*sandbox{},
+		byPod:   map[model.ObjectName][]*sandbox{},
+		byAddr:  map[netip.Addr]*sandbox{},
+		stale:   map[netip.Addr]bool{},
+		proxies: map[netip.Addr]string{},
+	}
 	for _, f := range nodes[0].Families {
 		m.dns = append(m.dns, f.ClusterDNS)
 	}
@@ -132,8 +137,10 @@ func (m *members) member(s *sandbox) *policy.Member {
 	if s.pod == nil {
 		return nil
 	}
-	return &policy.Member{Name: s.Pod.String(),
-		Pod: netpol.NewPod(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports)}
+	return &policy.Member{
+		Name: s.Pod.String(),
+		Pod:  netpol.NewPod(s.Pod.Namespace, m.labelsOf(s.Pod.Namespace), s.pod.Labels, s.pod.Ports),
+	}
 }
 
 func (m *members) labelsOf(namespace string) map[string]string {

@@ -63,9 +63,16 @@ func New(cfg Config) (*Enforcer, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Enforcer{Applier: applier, cfg: cfg, changed: wake.New(), applied: wake.New(), reported: wake.New(),
-		known: map[model.ObjectName]*model.NetworkPolicy{}, pending: map[model.ObjectName]*model.NetworkPolicy{},
-		members: newMembers(cfg.Nodes)}
+	e := &Enforcer{
+		Applier:  applier,
+		cfg:      cfg,
+		changed:  wake.New(),
+		applied:  wake.New(),
+		reported: wake.New(),
+		known:    map[model.ObjectName]*model.NetworkPolicy{},
+		pending:  map[model.ObjectName]*model.NetworkPolicy{},
+		members:  newMembers(cfg.Nodes),
+	}
 	e.life, e.end = context.WithCancel(context.Background())
 	for _, s := range cfg.Sandboxes {
 		e.members.attach(s)
@@ -161,8 +168,10 @@ func (e *Enforcer) sync(ctx context.Context) (err error) {
 		e.unwatch = nil
 		e.members.follow(nil, nil)
 	}
-	c := policy.Changes{Policies: e.pending,
-		Members: e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs))}
+	c := policy.Changes{
+		Policies: e.pending,
+		Members:  e.members.changes(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
+	}
 	e.pending = map[model.ObjectName]*model.NetworkPolicy{}
 	return e.Update(c)
 }

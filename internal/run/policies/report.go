@@ -48,8 +48,14 @@ type reporter struct {
 }
 
 func newReporter(e *Enforcer) *reporter {
-	return &reporter{Enforcer: e, events: events.New(events.Config{Client: e.cfg.Client, Events: e.cfg.Events,
-		Log: e.cfg.Log})}
+	return &reporter{
+		Enforcer: e,
+		events: events.New(events.Config{
+			Client: e.cfg.Client,
+			Events: e.cfg.Events,
+			Log:    e.cfg.Log,
+		}),
+	}
 }
 
 // report returns true if nothing is left to do until the next change.
@@ -64,8 +70,12 @@ func (r *reporter) report(ctx context.Context, err error) (quiet bool) {
 	if err == nil {
 		r.logged = ""
 	} else {
-		found = append(found, status.Observation{Part: part, Broken: true, Text: "cannot apply the changes: " + err.Error() +
-			"; to do without NetworkPolicies, run `minato up --replace --network-policy off`"})
+		found = append(found, status.Observation{
+			Part:   part,
+			Broken: true,
+			Text: "cannot apply the changes: " + err.Error() +
+				"; to do without NetworkPolicies, run `minato up --replace --network-policy off`",
+		})
 		if r.logged != err.Error() {
 			r.logged = err.Error()
 			r.cfg.Log.Error("applying the NetworkPolicies failed; trying again", "error", err)

@@ -108,8 +108,10 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	report := func(err error) {
 		var found []status.Observation
 		if err != nil {
-			found = append(found, status.Observation{Part: "host",
-				Text: "the last connection to a published port reached no Ingress: " + err.Error()})
+			found = append(found, status.Observation{
+				Part: "host",
+				Text: "the last connection to a published port reached no Ingress: " + err.Error(),
+			})
 		}
 		if failing.Swap(err != nil) != (err != nil) {
 			p.Board.SetFindings("published ports", found...)
@@ -127,8 +129,12 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
 		})
 		for _, l := range p.ingress {
-			front := tunnel.Target{Namespace: model.IngressService.Namespace, Service: model.IngressService.Name,
-				Port: l.Addr().(*net.TCPAddr).AddrPort().Port(), Protocol: "tcp"}
+			front := tunnel.Target{
+				Namespace: model.IngressService.Namespace,
+				Service:   model.IngressService.Name,
+				Port:      l.Addr().(*net.TCPAddr).AddrPort().Port(),
+				Protocol:  "tcp",
+			}
 			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
 				c, err := lan.Dial(ctx, front)
 				if errors.Is(err, tunnel.ErrNoService) {

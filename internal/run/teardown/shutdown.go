@@ -29,9 +29,12 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 		return err
 	}
 	return systemd.ShutdownUnit{
-		Name: instance.ShutdownUnit(inst), Description: "pods of the minato instance " + inst.Name,
-		Script: shutdownScript(inst, grace), Timeout: grace + cleanupTime, RequiredMounts: []string{inst.StateDir, program},
-		PIDs: append(containerd.PIDs(containerdConfig(inst)), os.Getpid()),
+		Name:           instance.ShutdownUnit(inst),
+		Description:    "pods of the minato instance " + inst.Name,
+		Script:         shutdownScript(inst, grace),
+		Timeout:        grace + cleanupTime,
+		RequiredMounts: []string{inst.StateDir, program},
+		PIDs:           append(containerd.PIDs(containerdConfig(inst)), os.Getpid()),
 	}.Start(ctx)
 }
 

@@ -207,8 +207,12 @@ func HasRunningPods(name string) bool {
 }
 
 func containerdConfig(inst instance.Instance) containerd.Config {
-	return containerd.Config{Dir: inst.ContainerdDir(), RunDir: inst.ContainerdRunDir(), CgroupRoot: inst.CgroupRoot(),
-		Log: slog.New(slog.DiscardHandler)}
+	return containerd.Config{
+		Dir:        inst.ContainerdDir(),
+		RunDir:     inst.ContainerdRunDir(),
+		CgroupRoot: inst.CgroupRoot(),
+		Log:        slog.New(slog.DiscardHandler),
+	}
 }
 
 // RemoveRuntimeState removes everything that runs, and every trace in the kernel. The caller holds the lock.

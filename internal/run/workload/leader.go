@@ -56,8 +56,11 @@ func (w *workload) lead(ctx context.Context) {
 	work := []func(context.Context) error{statuswriter.NewEventRecorder(w.api, 0).RunForWorkload}
 	if w.Ingress != nil {
 		work = append(work,
-			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: w.api, Pods: &w.Ingress.IngressPods,
-				ProxyPlan: w.pod.Node().RoutePlan}).Run,
+			statuswriter.NewIngressWriter(statuswriter.IngressConfig{
+				API:       w.api,
+				Pods:      &w.Ingress.IngressPods,
+				ProxyPlan: w.pod.Node().RoutePlan,
+			}).Run,
 			statuswriter.MigratedServiceWriter{API: w.api, ProxyService: w.Ingress.Service}.Run)
 	} else {
 		work = append(work, statuswriter.DNSConfigWriter{API: w.api, Check: w.dns.ValidateCorefile, InDNSPod: true}.Run)
@@ -70,9 +73,15 @@ func (w *workload) lead(ctx context.Context) {
 
 // writeGateways leaves the Gateways to the agents while the Service of the class leads to them.
 func (w *workload) writeGateways(ctx context.Context) error {
-	cfg := gateway.Config{API: w.api, GatewayClass: w.Ingress.Class, ProxyService: w.Ingress.Service, Changed: w.targets,
-		HasServiceProxy: gateway.AgentsProxyServices(w.AgentNamespace), LoadBalancerClass: w.Ingress.LoadBalancerClass,
-		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return w.pod.Node().ServesTargetPort(port) }}
+	cfg := gateway.Config{
+		API:                 w.api,
+		GatewayClass:        w.Ingress.Class,
+		ProxyService:        w.Ingress.Service,
+		Changed:             w.targets,
+		HasServiceProxy:     gateway.AgentsProxyServices(w.AgentNamespace),
+		LoadBalancerClass:   w.Ingress.LoadBalancerClass,
+		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return w.pod.Node().ServesTargetPort(port) },
+	}
 	return gateway.RunUnlessStandby(ctx, cfg, func(s *model.Snapshot) bool {
 		return statuswriter.IsServedByAgents(s.Service(cfg.ProxyService))
 	})

@@ -99,8 +99,12 @@ type workload struct {
 func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	sockets := handover.New()
-	w := &workload{Config: cfg, builder: source.NewBuilder(), targets: wake.New(),
-		Process: lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log)}
+	w := &workload{
+		Config:  cfg,
+		builder: source.NewBuilder(),
+		targets: wake.New(),
+		Process: lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log),
+	}
 	defer w.Shutdown()
 	defer w.Stop()
 	if err := w.start(ctx, sockets); err != nil {
@@ -136,9 +140,17 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	sockets.WrapListeners(limits.Listener)
 	control := podcontrol.Start(w.Log)
 	w.OnClose(control.Stop)
-	c := node.Config{Node: model.Node{Addrs: addrs}, Source: w.followSilentNodes(), Board: w.api.Board, Sockets: sockets,
-		Log: w.Log, MetricsAddrs: w.MetricsAddrs, KeepDeadConnections: w.KeepDeadConnections,
-		Collectors: []prometheus.Collector{limits, control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)}}
+	c := node.Config{
+		Node:                model.Node{Addrs: addrs},
+		Source:              w.followSilentNodes(),
+		Board:               w.api.Board,
+		Sockets:             sockets,
+		Log:                 w.Log,
+		MetricsAddrs:        w.MetricsAddrs,
+		KeepDeadConnections: w.KeepDeadConnections,
+		Collectors: []prometheus.Collector{limits,
+			control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)},
+	}
 	var kinds kube.WatchOptions
 	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.leading}
 	switch {
@@ -164,8 +176,13 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 	w.Run("source", func(ctx context.Context) error {
 		if kinds.LoadBalancing {
-			api := kube.APIAddrResolver{Client: client, Builder: w.builder, ExtraHosts: w.APIServers, Log: w.Log,
-				FirstLookupTimeout: kube.LongLookupTimeout}
+			api := kube.APIAddrResolver{
+				Client:             client,
+				Builder:            w.builder,
+				ExtraHosts:         w.APIServers,
+				Log:                w.Log,
+				FirstLookupTimeout: kube.LongLookupTimeout,
+			}
 			return api.Run(ctx, kinds)
 		}
 		return kube.Run(ctx, client, w.builder, kinds)
@@ -231,8 +248,16 @@ func awaitAddr(a netip.Addr) {
 }
 
 func (w *workload) addDNS(c *node.Config) (err error) {
-	cfg := node.DNSConfig{Node: c.Node, Sockets: c.Sockets, Log: w.Log, InPod: true, Port: 53,
-		Zone: dns.Zone{Domain: w.ClusterDomain, Service: model.DNSService}, AllowedClients: w.DNS.AllowedClients, StateFile: w.DNS.NamesFile}
+	cfg := node.DNSConfig{
+		Node:           c.Node,
+		Sockets:        c.Sockets,
+		Log:            w.Log,
+		InPod:          true,
+		Port:           53,
+		Zone:           dns.Zone{Domain: w.ClusterDomain, Service: model.DNSService},
+		AllowedClients: w.DNS.AllowedClients,
+		StateFile:      w.DNS.NamesFile,
+	}
 	if w.DNS.WatchPods {
 		pods := new(kube.PodIPWatcher)
 		cfg.PodExists = pods.Has
@@ -272,13 +297,21 @@ func (w *workload) claimQueries() (ready func() error) {
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	i := w.Ingress
 	w.builder.Update(func(b *source.Batch) {
-		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = i.IngressPolicy, i.Class, i.TrustsProxies()
+		b.Restrictions.IngressPolicy, b.Restrictions.IngressClass, b.Restrictions.TrustsProxies = i.IngressPolicy,
+			i.Class, i.TrustsProxies()
 		b.Restrictions.GatewayClass = i.Class
 		b.Restrictions.ProxyProtocol = len(i.ProxyProtocol) > 0
 	})
-	c.Ingress = &node.IngressConfig{Settings: i.Settings, ClusterDomain: w.ClusterDomain, ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
-		GracePeriod: lastRequests, Pod: &proxy.PodConfig{ProxyService: i.Service}, OnListenChange: w.targets.Notify, Budget: limits.Budget,
-		OnFailure: w.api.RecordRequestFailure}
+	c.Ingress = &node.IngressConfig{
+		Settings:          i.Settings,
+		ClusterDomain:     w.ClusterDomain,
+		ProxyServicePorts: statuswriter.ProxyServiceTargetPorts,
+		GracePeriod:       lastRequests,
+		Pod:               &proxy.PodConfig{ProxyService: i.Service},
+		OnListenChange:    w.targets.Notify,
+		Budget:            limits.Budget,
+		OnFailure:         w.api.RecordRequestFailure,
+	}
 	if i.UseHostPorts {
 		c.Ingress.Pod.SourceRangesService = i.Service
 	}

@@ -112,8 +112,11 @@ func (z *Server) recordContested(owners map[string]string) {
 	var found []status.Observation
 	if len(owners) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(owners)))
-		found = append(found, status.Observation{Part: "dns", Text: fmt.Sprintf("several namespaces ask for the name %s, "+
-			"and DNS answers for namespace %s; choose another name in the others", name, owners[name])})
+		found = append(found, status.Observation{
+			Part: "dns",
+			Text: fmt.Sprintf("several namespaces ask for the name %s, "+
+				"and DNS answers for namespace %s; choose another name in the others", name, owners[name]),
+		})
 	}
 	z.Board.SetFindings("names of the LAN zone", found...)
 }
@@ -179,8 +182,11 @@ func (z *Server) listen(ctx context.Context, fail func(error)) (problems []statu
 				"--lan-zone %s:%d`, and let your resolver forward the zone to that port", name, max(port+1, 5300))
 		}
 		if err != nil {
-			problems = append(problems, status.Observation{Part: "dns", Broken: true,
-				Text: fmt.Sprintf("the zone %s is not served at %s: %v", name, netip.AddrPortFrom(a, port), err)})
+			problems = append(problems, status.Observation{
+				Part:   "dns",
+				Broken: true,
+				Text:   fmt.Sprintf("the zone %s is not served at %s: %v", name, netip.AddrPortFrom(a, port), err),
+			})
 			continue
 		}
 		own, cancel := context.WithCancel(ctx)

@@ -42,8 +42,12 @@ func (j *join) count(listeners []model.ListenerRef, step int) {
 
 // joinRoute returns the route with the groups that it belongs to.
 func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
-	r := &model.Route{ObjectMeta: j.spec.ObjectMeta, Hostnames: j.route.hostnames, Rules: j.route.rules,
-		Parents: make([]model.RouteParent, len(j.route.parents))}
+	r := &model.Route{
+		ObjectMeta: j.spec.ObjectMeta,
+		Hostnames:  j.route.hostnames,
+		Rules:      j.route.rules,
+		Parents:    make([]model.RouteParent, len(j.route.parents)),
+	}
 	refusals := make([]*problem, len(r.Parents))
 	b := backends{join: j}
 	for i, ref := range j.route.parents {

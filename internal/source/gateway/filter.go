@@ -15,9 +15,13 @@ import (
 // httpFilters converts the filters of a GRPCRoute, all of which an HTTPRoute has too.
 func httpFilters(api []v1.GRPCRouteFilter) (all []v1.HTTPRouteFilter) {
 	for _, f := range api {
-		all = append(all, v1.HTTPRouteFilter{Type: v1.HTTPRouteFilterType(f.Type), ExtensionRef: f.ExtensionRef,
-			RequestHeaderModifier: f.RequestHeaderModifier, ResponseHeaderModifier: f.ResponseHeaderModifier,
-			RequestMirror: f.RequestMirror})
+		all = append(all, v1.HTTPRouteFilter{
+			Type:                   v1.HTTPRouteFilterType(f.Type),
+			ExtensionRef:           f.ExtensionRef,
+			RequestHeaderModifier:  f.RequestHeaderModifier,
+			ResponseHeaderModifier: f.ResponseHeaderModifier,
+			RequestMirror:          f.RequestMirror,
+		})
 	}
 	return all
 }
@@ -125,8 +129,13 @@ func (r *ruleReader) headers(api *v1.HTTPHeaderFilter) (all []model.Header) {
 }
 
 func (r *ruleReader) redirect(api *v1.HTTPRequestRedirectFilter, matches []model.RouteMatch) *model.Redirect {
-	out := &model.Redirect{Status: ptr.Deref(api.StatusCode, 302), Scheme: text(api.Scheme, ""),
-		Host: text(api.Hostname, ""), Port: uint16(ptr.Deref(api.Port, 0)), Path: r.pathChange(api.Path, matches)}
+	out := &model.Redirect{
+		Status: ptr.Deref(api.StatusCode, 302),
+		Scheme: text(api.Scheme, ""),
+		Host:   text(api.Hostname, ""),
+		Port:   uint16(ptr.Deref(api.Port, 0)),
+		Path:   r.pathChange(api.Path, matches),
+	}
 	if !slices.Contains([]int{301, 302, 303, 307, 308}, out.Status) {
 		r.unsupported("a redirect cannot have the status %d", out.Status)
 	}
@@ -155,8 +164,11 @@ func (r *ruleReader) pathChange(api *v1.HTTPPathModifier, matches []model.RouteM
 }
 
 func (r *ruleReader) mirror(api *v1.HTTPRequestMirrorFilter) model.RouteMirror {
-	m := model.RouteMirror{Backend: r.backend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil),
-		Weight: int(ptr.Deref(api.Percent, 100)), Total: 100}
+	m := model.RouteMirror{
+		Backend: r.backend(v1.BackendRef{BackendObjectReference: api.BackendRef}, nil, nil),
+		Weight:  int(ptr.Deref(api.Percent, 100)),
+		Total:   100,
+	}
 	if f := api.Fraction; f != nil {
 		m.Weight, m.Total = int(f.Numerator), int(ptr.Deref(f.Denominator, 100))
 	}
@@ -175,9 +187,12 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 		http.Path = "/" + http.Path
 	}
 	// As in Envoy, a final slash stays. Authelia takes what follows it for the client's path.
-	f := &model.AuthFilter{Prefix: http.Path, AfterHeaderFilter: late,
-		Headers: append([]string{"Authorization"}, http.AllowedRequestHeaders...),
-		MaxBody: int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize)}
+	f := &model.AuthFilter{
+		Prefix:            http.Path,
+		AfterHeaderFilter: late,
+		Headers:           append([]string{"Authorization"}, http.AllowedRequestHeaders...),
+		MaxBody:           int64(ptr.Deref(api.ForwardBody, v1.ForwardBodyConfig{}).MaxSize),
+	}
 	r.validPath(cmp.Or(f.Prefix, "/"))
 	for _, name := range slices.Concat(f.Headers, http.AllowedResponseHeaders) {
 		if !validName(name) || strings.Contains(name, "*") {
@@ -193,9 +208,14 @@ func (r *ruleReader) externalAuth(api *v1.HTTPExternalAuthFilter, late bool) *mo
 }
 
 func cors(api *v1.HTTPCORSFilter) *model.CORS {
-	c := &model.CORS{GatewaySemantics: true, Methods: joined(api.AllowMethods), Headers: joined(api.AllowHeaders),
-		ExposeHeaders: joined(api.ExposeHeaders), MaxAge: cmp.Or(int(api.MaxAge), 5),
-		Credentials: ptr.Deref(api.AllowCredentials, false)}
+	c := &model.CORS{
+		GatewaySemantics: true,
+		Methods:          joined(api.AllowMethods),
+		Headers:          joined(api.AllowHeaders),
+		ExposeHeaders:    joined(api.ExposeHeaders),
+		MaxAge:           cmp.Or(int(api.MaxAge), 5),
+		Credentials:      ptr.Deref(api.AllowCredentials, false),
+	}
 	for _, origin := range api.AllowOrigins {
 		c.Origins = append(c.Origins, strings.ToLower(string(origin)))
 	}

@@ -18,8 +18,11 @@ func (j *join) commitClass(exists bool) {
 	if exists {
 		gateways := named(gatewaysOf, "", j.Ref.Name)
 		j.read(gateways)
-		c = &model.GatewayClass{ObjectMeta: j.spec.ObjectMeta, Controller: string(j.class.ControllerName),
-			InUse: len(j.graph.members[gateways]) > 0}
+		c = &model.GatewayClass{
+			ObjectMeta: j.spec.ObjectMeta,
+			Controller: string(j.class.ControllerName),
+			InUse:      len(j.graph.members[gateways]) > 0,
+		}
 		c.Served = c.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
 		if c.Served {
 			c.Conditions = j.classConditions()
@@ -213,8 +216,11 @@ func (j *join) listenersOfSets(sets []*vertex) (all []*listeners) {
 	}
 	for _, set := range sets {
 		if !j.admits(allowed, set.Ref.Namespace) {
-			all = append(all, &listeners{owner: set, protection: protection{owner: set.spec},
-				refused: fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed)})
+			all = append(all, &listeners{
+				owner:      set,
+				protection: protection{owner: set.spec},
+				refused:    fmt.Sprintf("%s takes ListenerSets %s; see its allowedListeners", j.Ref, allowed),
+			})
 			continue
 		}
 		entries := make([]v1.Listener, len(set.set.Listeners))

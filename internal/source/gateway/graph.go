@@ -91,9 +91,14 @@ const (
 
 // NewGraph returns a Graph without objects.
 func NewGraph() *Graph {
-	return &Graph{objects: map[model.ObjectRef]*vertex{}, readers: sets[model.ObjectRef, *vertex]{},
-		members: sets[model.ObjectRef, *vertex]{}, statuses: map[model.ObjectRef]*model.ReportedStatus{},
-		configMaps: map[model.ObjectName]struct{}{}, failures: map[*vertex]*guard.PanicError{}}
+	return &Graph{
+		objects:    map[model.ObjectRef]*vertex{},
+		readers:    sets[model.ObjectRef, *vertex]{},
+		members:    sets[model.ObjectRef, *vertex]{},
+		statuses:   map[model.ObjectRef]*model.ReportedStatus{},
+		configMaps: map[model.ObjectName]struct{}{},
+		failures:   map[*vertex]*guard.PanicError{},
+	}
 }
 
 // Set puts an object in place of the one with its name; nil deletes that one.

@@ -36,8 +36,12 @@ type listener struct {
 func (j *join) listenersOf(owner *vertex, api []v1.Listener) *listeners {
 	ls := &listeners{owner: owner, protection: j.protectionOf(owner.spec)}
 	for _, one := range api {
-		l := &listener{Listener: &model.Listener{Ref: model.ListenerRef{Owner: owner.Ref, Name: string(one.Name)},
-			Port: uint16(one.Port), Protocol: model.ListenerProtocol(one.Protocol), Hostname: text(one.Hostname, "")}}
+		l := &listener{Listener: &model.Listener{
+			Ref:      model.ListenerRef{Owner: owner.Ref, Name: string(one.Name)},
+			Port:     uint16(one.Port),
+			Protocol: model.ListenerProtocol(one.Protocol),
+			Hostname: text(one.Hostname, ""),
+		}}
 		if one.Port < 1 || one.Port > 65535 {
 			l.refusal = problemf(v1.ListenerReasonPortUnavailable, "there is no port %d", one.Port)
 		}

@@ -89,8 +89,12 @@ func Convert(u *unstructured.Unstructured, protects func(key, value string) bool
 	if ref.Kind != model.KindGatewayClass {
 		ref.Namespace = shared(cmp.Or(u.GetNamespace(), metav1.NamespaceDefault))
 	}
-	s := &spec{ObjectMeta: model.ObjectMeta{Ref: ref, UID: string(u.GetUID()), Created: u.GetCreationTimestamp().UTC(),
-		Generation: u.GetGeneration()}}
+	s := &spec{ObjectMeta: model.ObjectMeta{
+		Ref:        ref,
+		UID:        string(u.GetUID()),
+		Created:    u.GetCreationTimestamp().UTC(),
+		Generation: u.GetGeneration(),
+	}}
 	s.vendor = readVendorPolicy(u, ref)
 	if s.vendor != nil {
 		return &Object{spec: s}, nil

@@ -23,8 +23,10 @@ type backendTLS struct {
 func (s *spec) targets() (all []model.PolicyTarget) {
 	for _, t := range s.policy.TargetRefs {
 		if qualified(string(t.Group), string(t.Kind)) == KindService {
-			all = append(all, model.PolicyTarget{Section: text(t.SectionName, ""),
-				Service: model.ServiceName{Namespace: s.Ref.Namespace, Name: string(t.Name)}})
+			all = append(all, model.PolicyTarget{
+				Section: text(t.SectionName, ""),
+				Service: model.ServiceName{Namespace: s.Ref.Namespace, Name: string(t.Name)},
+			})
 		}
 	}
 	return all

@@ -99,8 +99,10 @@ func (j *join) selects(policy *vertex, t vendorTarget, s *spec) bool {
 	}
 	have, _ := labels.ConvertSelectorToLabelsMap(s.labels)           // the API has checked them
 	if policy.vendor.group == model.IstioGroup && s.gateway != nil { // it selects the pods that it makes for a Gateway
-		have = labels.Merge(labels.Set{"service.istio.io/canonical-name": s.Ref.Name + "-istio",
-			"service.istio.io/canonical-revision": "latest"}, have)
+		have = labels.Merge(labels.Set{
+			"service.istio.io/canonical-name":     s.Ref.Name + "-istio",
+			"service.istio.io/canonical-revision": "latest",
+		}, have)
 		maps.Copy(have, stringMap(ptr.Deref(s.gateway.Infrastructure, v1.GatewayInfrastructure{}).Labels))
 		have[model.GatewayGroup+"/gateway-name"], have["istio.io/gateway-name"] = s.Ref.Name, s.Ref.Name
 	}

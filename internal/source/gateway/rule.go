@@ -201,9 +201,12 @@ func (r *ruleReader) streamRule(api v1.TLSRouteRule) model.RouteRule {
 
 func (r *ruleReader) backend(api v1.BackendRef, filters []v1.HTTPRouteFilter,
 	matches []model.RouteMatch) model.RouteBackend {
-	b := model.RouteBackend{Kind: shared(qualified(text(api.Group, ""), text(api.Kind, KindService))),
+	b := model.RouteBackend{
+		Kind:    shared(qualified(text(api.Group, ""), text(api.Kind, KindService))),
 		Service: model.ServiceName{Namespace: shared(text(api.Namespace, r.route.Namespace)), Name: string(api.Name)},
-		Port:    uint16(ptr.Deref(api.Port, 0)), Weight: max(0, int(ptr.Deref(api.Weight, 1)))}
+		Port:    uint16(ptr.Deref(api.Port, 0)),
+		Weight:  max(0, int(ptr.Deref(api.Weight, 1))),
+	}
 	if len(filters) > 0 {
 		b.Policy = new(model.RoutePolicy)
 		if mirrors := r.filters(filters, b.Policy, matches); len(mirrors) > 0 {

@@ -26,20 +26,29 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 	if status, ok := u.Object["status"].(map[string]any); ok {
 		_ = runtime.DefaultUnstructuredConverter.FromUnstructured(status, &s)
 	}
-	r := &model.ReportedStatus{APIVersion: shared(u.GetAPIVersion()), Conditions: conditions(s.Conditions),
+	r := &model.ReportedStatus{
+		APIVersion:           shared(u.GetAPIVersion()),
+		Conditions:           conditions(s.Conditions),
 		AttachedListenerSets: int(ptr.Deref(s.AttachedListenerSets, 0)),
-		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist)}
+		HasFinalizer:         slices.Contains(u.GetFinalizers(), v1.GatewayClassFinalizerGatewaysExist),
+	}
 	for _, a := range s.Ancestors {
 		s.Parents = append(s.Parents,
 			v1.RouteParentStatus{ParentRef: a.AncestorRef, ControllerName: a.ControllerName, Conditions: a.Conditions})
 	}
 	for _, p := range s.Parents {
-		r.Parents = append(r.Parents, model.ReportedParent{Ref: ConvertParentRef(p.ParentRef, namespace),
-			Controller: shared(p.ControllerName), Conditions: conditions(p.Conditions)})
+		r.Parents = append(r.Parents, model.ReportedParent{
+			Ref:        ConvertParentRef(p.ParentRef, namespace),
+			Controller: shared(p.ControllerName),
+			Conditions: conditions(p.Conditions),
+		})
 	}
 	for _, l := range s.Listeners {
-		out := model.ReportedListener{Name: string(l.Name), AttachedRoutes: int(l.AttachedRoutes),
-			Conditions: conditions(l.Conditions)}
+		out := model.ReportedListener{
+			Name:           string(l.Name),
+			AttachedRoutes: int(l.AttachedRoutes),
+			Conditions:     conditions(l.Conditions),
+		}
 		for _, k := range l.SupportedKinds {
 			out.Kinds = append(out.Kinds, shared(k.Kind))
 		}
@@ -57,8 +66,13 @@ func readStatus(u *unstructured.Unstructured, namespace string) *model.ReportedS
 func conditions(all []metav1.Condition) model.Conditions {
 	out := slices.Grow(model.Conditions(nil), len(all))
 	for _, c := range all {
-		out = append(out, model.Condition{Type: shared(c.Type), True: c.Status == metav1.ConditionTrue,
-			Reason: shared(c.Reason), Message: shared(c.Message), Generation: c.ObservedGeneration})
+		out = append(out, model.Condition{
+			Type:       shared(c.Type),
+			True:       c.Status == metav1.ConditionTrue,
+			Reason:     shared(c.Reason),
+			Message:    shared(c.Message),
+			Generation: c.ObservedGeneration,
+		})
 	}
 	return out
 }
@@ -66,7 +80,10 @@ func conditions(all []metav1.Condition) model.Conditions {
 // ConvertParentRef fills in the defaults of a reference that an object in a namespace has.
 func ConvertParentRef(p v1.ParentReference, namespace string) model.ParentRef {
 	name := model.ObjectName{Namespace: shared(text(p.Namespace, namespace)), Name: shared(p.Name)}
-	return model.ParentRef{Group: shared(text(p.Group, model.GatewayGroup)),
+	return model.ParentRef{
+		Group:     shared(text(p.Group, model.GatewayGroup)),
 		ObjectRef: model.ObjectRef{Kind: shared(text(p.Kind, model.KindGateway)), ObjectName: name},
-		Section:   shared(text(p.SectionName, "")), Port: uint16(ptr.Deref(p.Port, 0))}
+		Section:   shared(text(p.SectionName, "")),
+		Port:      uint16(ptr.Deref(p.Port, 0)),
+	}
 }

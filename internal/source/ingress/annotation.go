@@ -52,16 +52,27 @@ var demands = []demand{
 	{names: "server-snippet server-snippets", kind: demandHosts, open: nginx.IsHarmlessSnippet},
 	{names: "*-snippet *-snippets", kind: demandPaths, open: nginx.IsHarmlessSnippet},
 	{names: "allowlist-source-range whitelist-source-range inbound-cidrs", kind: demandPaths, open: isEverybody},
-	{names: "auth-* enable-global-auth *-source-range satisfy enable-modsecurity enable-owasp-core-rules",
-		kind: demandPaths},
+	{
+		names: "auth-* enable-global-auth *-source-range satisfy enable-modsecurity enable-owasp-core-rules",
+		kind:  demandPaths,
+	},
 	{names: "permanent-redirect temporal-redirect", kind: demandPaths, only: true}, // no request reaches the backend
 	{names: "router.entrypoints frontend-entry-points", kind: demandPaths, only: true, open: isPublicEntryPoint},
-	{names: "*auth* *allow* *deny* *white*list* *black*list* *block* *restrict* *protect* *security* *mutual* *client-ca*",
-		kind: demandPaths, only: true},
-	{names: "*jwt* *oidc* *csrf* *waf* *modsec* *acl* *cidr* *polic* *method* conditions.* headers.*", kind: demandPaths,
-		only: true},
-	{names: "*middleware* *plugin* *filter* *predicate* *tls.options *ssl-profile* config-* *internal* *private*",
-		kind: demandPaths, only: true},
+	{
+		names: "*auth* *allow* *deny* *white*list* *black*list* *block* *restrict* *protect* *security* *mutual* *client-ca*",
+		kind:  demandPaths,
+		only:  true,
+	},
+	{
+		names: "*jwt* *oidc* *csrf* *waf* *modsec* *acl* *cidr* *polic* *method* conditions.* headers.*",
+		kind:  demandPaths,
+		only:  true,
+	},
+	{
+		names: "*middleware* *plugin* *filter* *predicate* *tls.options *ssl-profile* config-* *internal* *private*",
+		kind:  demandPaths,
+		only:  true,
+	},
 }
 
 // demanded is what an annotation asks for. foreign reports whether it is for an ingress controller at all.

@@ -36,8 +36,10 @@ const ClassAnnotation = "kubernetes.io/ingress.class"
 func Convert(o *networkingv1.Ingress) *model.Ingress {
 	var w model.Warnings
 	out := &model.Ingress{
-		Name: model.NameOf(o), UID: string(o.UID),
-		Created: o.CreationTimestamp.Time, Class: ClassName(o),
+		Name:    model.NameOf(o),
+		UID:     string(o.UID),
+		Created: o.CreationTimestamp.Time,
+		Class:   ClassName(o),
 	}
 	if field := ptr.Deref(o.Spec.IngressClassName, ""); field != out.Class {
 		out.SpecClassName = field
@@ -62,8 +64,12 @@ func Convert(o *networkingv1.Ingress) *model.Ingress {
 	}
 	_, ignored := annotation.Parse("Ingress", o.Annotations)
 	w.Add(ignored...)
-	out.Raw = &model.RawIngress{Annotations: maps.Clone(o.Annotations), Rules: out.Rules, TLS: out.TLS,
-		Findings: w.All()}
+	out.Raw = &model.RawIngress{
+		Annotations: maps.Clone(o.Annotations),
+		Rules:       out.Rules,
+		TLS:         out.TLS,
+		Findings:    w.All(),
+	}
 	delete(out.Raw.Annotations, corev1.LastAppliedConfigAnnotation)
 	annotations(out, nil, &w)
 	return out

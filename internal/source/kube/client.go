@@ -103,13 +103,16 @@ func (s *APIServers) lastTried() string {
 
 // dial connects to the first address that answers.
 func (s *APIServers) dial(ctx context.Context, network string, addresses []string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: 5 * time.Second, KeepAliveConfig: keepAlive,
+	dialer := net.Dialer{
+		Timeout:         5 * time.Second,
+		KeepAliveConfig: keepAlive,
 		Control: func(_, address string, c syscall.RawConn) error {
 			if at, err := netip.ParseAddrPort(address); err == nil && s.OnConnect != nil {
 				s.OnConnect(at)
 			}
 			return limitUnacknowledged(c)
-		}}
+		},
+	}
 	var errs []error
 	for _, address := range addresses {
 		s.mu.Lock()

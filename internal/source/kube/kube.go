@@ -94,8 +94,13 @@ type watcher struct {
 }
 
 func (w *watcher) run(ctx context.Context, b *source.Builder, k WatchOptions) {
-	jobs := source.Components{Nodes: !k.SkipNodes, DNS: k.DNS, LoadBalancing: k.LoadBalancing, Ingresses: k.Ingresses,
-		Gateways: k.Gateways}
+	jobs := source.Components{
+		Nodes:         !k.SkipNodes,
+		DNS:           k.DNS,
+		LoadBalancing: k.LoadBalancing,
+		Ingresses:     k.Ingresses,
+		Gateways:      k.Gateways,
+	}
 	var inputs []source.Input
 	b.Update(func(b *source.Batch) {
 		inputs = source.Inputs(jobs, b.Restrictions, b.LoadBalancing)

@@ -82,7 +82,9 @@ func systemConfigMap(ctx context.Context, client kubernetes.Interface, name stri
 // pods, a pod on any node counts.
 func HasKubeProxyPod(ctx context.Context, client kubernetes.Interface, node string) bool {
 	pods, err := client.CoreV1().Pods(metav1.NamespaceSystem).List(MarkOptional(ctx), metav1.ListOptions{
-		ResourceVersion: "0", FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String()})
+		ResourceVersion: "0",
+		FieldSelector:   fields.OneTermEqualSelector("spec.nodeName", node).String(),
+	})
 	if apierrors.IsForbidden(err) {
 		set, err := client.AppsV1().DaemonSets(metav1.NamespaceSystem).Get(MarkOptional(ctx),
 			"kube-proxy", metav1.GetOptions{})

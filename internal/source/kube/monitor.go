@@ -31,8 +31,13 @@ type monitor struct {
 }
 
 func newMonitor(next http.RoundTripper, log *slog.Logger, address func() string) *monitor {
-	return &monitor{next: next, log: log, address: address, logged: map[string]time.Time{},
-		changes: rate.NewLimiter(rate.Every(remindTime), 3)}
+	return &monitor{
+		next:    next,
+		log:     log,
+		address: address,
+		logged:  map[string]time.Time{},
+		changes: rate.NewLimiter(rate.Every(remindTime), 3),
+	}
 }
 
 func (m *monitor) RoundTrip(r *http.Request) (*http.Response, error) {

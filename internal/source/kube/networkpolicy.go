@@ -25,9 +25,11 @@ func ConvertNetworkPolicy(o *networkingv1.NetworkPolicy) (model.NetworkPolicy, e
 	var r policyReader
 	types := o.Spec.PolicyTypes
 	p := model.NetworkPolicy{
-		Namespace: o.Namespace, Name: o.Name, Pods: r.selector(&o.Spec.PodSelector),
-		Ingress: slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
-		Egress:  slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(o.Spec.Egress) > 0),
+		Namespace: o.Namespace,
+		Name:      o.Name,
+		Pods:      r.selector(&o.Spec.PodSelector),
+		Ingress:   slices.Contains(types, networkingv1.PolicyTypeIngress) || len(types) == 0,
+		Egress:    slices.Contains(types, networkingv1.PolicyTypeEgress) || (len(types) == 0 && len(o.Spec.Egress) > 0),
 	}
 	for _, t := range types {
 		if t != networkingv1.PolicyTypeIngress && t != networkingv1.PolicyTypeEgress {
@@ -130,8 +132,11 @@ func (r *policyReader) selector(o *metav1.LabelSelector) (s model.Selector) {
 		s = append(s, model.Requirement{Key: key, Values: []string{o.MatchLabels[key]}})
 	}
 	for _, e := range o.MatchExpressions {
-		s = append(s, model.Requirement{Key: e.Key, Values: e.Values,
-			Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist})
+		s = append(s, model.Requirement{
+			Key:    e.Key,
+			Values: e.Values,
+			Not:    e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist,
+		})
 	}
 	return s
 }

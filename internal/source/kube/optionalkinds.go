@@ -26,8 +26,11 @@ const recheck = 10 * time.Second
 // askRightsAgain is how long a refusal counts. An API server that has just started can refuse everything for a moment.
 const askRightsAgain = time.Hour
 
-var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1",
-	Resource: "customresourcedefinitions"}
+var definitions = schema.GroupVersionResource{
+	Group:    "apiextensions.k8s.io",
+	Version:  "v1",
+	Resource: "customresourcedefinitions",
+}
 
 // optional lists and watches a kind that the API may not have. As long as it does not, there are no objects, and the
 // watch of the kind's definition takes the place of that of its objects. One reflector uses it.

@@ -21,10 +21,19 @@ import (
 // ConvertPod extracts the facts about a pod that matter for connections to and from it.
 func ConvertPod(o *corev1.Pod) model.Pod {
 	p := model.Pod{
-		Namespace: o.Namespace, Name: o.Name, Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork,
-		Phase: string(o.Status.Phase), Labels: o.Labels, DNSPolicy: string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
-		Owner: owner(o), NotReadyReason: DiagnosePod(o).Message, Hostname: o.Spec.Hostname, Subdomain: o.Spec.Subdomain,
-		StockImage: stockImage(o), ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
+		Namespace:      o.Namespace,
+		Name:           o.Name,
+		Node:           o.Spec.NodeName,
+		HostNetwork:    o.Spec.HostNetwork,
+		Phase:          string(o.Status.Phase),
+		Labels:         o.Labels,
+		DNSPolicy:      string(cmp.Or(o.Spec.DNSPolicy, corev1.DNSClusterFirst)),
+		Owner:          owner(o),
+		NotReadyReason: DiagnosePod(o).Message,
+		Hostname:       o.Spec.Hostname,
+		Subdomain:      o.Spec.Subdomain,
+		StockImage:     stockImage(o),
+		ServiceAccount: cmp.Or(o.Spec.ServiceAccountName, "default"),
 	}
 	p.Addr, _ = netip.ParseAddr(o.Status.PodIP) // invalid if the pod has not started yet
 	p.NodeAddr, _ = netip.ParseAddr(o.Status.HostIP)
@@ -82,7 +91,10 @@ func addContainer(p *model.Pod, c *corev1.Container) {
 		if port.HostPort != 0 {
 			at, _ := netip.ParseAddr(port.HostIP) // invalid if the port listens at every address
 			p.HostPorts = append(p.HostPorts, model.HostPort{
-				Addr: at, Port: uint16(port.HostPort), Protocol: protocol, PodPort: uint16(port.ContainerPort),
+				Addr:     at,
+				Port:     uint16(port.HostPort),
+				Protocol: protocol,
+				PodPort:  uint16(port.ContainerPort),
 			})
 		}
 	}

@@ -74,8 +74,11 @@ func containerTrouble(o *corev1.Pod, s corev1.ContainerStatus) NotReadyCause {
 		return NotReadyCause{fmt.Sprintf("waits (%s) after it ended with exit code %d%s", w.Reason, last.ExitCode,
 			detail(last.Message)), w.Reason, true, last.ExitCode}
 	case w != nil:
-		return NotReadyCause{Message: fmt.Sprintf("waits (%s)%s", w.Reason, detail(w.Message)), Reason: w.Reason,
-			Stuck: !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, w.Reason)}
+		return NotReadyCause{
+			Message: fmt.Sprintf("waits (%s)%s", w.Reason, detail(w.Message)),
+			Reason:  w.Reason,
+			Stuck:   !slices.Contains([]string{"", "ContainerCreating", "PodInitializing"}, w.Reason),
+		}
 	case ended != nil:
 		return NotReadyCause{fmt.Sprintf("has ended with exit code %d%s", ended.ExitCode,
 			detail(cmp.Or(ended.Message, ended.Reason))),

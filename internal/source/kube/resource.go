@@ -94,11 +94,14 @@ func (c customClient) Get(ctx context.Context, name string, o metav1.GetOptions)
 }
 
 func typed[O source.Object, L runtime.Object](c typedClient[O, L], q source.Query) ResourceClient {
-	return ResourceClient{query: q, watch: c.Watch,
+	return ResourceClient{
+		query: q,
+		watch: c.Watch,
 		get: func(ctx context.Context, name string) (source.Object, error) {
 			return c.Get(ctx, name, metav1.GetOptions{})
 		},
-		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return c.List(ctx, o) }}
+		list: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return c.List(ctx, o) },
+	}
 }
 
 // narrowed returns options with the selectors of a query.

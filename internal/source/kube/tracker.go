@@ -48,8 +48,14 @@ type Tracker[V Policy | PolicySubject] struct {
 }
 
 func newTracker[V Policy | PolicySubject](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
-	return &Tracker[V]{kind: k, convert: convert, notify: notify, all: map[model.ObjectName]*V{},
-		changed: map[model.ObjectName]*V{}, advanced: make(chan struct{})}
+	return &Tracker[V]{
+		kind:     k,
+		convert:  convert,
+		notify:   notify,
+		all:      map[model.ObjectName]*V{},
+		changed:  map[model.ObjectName]*V{},
+		advanced: make(chan struct{}),
+	}
 }
 
 // TrackPolicies returns a Tracker that calls notify when there are changes. That must not block.

@@ -123,9 +123,12 @@ func (c *Configuration) join(b *Objects, config *PoolConfig) {
 func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
 	l.PoolsElsewhere, l.Objects, l.Notes = c.poolsElsewhere, slices.Concat(l.Objects, c.ignored), slices.Clip(l.Notes)
 	for _, o := range c.ignored {
-		l.Notes = append(l.Notes, model.ConfigNote{Object: o, Reason: model.NotServed,
+		l.Notes = append(l.Notes, model.ConfigNote{
+			Object: o,
+			Reason: model.NotServed,
 			Text: fmt.Sprintf("minato ignores this %s, because it reads pools only in namespace %s; move it there, or give "+
-				"minato-agent --pool-namespace=%s", o.Kind, c.namespace, o.Name.Namespace)})
+				"minato-agent --pool-namespace=%s", o.Kind, c.namespace, o.Name.Namespace),
+		})
 	}
 }
 

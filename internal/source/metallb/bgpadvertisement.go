@@ -36,9 +36,18 @@ type routeConfig struct {
 }
 
 func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
-	o.advertisement = routeConfig{poolChoice: poolChoice{pools: spec.Pools}, communities: spec.Communities,
-		BGPAdvertisement: model.BGPAdvertisement{Name: o.Name().Name, Peers: spec.Peers, LocalPref: spec.LocalPref,
-			Length4: ptr.Deref(spec.Length4, 32), Length6: ptr.Deref(spec.Length6, 128), Prepend: spec.Prepend}}
+	o.advertisement = routeConfig{
+		poolChoice:  poolChoice{pools: spec.Pools},
+		communities: spec.Communities,
+		BGPAdvertisement: model.BGPAdvertisement{
+			Name:      o.Name().Name,
+			Peers:     spec.Peers,
+			LocalPref: spec.LocalPref,
+			Length4:   ptr.Deref(spec.Length4, 32),
+			Length6:   ptr.Deref(spec.Length6, 128),
+			Prepend:   spec.Prepend,
+		},
+	}
 	a := &o.advertisement
 	var errs [4]error
 	a.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.PoolSelectors)

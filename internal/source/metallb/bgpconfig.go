@@ -113,9 +113,18 @@ func (p *poolParser) readBGP() {
 
 // set names the peer after its address, so that the name does not depend on the other peers.
 func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) error {
-	spec := peerSpec{MyASN: e.MyASN, PeerASN: e.PeerASN, Address: e.Address, Port: e.Port, Source: e.Source,
-		RouterID: e.RouterID, Hold: cmp.Or(e.Hold, defaultHold.String()), Keepalive: e.Keepalive, Password: e.Password,
-		MultiHop: e.MultiHop}
+	spec := peerSpec{
+		MyASN:     e.MyASN,
+		PeerASN:   e.PeerASN,
+		Address:   e.Address,
+		Port:      e.Port,
+		Source:    e.Source,
+		RouterID:  e.RouterID,
+		Hold:      cmp.Or(e.Hold, defaultHold.String()),
+		Keepalive: e.Keepalive,
+		Password:  e.Password,
+		MultiHop:  e.MultiHop,
+	}
 	err := e.Other.check()
 	for _, s := range e.Nodes {
 		selector := metav1.LabelSelector{MatchLabels: s.Labels}
@@ -142,8 +151,13 @@ func (e *peerEntry) set(o *BGPObject, profiles map[string]*model.BFDProfile) err
 // advertise gives a pool of protocol bgp its advertisements. If it lists none, it gets one with the defaults.
 func (p *poolParser) advertise(pool *model.Pool, aliases map[string]community) {
 	set := func(o *BGPObject, e *advertisementEntry) error {
-		o.err = cmp.Or(e.Other.check(), o.setAdvertisement(&advertisementSpec{Pools: []string{pool.Name},
-			Length4: e.Length4, Length6: e.Length6, LocalPref: e.LocalPref, Communities: e.Communities}))
+		o.err = cmp.Or(e.Other.check(), o.setAdvertisement(&advertisementSpec{
+			Pools:       []string{pool.Name},
+			Length4:     e.Length4,
+			Length6:     e.Length6,
+			LocalPref:   e.LocalPref,
+			Communities: e.Communities,
+		}))
 		*o = *o.withCommunities(aliases)
 		if o.err == nil {
 			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGP)+1)

@@ -31,8 +31,12 @@ type customBGP struct {
 }
 
 func newCustomBGP() customBGP {
-	return customBGP{peers: accepted[*BGPObject]{}, advertisements: accepted[*BGPObject]{},
-		profiles: accepted[*BGPObject]{}, communities: accepted[*BGPObject]{}}
+	return customBGP{
+		peers:          accepted[*BGPObject]{},
+		advertisements: accepted[*BGPObject]{},
+		profiles:       accepted[*BGPObject]{},
+		communities:    accepted[*BGPObject]{},
+	}
 }
 
 // joinBGP finds the peers and the advertisements that are in force. The peers of the ConfigMap count only while there

@@ -55,10 +55,24 @@ type peerConfig struct {
 }
 
 func (o *BGPObject) setPeer(spec *peerSpec) error {
-	o.peer = peerConfig{secret: spec.PasswordSecret.Name, profile: spec.BFDProfile,
-		BGPPeer: model.BGPPeer{Name: o.Name().Name, Object: o.object, DisableMP: spec.DisableMP, Session: model.BGPSession{
-			Port: cmp.Or(spec.Port, bgpPort), Interface: spec.Interface, VRF: spec.VRF, Password: spec.Password,
-			MultiHop: spec.MultiHop, GracefulRestart: spec.Graceful, DualStack: spec.DualStack}}}
+	o.peer = peerConfig{
+		secret:  spec.PasswordSecret.Name,
+		profile: spec.BFDProfile,
+		BGPPeer: model.BGPPeer{
+			Name:      o.Name().Name,
+			Object:    o.object,
+			DisableMP: spec.DisableMP,
+			Session: model.BGPSession{
+				Port:            cmp.Or(spec.Port, bgpPort),
+				Interface:       spec.Interface,
+				VRF:             spec.VRF,
+				Password:        spec.Password,
+				MultiHop:        spec.MultiHop,
+				GracefulRestart: spec.Graceful,
+				DualStack:       spec.DualStack,
+			},
+		},
+	}
 	if spec.DisableMP {
 		o.notef("spec.disableMP has no effect: a session carries only the IP family of its peer, unless " +
 			"spec.dualStackAddressFamily is set")
@@ -207,11 +221,14 @@ func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
 	interval := func(field string, set *uint32) time.Duration {
 		return time.Duration(number(field, set, 300, 10, 60_000)) * time.Millisecond
 	}
-	o.profile = model.BFDProfile{Name: o.Name().Name, Passive: spec.Passive,
+	o.profile = model.BFDProfile{
+		Name:       o.Name().Name,
+		Passive:    spec.Passive,
 		Receive:    interval("spec.receiveInterval", spec.Receive),
 		Transmit:   interval("spec.transmitInterval", spec.Transmit),
 		Multiplier: uint8(number("spec.detectMultiplier", spec.Multiplier, 3, 2, 255)),
-		MinimumTTL: uint8(number("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254))}
+		MinimumTTL: uint8(number("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
+	}
 	interval("spec.echoInterval", spec.EchoInterval)
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {

@@ -37,8 +37,11 @@ type Objects struct {
 
 // NewConfiguration returns one without objects.
 func NewConfiguration() *Configuration {
-	return &Configuration{pools: accepted[*PoolObject]{}, advertisements: accepted[*AdvertisementObject]{},
-		bgp: newCustomBGP()}
+	return &Configuration{
+		pools:          accepted[*PoolObject]{},
+		advertisements: accepted[*AdvertisementObject]{},
+		bgp:            newCustomBGP(),
+	}
 }
 
 // Update follows a change of the objects. Of an invalid one, the last valid version stays in force.
@@ -77,14 +80,20 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 			if c.valid != nil && len(c.valid.peers) > 0 && c.bgp.fromConfigMap {
 				text += " when BGPPeers exist for its peers, which are still used"
 			}
-			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: config.object(), Reason: model.NotServed,
-				Text: text})
+			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
+				Object: config.object(),
+				Reason: model.NotServed,
+				Text:   text,
+			})
 		}
 	}
 	if config != nil {
 		for _, text := range config.BGPErrors {
-			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{Object: config.object(), Reason: model.InvalidConfig,
-				Text: text})
+			l.Notes = append(slices.Clip(l.Notes), model.ConfigNote{
+				Object: config.object(),
+				Reason: model.InvalidConfig,
+				Text:   text,
+			})
 		}
 	}
 	c.noteIgnored(l)

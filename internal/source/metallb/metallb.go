@@ -86,9 +86,17 @@ func (o *AdvertisementObject) config() (model.ConfigObject, error) { return o.ob
 // ConvertAddressPool converts an IPAddressPool. It is pure.
 func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 	spec := &o.Spec
-	out := &PoolObject{labels: o.Labels, created: o.CreationTimestamp.UTC(), pool: model.Pool{Name: o.Name,
-		AutoAssign: ptr.Deref(spec.AutoAssign, true), AvoidBuggyIPs: spec.AvoidBuggyIPs, Advertised: true,
-		Object: configObject("IPAddressPool", o)}}
+	out := &PoolObject{
+		labels:  o.Labels,
+		created: o.CreationTimestamp.UTC(),
+		pool: model.Pool{
+			Name:          o.Name,
+			AutoAssign:    ptr.Deref(spec.AutoAssign, true),
+			AvoidBuggyIPs: spec.AvoidBuggyIPs,
+			Advertised:    true,
+			Object:        configObject("IPAddressPool", o),
+		},
+	}
 	var errs [3]error
 	if len(spec.Addresses) == 0 {
 		errs[2] = errors.New("spec.addresses is empty")
@@ -120,9 +128,11 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 // ConvertL2Advertisement converts an L2Advertisement. It is pure.
 func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	spec := &o.Spec
-	out := &AdvertisementObject{object: configObject("L2Advertisement", o),
+	out := &AdvertisementObject{
+		object:        configObject("L2Advertisement", o),
 		poolChoice:    poolChoice{pools: spec.IPAddressPools},
-		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces}}
+		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces},
+	}
 	a := &out.advertisement
 	var errs [3]error
 	out.selectors, errs[0] = selectors("spec.ipAddressPoolSelectors", spec.IPAddressPoolSelectors)
@@ -171,8 +181,11 @@ func selectors(field string, all []metav1.LabelSelector) (out model.Selectors, e
 		var one model.Selector
 		for _, r := range requirements {
 			op := r.Operator()
-			one = append(one, model.Requirement{Key: r.Key(), Values: r.ValuesUnsorted(),
-				Not: op == selection.NotIn || op == selection.DoesNotExist})
+			one = append(one, model.Requirement{
+				Key:    r.Key(),
+				Values: r.ValuesUnsorted(),
+				Not:    op == selection.NotIn || op == selection.DoesNotExist,
+			})
 			slices.Sort(one[len(one)-1].Values)
 		}
 		out = append(out, one)
@@ -189,8 +202,12 @@ func Versions(kind string) []string {
 }
 
 func configObject(kind string, o metav1.Object) model.ConfigObject {
-	return model.ConfigObject{APIVersion: Group + "/" + Versions(kind)[0], Kind: kind, Name: model.NameOf(o),
-		UID: string(o.GetUID())}
+	return model.ConfigObject{
+		APIVersion: Group + "/" + Versions(kind)[0],
+		Kind:       kind,
+		Name:       model.NameOf(o),
+		UID:        string(o.GetUID()),
+	}
 }
 
 func objectOf(u *unstructured.Unstructured) model.ConfigObject { return configObject(u.GetKind(), u) }

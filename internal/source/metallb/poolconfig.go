@@ -52,11 +52,17 @@ func poolsOfConfigMap(o *corev1.ConfigMap) *PoolConfig {
 	text, ok := o.Data[poolConfigKey]
 	if !ok {
 		found := slices.Sorted(maps.Keys(o.Data))
-		return &PoolConfig{Name: model.NameOf(o), UID: string(o.UID),
-			Err: fmt.Errorf("there is no key %q, only %q", poolConfigKey, found)}
+		return &PoolConfig{
+			Name: model.NameOf(o),
+			UID:  string(o.UID),
+			Err:  fmt.Errorf("there is no key %q, only %q", poolConfigKey, found),
+		}
 	}
-	p := poolParser{config: &PoolConfig{Name: model.NameOf(o), UID: string(o.UID)}, created: o.CreationTimestamp.UTC(),
-		bgp: bgpSections{advertisements: map[string]*yaml.Node{}}}
+	p := poolParser{
+		config:  &PoolConfig{Name: model.NameOf(o), UID: string(o.UID)},
+		created: o.CreationTimestamp.UTC(),
+		bgp:     bgpSections{advertisements: map[string]*yaml.Node{}},
+	}
 	if err := p.parse(text); err != nil {
 		return &PoolConfig{Name: model.NameOf(o), UID: string(o.UID), Err: err}
 	}

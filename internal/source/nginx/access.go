@@ -35,9 +35,11 @@ func (r *reader) cors() {
 		return cmp.Or(s, otherwise)
 	}
 	c := &model.CORS{
-		Methods: names("cors-allow-methods", corsMethods), Headers: names("cors-allow-headers", corsHeaders),
-		ExposeHeaders: names("cors-expose-headers", ""), MaxAge: r.number("cors-max-age", maxSeconds, corsMaxAge),
-		Credentials: r.flagOr("cors-allow-credentials", true),
+		Methods:       names("cors-allow-methods", corsMethods),
+		Headers:       names("cors-allow-headers", corsHeaders),
+		ExposeHeaders: names("cors-expose-headers", ""),
+		MaxAge:        r.number("cors-max-age", maxSeconds, corsMaxAge),
+		Credentials:   r.flagOr("cors-allow-credentials", true),
 	}
 	all := r.text("cors-allow-origin") == ""
 	for _, o := range r.list("cors-allow-origin") {

@@ -208,8 +208,12 @@ func (c *compiler) location(s *model.Snippet, d nginxconf.Directive) error {
 	case c.r.class == nil && c.r.configMap == "" && harmless([]nginxconf.Directive{d}):
 		return errUnknown // its requests go to the backends; nginx would look for files
 	}
-	l := model.SnippetLocation{Type: model.PathStringPrefix, Path: m[2], NoRegex: m[1] == "^~",
-		Raw: fmt.Sprintf("location %.200s", strings.Join(d.Args, " "))}
+	l := model.SnippetLocation{
+		Type:    model.PathStringPrefix,
+		Path:    m[2],
+		NoRegex: m[1] == "^~",
+		Raw:     fmt.Sprintf("location %.200s", strings.Join(d.Args, " ")),
+	}
 	if m[1] == "=" {
 		l.Type = model.PathExact
 	} else if strings.HasPrefix(m[1], "~") {

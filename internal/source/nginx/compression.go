@@ -23,9 +23,11 @@ const (
 // readCompression reads the keys for gzip and brotli.
 func (g *GlobalConfig) readCompression(keys *reader) {
 	encoding := func(on, name string, level, highest, length int, types string) *model.CompressionOptions {
-		e := &model.CompressionOptions{Level: keys.number(name+"-level", highest, level),
+		e := &model.CompressionOptions{
+			Level:     keys.number(name+"-level", highest, level),
 			MinLength: int64(keys.number(name+"-min-length", 1<<30, length)),
-			Types:     strings.Fields("text/html " + strings.ToLower(cmp.Or(keys.text(name+"-types"), types)))}
+			Types:     strings.Fields("text/html " + strings.ToLower(cmp.Or(keys.text(name+"-types"), types))),
+		}
 		for i, t := range e.Types {
 			e.Types[i] = strings.Trim(t, `"'`)
 		}
@@ -34,8 +36,10 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 		}
 		return e
 	}
-	c := &model.Compression{Gzip: encoding("use-gzip", "gzip", gzipLevel, 9, 256, compressedTypes),
-		Brotli: encoding("enable-brotli", "brotli", brotliLevel, 11, 20, compressedTypes+" application/xml+rss")}
+	c := &model.Compression{
+		Gzip:   encoding("use-gzip", "gzip", gzipLevel, 9, 256, compressedTypes),
+		Brotli: encoding("enable-brotli", "brotli", brotliLevel, 11, 20, compressedTypes+" application/xml+rss"),
+	}
 	if agents := keys.text("gzip-disable"); agents != "" {
 		if agents == "msie6" { // nginx's name for these
 			agents = `MSIE [4-6]\.`

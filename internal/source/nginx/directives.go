@@ -307,8 +307,17 @@ func parseExpires(value string) (*model.Expires, error) {
 
 const day, longestTime = 24 * time.Hour, 100 * 365 * 24 * time.Hour
 
-var timeUnits = map[string]time.Duration{"y": 365 * day, "M": 30 * day, "w": 7 * day, "d": day, "h": time.Hour,
-	"m": time.Minute, "s": time.Second, "": time.Second, "ms": time.Millisecond}
+var timeUnits = map[string]time.Duration{
+	"y":  365 * day,
+	"M":  30 * day,
+	"w":  7 * day,
+	"d":  day,
+	"h":  time.Hour,
+	"m":  time.Minute,
+	"s":  time.Second,
+	"":   time.Second,
+	"ms": time.Millisecond,
+}
 
 var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 

@@ -90,16 +90,30 @@ func ParseFlags(args []string) (all Flags) {
 func (g *GlobalConfig) readFlags(args []string) {
 	f := &g.Flags
 	m := &g.Flags.Metrics
-	objects := map[string]*model.ObjectName{"default-ssl-certificate": &f.DefaultCertificate,
-		"default-backend-service": &f.DefaultBackend, "tcp-services-configmap": &f.TCPServices,
-		"udp-services-configmap": &f.UDPServices, "publish-service": &f.PublishService}
+	objects := map[string]*model.ObjectName{
+		"default-ssl-certificate": &f.DefaultCertificate,
+		"default-backend-service": &f.DefaultBackend,
+		"tcp-services-configmap":  &f.TCPServices,
+		"udp-services-configmap":  &f.UDPServices,
+		"publish-service":         &f.PublishService,
+	}
 	perHost, validates := true, true
-	booleans := map[string]*bool{"enable-ssl-passthrough": &f.SSLPassthrough, "disable-catch-all": &f.NoCatchAll,
-		"disable-svc-external-name": &f.NoExternalNames, "watch-ingress-without-class": &f.WatchWithoutClass,
-		"enable-metrics": &m.Enabled, "metrics-per-undefined-host": &m.UndefinedHosts, "metrics-per-host": &perHost,
-		"report-status-classes": &m.StatusClasses, "enable-annotation-validation": &validates}
-	buckets := map[string]*[]float64{"time-buckets": &m.TimeBuckets, "length-buckets": &m.LengthBuckets,
-		"size-buckets": &m.SizeBuckets}
+	booleans := map[string]*bool{
+		"enable-ssl-passthrough":       &f.SSLPassthrough,
+		"disable-catch-all":            &f.NoCatchAll,
+		"disable-svc-external-name":    &f.NoExternalNames,
+		"watch-ingress-without-class":  &f.WatchWithoutClass,
+		"enable-metrics":               &m.Enabled,
+		"metrics-per-undefined-host":   &m.UndefinedHosts,
+		"metrics-per-host":             &perHost,
+		"report-status-classes":        &m.StatusClasses,
+		"enable-annotation-validation": &validates,
+	}
+	buckets := map[string]*[]float64{
+		"time-buckets":   &m.TimeBuckets,
+		"length-buckets": &m.LengthBuckets,
+		"size-buckets":   &m.SizeBuckets,
+	}
 	for _, flag := range ParseFlags(args) {
 		var err error
 		name, value := flag.Name, flag.Value

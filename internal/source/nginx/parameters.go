@@ -28,9 +28,13 @@ const (
 )
 
 // ceilings are the defaults of the keys that spend connections and CPU time, which all Gateways share.
-var ceilings = map[string]int{"keep-alive": int(model.DefaultIdleTimeout.Seconds()),
+var ceilings = map[string]int{
+	"keep-alive":            int(model.DefaultIdleTimeout.Seconds()),
 	"client-header-timeout": int(model.DefaultReadTimeout.Seconds()),
-	"client-body-timeout":   int(model.DefaultReadTimeout.Seconds()), "gzip-level": gzipLevel, "brotli-level": brotliLevel}
+	"client-body-timeout":   int(model.DefaultReadTimeout.Seconds()),
+	"gzip-level":            gzipLevel,
+	"brotli-level":          brotliLevel,
+}
 
 // ParameterMap is a ConfigMap that a class or a Gateway names as its parameters.
 type ParameterMap struct {

@@ -82,8 +82,13 @@ func parsePass(words []string) (*model.ProxyPass, error) {
 	if m == nil {
 		return nil, errors.New("it needs an address such as http://NAME.NAMESPACE.svc:PORT/PATH, without variables")
 	}
-	p := &model.ProxyPass{Host: strings.ToLower(strings.Trim(m[2], "[]")), Port: 80, Authority: m[2], Path: m[4],
-		Raw: fmt.Sprintf("proxy_pass %.200s", m[0])}
+	p := &model.ProxyPass{
+		Host:      strings.ToLower(strings.Trim(m[2], "[]")),
+		Port:      80,
+		Authority: m[2],
+		Path:      m[4],
+		Raw:       fmt.Sprintf("proxy_pass %.200s", m[0]),
+	}
 	if m[1] != "" {
 		p.Port = 443
 		p.Upstream.Protocol = model.HTTPS

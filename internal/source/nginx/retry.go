@@ -15,8 +15,13 @@ func (r *reader) nextUpstream() {
 	const name = "proxy-next-upstream"
 	words := strings.Fields(cmp.Or(r.text(name), "error timeout"))
 	within := time.Duration(r.number(name+"-timeout", maxSeconds, 0)) * time.Second
-	retry := model.RetryPolicy{Attempts: cmp.Or(r.Policy.MaxAttempts, 3) - 1, NginxSemantics: true, Timeout: within,
-		NoErrors: !slices.Contains(words, "error"), NoTimeouts: !slices.Contains(words, "timeout")}
+	retry := model.RetryPolicy{
+		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1,
+		NginxSemantics: true,
+		Timeout:        within,
+		NoErrors:       !slices.Contains(words, "error"),
+		NoTimeouts:     !slices.Contains(words, "timeout"),
+	}
 	if r.class != nil {
 		retry.AnyMethod = r.class.retryAnyMethod
 	}

@@ -291,8 +291,11 @@ func (r *reader) affinity() {
 	kind := r.option("affinity", "", "cookie")
 	r.option("affinity-mode", "balanced", "persistent") // both keep a client at its backend as long as that is there
 	a := &model.CookieAffinity{
-		Cookie: r.text("session-cookie-name"), Path: r.text("session-cookie-path"), Domain: r.text("session-cookie-domain"),
-		SameSite: r.option("session-cookie-samesite", "", "None", "Lax", "Strict"), Secure: r.flag("session-cookie-secure"),
+		Cookie:          r.text("session-cookie-name"),
+		Path:            r.text("session-cookie-path"),
+		Domain:          r.text("session-cookie-domain"),
+		SameSite:        r.option("session-cookie-samesite", "", "None", "Lax", "Strict"),
+		Secure:          r.flag("session-cookie-secure"),
 		MaxAge:          r.number("session-cookie-max-age", maxSeconds, r.number("session-cookie-expires", maxSeconds, 0)),
 		ChangeOnFailure: r.flag("session-cookie-change-on-failure"),
 	}

@@ -214,10 +214,16 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 		return c
 	}
 	top := compile("http-snippet", inHTTP)
-	g.Snippets = model.ControllerSnippets{HTTP: top.Snippet, Maps: top.maps,
-		Server: compile("server-snippet", inServer).Snippet}
-	g.snippets = classSnippets{location: compile("location-snippet", inRule), variables: keys.authVariables,
-		upstreams: top.upstreams}
+	g.Snippets = model.ControllerSnippets{
+		HTTP:   top.Snippet,
+		Maps:   top.maps,
+		Server: compile("server-snippet", inServer).Snippet,
+	}
+	g.snippets = classSnippets{
+		location:  compile("location-snippet", inRule),
+		variables: keys.authVariables,
+		upstreams: top.upstreams,
+	}
 	if s := g.Snippets.Server; s != nil {
 		for i := range s.Locations {
 			s.Locations[i].AfterIngressPaths = true

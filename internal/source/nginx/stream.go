@@ -93,10 +93,12 @@ func (g *GlobalConfig) readStreams(keys *reader) {
 
 // streamSettings reads the keys of the controller's ConfigMap for all streams.
 func (r *reader) streamSettings() model.StreamSettings {
-	s := model.StreamSettings{IdleTimeout: r.timeSpan("proxy-stream-timeout", 10*time.Minute),
+	s := model.StreamSettings{
+		IdleTimeout:  r.timeSpan("proxy-stream-timeout", 10*time.Minute),
 		Responses:    r.number("proxy-stream-responses", math.MaxInt32, 1),
 		MaxAttempts:  r.number("proxy-stream-next-upstream-tries", math.MaxInt32, 3),
-		RetryTimeout: r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute)}
+		RetryTimeout: r.timeSpan("proxy-stream-next-upstream-timeout", 10*time.Minute),
+	}
 	if !r.flagOr("proxy-stream-next-upstream", true) {
 		s.MaxAttempts = 1
 	}

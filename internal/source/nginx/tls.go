@@ -21,8 +21,11 @@ var (
 
 // tls reads how the proxy uses TLS with clients and backends.
 func (r *reader) tls() {
-	p := model.TLSPolicy{ClientAuth: r.clientAuth(), BackendTLS: r.backendTLS(),
-		Suites: r.suites("ssl-ciphers", model.ClientCipherSuites)}
+	p := model.TLSPolicy{
+		ClientAuth: r.clientAuth(),
+		BackendTLS: r.backendTLS(),
+		Suites:     r.suites("ssl-ciphers", model.ClientCipherSuites),
+	}
 	if r.text("ssl-prefer-server-ciphers") != "" {
 		r.hint("ssl-prefer-server-ciphers", "minato chooses among the allowed ciphers by their speed on both sides")
 	}
@@ -61,8 +64,11 @@ func (r *reader) clientAuth() *model.ClientAuth {
 		}
 		return nil
 	}
-	a := &model.ClientAuth{Mode: model.ClientAuthRequired, VerifyDepth: r.depth("auth-tls-verify-depth"),
-		PassCertificate: r.flag("auth-tls-pass-certificate-to-upstream")}
+	a := &model.ClientAuth{
+		Mode:            model.ClientAuthRequired,
+		VerifyDepth:     r.depth("auth-tls-verify-depth"),
+		PassCertificate: r.flag("auth-tls-pass-certificate-to-upstream"),
+	}
 	switch mode := model.ClientAuthMode(r.text("auth-tls-verify-client")); mode {
 	case model.ClientAuthRequired, model.ClientAuthOff, model.ClientAuthOptional, model.ClientAuthOptionalNoCA:
 		a.Mode = mode
@@ -102,9 +108,12 @@ func IsOff(value string) bool {
 
 // backendTLS reads the annotations proxy-ssl-*. It returns nil if they name no Secret.
 func (r *reader) backendTLS() *model.BackendTLS {
-	b := &model.BackendTLS{ServerName: r.text("proxy-ssl-name"), VerifyDepth: r.depth("proxy-ssl-verify-depth"),
-		SendSNI: r.option("proxy-ssl-server-name", "off", "on") == "on",
-		Verify:  r.option("proxy-ssl-verify", "off", "on") == "on"}
+	b := &model.BackendTLS{
+		ServerName:  r.text("proxy-ssl-name"),
+		VerifyDepth: r.depth("proxy-ssl-verify-depth"),
+		SendSNI:     r.option("proxy-ssl-server-name", "off", "on") == "on",
+		Verify:      r.option("proxy-ssl-verify", "off", "on") == "on",
+	}
 	if b.SendSNI {
 		r.Policy.Upstream.ServerName = b.ServerName
 	}

@@ -56,9 +56,16 @@ func (r *reader) versions(name string) (v model.TLSVersions, ok bool) {
 }
 
 var curveNames = map[string]tls.CurveID{
-	"x25519": tls.X25519, "prime256v1": tls.CurveP256, "secp256r1": tls.CurveP256, "p-256": tls.CurveP256,
-	"secp384r1": tls.CurveP384, "p-384": tls.CurveP384, "secp521r1": tls.CurveP521, "p-521": tls.CurveP521,
-	"x25519mlkem768": tls.X25519MLKEM768, "secp256r1mlkem768": tls.SecP256r1MLKEM768,
+	"x25519":             tls.X25519,
+	"prime256v1":         tls.CurveP256,
+	"secp256r1":          tls.CurveP256,
+	"p-256":              tls.CurveP256,
+	"secp384r1":          tls.CurveP384,
+	"p-384":              tls.CurveP384,
+	"secp521r1":          tls.CurveP521,
+	"p-521":              tls.CurveP521,
+	"x25519mlkem768":     tls.X25519MLKEM768,
+	"secp256r1mlkem768":  tls.SecP256r1MLKEM768,
 	"secp384r1mlkem1024": tls.SecP384r1MLKEM1024,
 }
 

@@ -101,6 +101,11 @@ func ServiceObject(name model.ServiceName) model.ConfigObject {
 
 // ObjectReference returns an object as an Event names it.
 func ObjectReference(o model.ConfigObject) *corev1.ObjectReference {
-	return &corev1.ObjectReference{APIVersion: o.APIVersion, Kind: o.Kind, Namespace: o.Name.Namespace,
-		Name: o.Name.Name, UID: types.UID(o.UID)}
+	return &corev1.ObjectReference{
+		APIVersion: o.APIVersion,
+		Kind:       o.Kind,
+		Namespace:  o.Name.Namespace,
+		Name:       o.Name.Name,
+		UID:        types.UID(o.UID),
+	}
 }

@@ -77,9 +77,13 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	}
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) error {
 		if has := meta.FindStatusCondition(status.Conditions, model.Accepted); has == nil || has.Reason == pending {
-			meta.SetStatusCondition(&status.Conditions, metav1.Condition{Type: model.Accepted,
-				Status: metav1.ConditionUnknown, Reason: pending, ObservedGeneration: c.Generation,
-				Message: "no Ingress pods serve this class yet; add its name to ingress.classes in minato's Helm chart"})
+			meta.SetStatusCondition(&status.Conditions, metav1.Condition{
+				Type:               model.Accepted,
+				Status:             metav1.ConditionUnknown,
+				Reason:             pending,
+				ObservedGeneration: c.Generation,
+				Message:            "no Ingress pods serve this class yet; add its name to ingress.classes in minato's Helm chart",
+			})
 		}
 		return nil
 	})
@@ -120,8 +124,11 @@ func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI,
 // createClass creates the class of this writer. A manifest cannot have it, because the CRDs may come later.
 func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) error {
 	class := &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": gatewayv1.GroupVersion.String(), "kind": ref.Kind, "metadata": map[string]any{"name": ref.Name},
-		"spec": map[string]any{"controllerName": model.GatewayController}}}
+		"apiVersion": gatewayv1.GroupVersion.String(),
+		"kind":       ref.Kind,
+		"metadata":   map[string]any{"name": ref.Name},
+		"spec":       map[string]any{"controllerName": model.GatewayController},
+	}}
 	_, err := w.classes().Create(ctx, class, metav1.CreateOptions{FieldManager: manager})
 	switch {
 	case apierrors.IsNotFound(err):

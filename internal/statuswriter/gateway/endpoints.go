@@ -40,8 +40,11 @@ func (fs *fronts) slicesOf(s *model.Snapshot, g *model.Gateway, f *frontState,
 					preferSameNode(slice.Endpoints)
 				}
 				for _, p := range p.WithHTTP3Port() {
-					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: new(p.Name()), Port: new(int32(p.TargetPort)),
-						Protocol: new(proxyservice.APIProtocol(p.Protocol))})
+					slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
+						Name:     new(p.Name()),
+						Port:     new(int32(p.TargetPort)),
+						Protocol: new(proxyservice.APIProtocol(p.Protocol)),
+					})
 				}
 			}
 		}

@@ -121,8 +121,12 @@ func newOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Condit
 	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: complete(conditions, programmed)}}
 	for _, l := range listeners {
 		attached, _ := api.AttachedRoutes.Get(l.Ref)
-		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{Name: l.Ref.Name, Kinds: l.RouteKinds,
-			AttachedRoutes: attached, Conditions: complete(l.Conditions, r.ofListener(l))})
+		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{
+			Name:           l.Ref.Name,
+			Kinds:          l.RouteKinds,
+			AttachedRoutes: attached,
+			Conditions:     complete(l.Conditions, r.ofListener(l)),
+		})
 	}
 	return owner
 }
@@ -194,8 +198,11 @@ func (w *Writer) writeOwner(ctx context.Context, q *queue, api *model.GatewayAPI
 
 func listenerStatus(old []gatewayv1.ListenerStatus, l model.ReportedListener,
 	generation int64) gatewayv1.ListenerStatus {
-	status := gatewayv1.ListenerStatus{Name: gatewayv1.SectionName(l.Name), AttachedRoutes: int32(l.AttachedRoutes),
-		SupportedKinds: []gatewayv1.RouteGroupKind{}}
+	status := gatewayv1.ListenerStatus{
+		Name:           gatewayv1.SectionName(l.Name),
+		AttachedRoutes: int32(l.AttachedRoutes),
+		SupportedKinds: []gatewayv1.RouteGroupKind{},
+	}
 	if i := slices.IndexFunc(old, func(o gatewayv1.ListenerStatus) bool { return o.Name == status.Name }); i >= 0 {
 		status.Conditions = old[i].Conditions
 	}

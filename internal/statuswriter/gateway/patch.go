@@ -169,8 +169,13 @@ func mergeConditions(have []metav1.Condition, want model.Conditions, generation 
 		if c.True {
 			status = metav1.ConditionTrue
 		}
-		meta.SetStatusCondition(&all, metav1.Condition{Type: c.Type, Status: status, Reason: c.Reason, Message: message(c),
-			ObservedGeneration: generation})
+		meta.SetStatusCondition(&all, metav1.Condition{
+			Type:               c.Type,
+			Status:             status,
+			Reason:             c.Reason,
+			Message:            message(c),
+			ObservedGeneration: generation,
+		})
 	}
 	return all
 }

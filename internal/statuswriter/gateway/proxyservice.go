@@ -43,8 +43,11 @@ type fronts struct {
 }
 
 func newFronts(cfg Config, limit flowcontrol.RateLimiter) *fronts {
-	return &fronts{cfg: cfg, writer: proxyservice.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
-		states: map[model.ObjectName]*frontState{}}
+	return &fronts{
+		cfg:    cfg,
+		writer: proxyservice.Writer{Client: cfg.Client, FieldManager: manager, RateLimiter: limit},
+		states: map[model.ObjectName]*frontState{},
+	}
 }
 
 // frontState is what the writer remembers of the front of a Gateway.
@@ -98,8 +101,10 @@ func (fs *fronts) reconcile(ctx context.Context, s *model.Snapshot, g *model.Gat
 		if !proxyservice.IsWriteConflict(err) {
 			f.refusal = refusal
 			if refusal.Generation != g.Generation {
-				f.refusal = model.Condition{Generation: g.Generation,
-					Message: fmt.Sprintf("Service %s cannot be written: %v", name, err)}
+				f.refusal = model.Condition{
+					Generation: g.Generation,
+					Message:    fmt.Sprintf("Service %s cannot be written: %v", name, err),
+				}
 			}
 			f.problem = f.refusal.Message
 		}
@@ -138,8 +143,10 @@ func frontCurrent(have *model.Service, g *model.Gateway) bool {
 	if slices.ContainsFunc(g.Ports, lacksTarget) {
 		return false
 	}
-	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Labels: maps.Clone(have.LoadBalancer.Labels),
-		Annotations: maps.Clone(have.GatewayAnnotations)}}
+	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
+		Labels:      maps.Clone(have.LoadBalancer.Labels),
+		Annotations: maps.Clone(have.GatewayAnnotations),
+	}}
 	svc.Spec.ClusterIPs = model.Strings(have.ClusterIPs)
 	svc.Spec.LoadBalancerSourceRanges = model.Strings(have.SourceRanges)
 	shapeFront(svc, g, g.Ports)
@@ -200,8 +207,10 @@ func (fs *fronts) initial(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	}
 	svc := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name, OwnerReferences: ownedBy(g)},
-		Spec: corev1.ServiceSpec{AllocateLoadBalancerNodePorts: &nodePorts,
-			IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack)},
+		Spec: corev1.ServiceSpec{
+			AllocateLoadBalancerNodePorts: &nodePorts,
+			IPFamilyPolicy:                new(corev1.IPFamilyPolicyPreferDualStack),
+		},
 	}
 	if class != "" {
 		svc.Spec.LoadBalancerClass = &class
@@ -223,8 +232,13 @@ func restoreBalancer(spec, initial *corev1.ServiceSpec) {
 }
 
 func ownedBy(g *model.Gateway) []metav1.OwnerReference {
-	return []metav1.OwnerReference{{APIVersion: gatewayv1.GroupVersion.String(), Kind: model.KindGateway,
-		Name: g.Ref.Name, UID: types.UID(g.UID), Controller: new(true)}}
+	return []metav1.OwnerReference{{
+		APIVersion: gatewayv1.GroupVersion.String(),
+		Kind:       model.KindGateway,
+		Name:       g.Ref.Name,
+		UID:        types.UID(g.UID),
+		Controller: new(true),
+	}}
 }
 
 // shapeFront sets the fields of a Service that follow from its Gateway, and leaves all others as they are.
@@ -264,8 +278,12 @@ func shapeFront(svc *corev1.Service, g *model.Gateway, ports []model.GatewayPort
 		all = append(all, p.WithHTTP3Port()...)
 	}
 	for _, p := range all {
-		port := corev1.ServicePort{Name: p.Name(), Port: int32(p.Number), TargetPort: intstr.FromInt32(int32(p.Number)),
-			Protocol: proxyservice.APIProtocol(p.Protocol)}
+		port := corev1.ServicePort{
+			Name:       p.Name(),
+			Port:       int32(p.Number),
+			TargetPort: intstr.FromInt32(int32(p.Number)),
+			Protocol:   proxyservice.APIProtocol(p.Protocol),
+		}
 		if p.Proxied { // Local keeps the client's address
 			port.TargetPort = intstr.FromInt32(int32(p.TargetPort))
 			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -326,8 +344,11 @@ func replaceKeys(have map[string]string, old string, want map[string]string) map
 
 // labelsOf returns the labels of every object that is made for a Gateway.
 func labelsOf(g *model.Gateway) map[string]string {
-	return map[string]string{managedByLabel: manager,
-		gatewayv1.GatewayNameLabelKey: labelValue(g.Ref.Name), gatewayv1.GatewayClassNameLabelKey: labelValue(g.Class)}
+	return map[string]string{
+		managedByLabel:                     manager,
+		gatewayv1.GatewayNameLabelKey:      labelValue(g.Ref.Name),
+		gatewayv1.GatewayClassNameLabelKey: labelValue(g.Class),
+	}
 }
 
 // labelValue shortens a name that is too long for a label.

@@ -41,8 +41,13 @@ type queue struct {
 
 func newQueue(name string, api statuswriter.API) *queue {
 	backoff := workqueue.NewTypedItemExponentialFailureRateLimiter[model.ObjectRef](20*time.Millisecond, time.Minute)
-	return &queue{TypedRateLimitingInterface: workqueue.NewTypedRateLimitingQueue(backoff), name: name, api: api,
-		limit: flowcontrol.NewTokenBucketRateLimiter(objectsPerSecond, objectsBurst), failed: map[model.ObjectRef]error{}}
+	return &queue{
+		TypedRateLimitingInterface: workqueue.NewTypedRateLimitingQueue(backoff),
+		name:                       name,
+		api:                        api,
+		limit:                      flowcontrol.NewTokenBucketRateLimiter(objectsPerSecond, objectsBurst),
+		failed:                     map[model.ObjectRef]error{},
+	}
 }
 
 // run reconciles objects until ctx ends.

@@ -32,12 +32,15 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 	if route == nil {
 		return nil
 	}
-	e := entries{ObjectMeta: route.ObjectMeta, delegated: func(parent model.ParentRef) bool {
-		if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
-			return api.Gateway(route.Parents[i].Gateway).IsDelegated()
-		}
-		return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
-	}}
+	e := entries{
+		ObjectMeta: route.ObjectMeta,
+		delegated: func(parent model.ParentRef) bool {
+			if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
+				return api.Gateway(route.Parents[i].Gateway).IsDelegated()
+			}
+			return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
+		},
+	}
 	for _, p := range route.Parents {
 		if p.Served && e.find(p.Ref) < 0 { // a parent may be named with and without its namespace
 			e.want = append(e.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
@@ -51,11 +54,15 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 	if policy == nil {
 		return nil
 	}
-	e := entries{ObjectMeta: policy.ObjectMeta,
-		delegated: func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() }}
+	e := entries{
+		ObjectMeta: policy.ObjectMeta,
+		delegated:  func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() },
+	}
 	for _, n := range policy.Ancestors {
-		e.want = append(e.want, model.ReportedParent{Conditions: policy.Conditions,
-			Ref: model.ParentRef{Group: model.GatewayGroup, ObjectRef: gatewayRef(n)}})
+		e.want = append(e.want, model.ReportedParent{
+			Conditions: policy.Conditions,
+			Ref:        model.ParentRef{Group: model.GatewayGroup, ObjectRef: gatewayRef(n)},
+		})
 	}
 	return w.writeEntries(ctx, api, e)
 }
@@ -128,8 +135,15 @@ func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
 		p := cmp.Or(entry.Parent, entry.Ancestor)
-		parent := model.ParentRef{Group: p.Group, Section: p.Section, Port: p.Port, ObjectRef: model.ObjectRef{Kind: p.Kind,
-			ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, e.Ref.Namespace), Name: p.Name}}}
+		parent := model.ParentRef{
+			Group:   p.Group,
+			Section: p.Section,
+			Port:    p.Port,
+			ObjectRef: model.ObjectRef{
+				Kind:       p.Kind,
+				ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, e.Ref.Namespace), Name: p.Name},
+			},
+		}
 		if entry.Controller == model.GatewayController && !e.delegated(parent) {
 			i := e.find(parent)
 			if i < 0 || found[i] {
@@ -152,8 +166,11 @@ func (e *entries) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 }
 
 func (e *entries) encode(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
-	entry := apiEntry{Controller: model.GatewayController, Conditions: conditions,
-		Parent: apiParent{p.Group, p.Kind, p.Namespace, p.Name, p.Section, p.Port}}
+	entry := apiEntry{
+		Controller: model.GatewayController,
+		Conditions: conditions,
+		Parent:     apiParent{p.Group, p.Kind, p.Namespace, p.Name, p.Section, p.Port},
+	}
 	if e.Ref.Kind == model.KindBackendTLSPolicy {
 		entry.Parent, entry.Ancestor = apiParent{}, entry.Parent
 	}

@@ -65,8 +65,12 @@ type Writer struct {
 
 // New makes a Writer. It does nothing before Run.
 func New(cfg Config) *Writer {
-	return &Writer{cfg: cfg, last: model.EmptySnapshot(),
-		parents: map[model.ObjectRef]model.ObjectName{}, sets: map[model.ObjectRef]*listenerOwner{}}
+	return &Writer{
+		cfg:     cfg,
+		last:    model.EmptySnapshot(),
+		parents: map[model.ObjectRef]model.ObjectName{},
+		sets:    map[model.ObjectRef]*listenerOwner{},
+	}
 }
 
 // Run writes until ctx ends, and then returns nil.

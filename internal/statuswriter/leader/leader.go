@@ -62,15 +62,21 @@ func (e Election) slower() time.Duration {
 // elect waits until this process is the leader, and then leads until it loses the lease or ctx ends. It stops waiting
 // when the factor slower changes.
 func (e Election) elect(ctx context.Context, slower time.Duration, lead func(context.Context)) error {
-	lock := &resourcelock.LeaseLock{Client: NewLeaseClient(e.Client),
+	lock := &resourcelock.LeaseLock{
+		Client:     NewLeaseClient(e.Client),
 		LeaseMeta:  metav1.ObjectMeta{Namespace: e.Lease.Namespace, Name: e.Lease.Name},
-		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Identity + "/" + uuid.NewString()}}
+		LockConfig: resourcelock.ResourceLockConfig{Identity: e.Identity + "/" + uuid.NewString()},
+	}
 	leading := make(chan context.Context, 1)
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
-		Lock: lock, LeaseDuration: slower * leaseDuration, RenewDeadline: slower * renewDeadline,
-		RetryPeriod: slower * retryPeriod,
+		Lock:          lock,
+		LeaseDuration: slower * leaseDuration,
+		RenewDeadline: slower * renewDeadline,
+		RetryPeriod:   slower * retryPeriod,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(ctx context.Context) { leading <- ctx }, OnStoppedLeading: func() {}},
+			OnStartedLeading: func(ctx context.Context) { leading <- ctx },
+			OnStoppedLeading: func() {},
+		},
 	})
 	if err != nil {
 		return fmt.Errorf("prepare the leader election: %w", err)
@@ -135,6 +141,10 @@ func release(lock resourcelock.Interface) {
 		return
 	}
 	now := metav1.Now()
-	_ = lock.Update(ctx, resourcelock.LeaderElectionRecord{LeaderTransitions: record.LeaderTransitions,
-		LeaseDurationSeconds: 1, RenewTime: now, AcquireTime: now})
+	_ = lock.Update(ctx, resourcelock.LeaderElectionRecord{
+		LeaderTransitions:    record.LeaderTransitions,
+		LeaseDurationSeconds: 1,
+		RenewTime:            now,
+		AcquireTime:          now,
+	})
 }

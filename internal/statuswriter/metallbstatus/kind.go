@@ -125,9 +125,11 @@ type link struct {
 }
 
 func (k kind) object(service model.ServiceName, node string, details []string) object {
-	o := object{Status: content{Node: node, ServiceName: service.Name, ServiceNamespace: service.Namespace},
+	o := object{
+		Status: content{Node: node, ServiceName: service.Name, ServiceNamespace: service.Namespace},
 		Metadata: metadata{k.objectName(service, node),
-			map[string]string{nameLabel: service.Name, namespaceLabel: service.Namespace}}}
+			map[string]string{nameLabel: service.Name, namespaceLabel: service.Namespace}},
+	}
 	if len(node) <= validation.LabelValueMaxLength { // the name of a node may be longer
 		o.Metadata.Labels[nodeLabel] = node
 	}

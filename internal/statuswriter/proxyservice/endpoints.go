@@ -54,8 +54,10 @@ func Endpoints(ipv6 bool, from ...*model.BackendSlice) []discoveryv1.Endpoint {
 }
 
 func endpointOf(b model.Backend) discoveryv1.Endpoint {
-	e := discoveryv1.Endpoint{Addresses: []string{b.Addr.Addr().String()},
-		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating}}
+	e := discoveryv1.Endpoint{
+		Addresses:  []string{b.Addr.Addr().String()},
+		Conditions: discoveryv1.EndpointConditions{Ready: &b.Ready, Serving: &b.Serving, Terminating: &b.Terminating},
+	}
 	if b.NodeName != "" {
 		e.NodeName = &b.NodeName
 	}

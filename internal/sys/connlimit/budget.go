@@ -52,9 +52,14 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	spare := max(files/16, 1)
 	claims := int64(files - 4*spare) // fewer than sockets, so that closing the idle ones always helps
 	quick := min(claims, memory/usualMemory) / 8
-	b := &Budget{SpareFiles: spare, sockets: sockets{free: files - 2*spare, byOwner: map[IdleCloser]int{}}, log: log,
-		warning: rate.Sometimes{Interval: time.Hour}, held: map[Holder]amount{},
-		free: amount{claims - quick, memory - quick*usualMemory}}
+	b := &Budget{
+		SpareFiles: spare,
+		sockets:    sockets{free: files - 2*spare, byOwner: map[IdleCloser]int{}},
+		log:        log,
+		warning:    rate.Sometimes{Interval: time.Hour},
+		held:       map[Holder]amount{},
+		free:       amount{claims - quick, memory - quick*usualMemory},
+	}
 	b.all = b.free
 	b.quick.Store(quick)
 	return b

@@ -61,8 +61,13 @@ const usualFiles = 1024
 // NewWithCapacity makes the limits for a number of files, and for the memory that clients may use.
 func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 	s := shares[proxies]
-	l := &Limits{files: files, memory: memory, log: log, groups: map[string]*group{},
-		Budget: newBudget(files/s.part/s.files, memory/2, log)} // the rest is for connections, and for garbage
+	l := &Limits{
+		files:  files,
+		memory: memory,
+		log:    log,
+		groups: map[string]*group{},
+		Budget: newBudget(files/s.part/s.files, memory/2, log),
+	} // the rest is for connections, and for garbage
 	l.Budget.limits = l
 	return l
 }
@@ -83,8 +88,13 @@ func (l *Limits) group(name string) *group {
 		if name == proxies {
 			limit = int(min(int64(limit), l.memory/memoryPerConnection))
 		}
-		g = &group{name: name, limit: max(limit, 4), log: l.log, clients: map[netip.Addr]int{},
-			quic: map[netip.Addr]int{}}
+		g = &group{
+			name:    name,
+			limit:   max(limit, 4),
+			log:     l.log,
+			clients: map[netip.Addr]int{},
+			quic:    map[netip.Addr]int{},
+		}
 		l.groups[name] = g
 	}
 	return g

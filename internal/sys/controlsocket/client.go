@@ -28,11 +28,14 @@ type Client struct {
 
 // NewClient makes a Client for the socket. It connects at the first request.
 func NewClient(socket string) *Client {
-	return &Client{base: &url.URL{Scheme: "http", Host: "minato"}, http: http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", socket)
-		},
-	}}}
+	return &Client{
+		base: &url.URL{Scheme: "http", Host: "minato"},
+		http: http.Client{Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "unix", socket)
+			},
+		}},
+	}
 }
 
 // NewAPIClient makes a Client that asks the Kubernetes API of an instance. It gets only the answers of
@@ -69,8 +72,12 @@ func (c *Client) DashboardHandler() http.Handler {
 		Transport:     c.http.Transport,
 		FlushInterval: -1, // pass on events at once
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL = &url.URL{Scheme: c.base.Scheme, Host: c.base.Host,
-				Path: c.base.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path), RawQuery: r.In.URL.RawQuery}
+			r.Out.URL = &url.URL{
+				Scheme:   c.base.Scheme,
+				Host:     c.base.Host,
+				Path:     c.base.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path),
+				RawQuery: r.In.URL.RawQuery,
+			}
 			// an API would obey a visitor's headers, such as Impersonate-User
 			r.Out.Host = ""
 			r.Out.Header = http.Header{}

@@ -205,9 +205,18 @@ func (b Backend) routes() http.Handler {
 func query(r *http.Request) Query {
 	v := r.URL.Query()
 	width, _ := strconv.Atoi(v.Get("width")) // absent: 0
-	return Query{Node: v.Get("node"), From: v.Get("from"), Protocol: v.Get("protocol"), Namespace: v.Get("namespace"),
-		Output: cmp.Or(v.Get("output"), OutputText), Selector: v.Get("selector"), Watch: v.Get("watch") == "true",
-		Width: width, Verbose: v.Get("verbose") == "true", Strict: v.Get("strict") == "true"}
+	return Query{
+		Node:      v.Get("node"),
+		From:      v.Get("from"),
+		Protocol:  v.Get("protocol"),
+		Namespace: v.Get("namespace"),
+		Output:    cmp.Or(v.Get("output"), OutputText),
+		Selector:  v.Get("selector"),
+		Watch:     v.Get("watch") == "true",
+		Width:     width,
+		Verbose:   v.Get("verbose") == "true",
+		Strict:    v.Get("strict") == "true",
+	}
 }
 
 // output writes the answer to a request, and returns the exit code of the command that asked.

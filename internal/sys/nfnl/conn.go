@@ -154,8 +154,12 @@ func (c *Conn) commit(b *Batch) error {
 	out := b.complete()
 	switch err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); {
 	case errors.Is(err, unix.EMSGSIZE): // a refusal, so that the caller tries smaller batches
-		return &Error{Errno: unix.EMSGSIZE, Index: -1, Message: "commit",
-			Reason: fmt.Sprintf("in a user namespace, a transaction of %d bytes needs a higher net.core.wmem_max", len(out))}
+		return &Error{
+			Errno:   unix.EMSGSIZE,
+			Index:   -1,
+			Message: "commit",
+			Reason:  fmt.Sprintf("in a user namespace, a transaction of %d bytes needs a higher net.core.wmem_max", len(out)),
+		}
 	case err != nil:
 		return fmt.Errorf("nf_tables: send batch of %d bytes: %w", len(out), err)
 	}

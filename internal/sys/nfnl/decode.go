@@ -10,8 +10,12 @@ import (
 
 // DecodeTable decodes the attributes of a table message. The other Decode functions do the same for their objects.
 func DecodeTable(f Family, b []byte) Table {
-	return Table{Family: f, Name: DecodeString(Attr(b, unix.NFTA_TABLE_NAME)), Comment: getComment(Attr(b, tableUserdata)),
-		Dormant: DecodeU32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0}
+	return Table{
+		Family:  f,
+		Name:    DecodeString(Attr(b, unix.NFTA_TABLE_NAME)),
+		Comment: getComment(Attr(b, tableUserdata)),
+		Dormant: DecodeU32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0,
+	}
 }
 
 // DecodeChain decodes a chain.

@@ -33,8 +33,13 @@ func messages(b []byte) iter.Seq[Message] {
 				return
 			}
 			typ := binary.NativeEndian.Uint16(b[4:])
-			m := Message{Op: typ & 0xff, Flags: binary.NativeEndian.Uint16(b[6:]), seq: binary.NativeEndian.Uint32(b[8:]),
-				Family: Family(b[16]), Body: b[headerLen:n]}
+			m := Message{
+				Op:     typ & 0xff,
+				Flags:  binary.NativeEndian.Uint16(b[6:]),
+				seq:    binary.NativeEndian.Uint32(b[8:]),
+				Family: Family(b[16]),
+				Body:   b[headerLen:n],
+			}
 			if typ == unix.NLMSG_DONE || typ == unix.NLMSG_ERROR { // these have an error number instead of nfgenmsg
 				m.last, m.errno = true, unix.Errno(max(0, -int32(binary.NativeEndian.Uint32(b[16:]))))
 			}

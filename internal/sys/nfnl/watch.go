@@ -61,8 +61,10 @@ func openWatch() (*os.File, error) {
 	}
 	err = setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBuffer)
 	if err == nil {
-		err = unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK,
-			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1)})
+		err = unix.Bind(fd, &unix.SockaddrNetlink{
+			Family: unix.AF_NETLINK,
+			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1),
+		})
 	}
 	if err != nil {
 		unix.Close(fd)

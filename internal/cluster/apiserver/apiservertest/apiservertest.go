@@ -35,10 +35,14 @@ func Config(t testing.TB, dir string) apiserver.Config {
 		t.Fatal(err)
 	}
 	return apiserver.Config{
-		Dir: dir, Listeners: []net.Listener{listener}, AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
-		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
-		DNSAddrs:     []netip.Addr{netip.MustParseAddr("10.96.0.10")}, ClusterDomain: "cluster.local",
-		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767}, PolicyWarning: netpol.Off.Warning,
+		Dir:           dir,
+		Listeners:     []net.Listener{listener},
+		AdvertiseAddr: netip.MustParseAddrPort("172.30.0.1:6443"),
+		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
+		DNSAddrs:      []netip.Addr{netip.MustParseAddr("10.96.0.10")},
+		ClusterDomain: "cluster.local",
+		NodePortRange: apiserver.PortRange{First: 30000, Last: 32767},
+		PolicyWarning: netpol.Off.Warning,
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if host, _, _ := net.SplitHostPort(addr); !net.ParseIP(host).IsLoopback() {
 				return nil, fmt.Errorf("a test would leave the machine to %s", addr)
@@ -123,12 +127,22 @@ func RegisterNode(t testing.TB, s *apiserver.Server, name string) (stop func()) 
 	if _, err = client.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	room := corev1.ResourceList{"cpu": resource.MustParse("4"), "memory": resource.MustParse("8Gi"),
-		"pods": resource.MustParse("110")}
-	status, err := json.Marshal(corev1.Node{Status: corev1.NodeStatus{Allocatable: room, Capacity: room,
-		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "127.0.0.1"}},
-		Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue,
-			LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now()}}}})
+	room := corev1.ResourceList{
+		"cpu":    resource.MustParse("4"),
+		"memory": resource.MustParse("8Gi"),
+		"pods":   resource.MustParse("110"),
+	}
+	status, err := json.Marshal(corev1.Node{Status: corev1.NodeStatus{
+		Allocatable: room,
+		Capacity:    room,
+		Addresses:   []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "127.0.0.1"}},
+		Conditions: []corev1.NodeCondition{{
+			Type:               corev1.NodeReady,
+			Status:             corev1.ConditionTrue,
+			LastHeartbeatTime:  metav1.Now(),
+			LastTransitionTime: metav1.Now(),
+		}},
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,8 +179,10 @@ func renew(t testing.TB, ctx context.Context, client kubernetes.Interface, name 
 	now := metav1.NewMicroTime(time.Now())
 	lease, err := leases.Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
-		lease = &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: name},
-			Spec: coordinationv1.LeaseSpec{HolderIdentity: &name, RenewTime: &now}}
+		lease = &coordinationv1.Lease{
+			ObjectMeta: metav1.ObjectMeta{Name: name},
+			Spec:       coordinationv1.LeaseSpec{HolderIdentity: &name, RenewTime: &now},
+		}
 		_, err = leases.Create(ctx, lease, metav1.CreateOptions{})
 	} else {
 		lease.Spec.RenewTime = &now

@@ -82,8 +82,12 @@ func (s Source) nodes(ctx context.Context, byLabel labels.Selector, byField fiel
 	for _, n := range nodes {
 		if summary := summaries[n.Name]; summary != nil {
 			if use, at, ok := usage(summary.Node.CPU, summary.Node.Memory); ok {
-				found = append(found, &metrics.NodeMetrics{ObjectMeta: metadata(n.ObjectMeta), Timestamp: at, Window: window,
-					Usage: use})
+				found = append(found, &metrics.NodeMetrics{
+					ObjectMeta: metadata(n.ObjectMeta),
+					Timestamp:  at,
+					Window:     window,
+					Usage:      use,
+				})
 			}
 		}
 	}
@@ -100,8 +104,12 @@ func (s Source) pods(ctx context.Context, byLabel labels.Selector, byField field
 	}
 	pods = slices.DeleteFunc(pods, func(p *v1.Pod) bool {
 		return p.Spec.NodeName == "" ||
-			!byField.Matches(fields.Set{"metadata.name": p.Name, "metadata.namespace": p.Namespace,
-				"spec.nodeName": p.Spec.NodeName, "status.phase": string(p.Status.Phase)})
+			!byField.Matches(fields.Set{
+				"metadata.name":      p.Name,
+				"metadata.namespace": p.Namespace,
+				"spec.nodeName":      p.Spec.NodeName,
+				"status.phase":       string(p.Status.Phase),
+			})
 	})
 	nodes := make(map[string]bool)
 	for _, p := range pods {

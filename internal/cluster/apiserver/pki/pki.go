@@ -93,9 +93,11 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		return nil, fmt.Errorf("make the authority's key: %w", err)
 	}
 	p, err = a.issue("ca", &x509.Certificate{
-		Subject: pkix.Name{CommonName: "minato"}, NotAfter: a.expiry(caLifetime),
-		IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		Subject:               pkix.Name{CommonName: "minato"},
+		NotAfter:              a.expiry(caLifetime),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}, signer)
 	if err != nil {
 		return nil, err
@@ -125,8 +127,10 @@ func (a *Authority) CertPool() *x509.CertPool {
 // one if those have changed or if half of the lifetime is over.
 func (a *Authority) ServerCert(name string, dns []string, addrs []netip.Addr) (KeyPair, error) {
 	t := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, DNSNames: dns,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Subject:     pkix.Name{CommonName: name},
+		DNSNames:    dns,
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, ip := range addrs {
 		t.IPAddresses = append(t.IPAddresses, net.IP(ip.AsSlice()))
@@ -138,8 +142,9 @@ func (a *Authority) ServerCert(name string, dns []string, addrs []netip.Addr) (K
 // groups from its organizations. The certificate is renewed like those of Server.
 func (a *Authority) ClientCert(name, user string, groups ...string) (KeyPair, error) {
 	return a.keep(name, &x509.Certificate{
-		Subject:  pkix.Name{CommonName: user, Organization: groups},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     pkix.Name{CommonName: user, Organization: groups},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	})
 }
 

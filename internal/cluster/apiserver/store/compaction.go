@@ -117,8 +117,10 @@ func (h *housekeeper) compactNow(ctx context.Context, revision int64) error {
 
 // advance creates a revision without changing an object, and returns it. It works in a full store too.
 func (s *Store) advance(ctx context.Context) (int64, error) {
-	answer, err := s.etcd.Server.Put(ctx, &etcdserverpb.PutRequest{Key: []byte(compactKey),
-		Value: strconv.AppendInt(nil, s.CompactRevision(), 10)})
+	answer, err := s.etcd.Server.Put(ctx, &etcdserverpb.PutRequest{
+		Key:   []byte(compactKey),
+		Value: strconv.AppendInt(nil, s.CompactRevision(), 10),
+	})
 	if err != nil {
 		return 0, fmt.Errorf("write the store: %w", err)
 	}

@@ -58,8 +58,13 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 	if _, err := s.advance(ctx); err != nil {
 		return nil, err
 	}
-	m := &Mirror{disk: s.NewClient(), isHeartbeat: isHeartbeat, unsaved: map[string]bool{},
-		values: map[string]*mvccpb.KeyValue{}, changed: make(chan struct{})}
+	m := &Mirror{
+		disk:        s.NewClient(),
+		isHeartbeat: isHeartbeat,
+		unsaved:     map[string]bool{},
+		values:      map[string]*mvccpb.KeyValue{},
+		changed:     make(chan struct{}),
+	}
 	answer, err := m.disk.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
 		m.disk.Close()
@@ -219,8 +224,10 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	} else if values[first] != nil {
 		keys = []string{first}
 	}
-	answer := &etcdserverpb.RangeResponse{Header: &etcdserverpb.ResponseHeader{Revision: m.revision},
-		Count: int64(len(keys))}
+	answer := &etcdserverpb.RangeResponse{
+		Header: &etcdserverpb.ResponseHeader{Revision: m.revision},
+		Count:  int64(len(keys)),
+	}
 	if q.CountOnly {
 		return answer, nil
 	}

@@ -108,8 +108,11 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 			continue
 		}
 		alarmed = true
-		_, err := h.etcd.Server.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_DEACTIVATE,
-			MemberID: alarm.MemberID, Alarm: alarm.Alarm})
+		_, err := h.etcd.Server.Alarm(ctx, &etcdserverpb.AlarmRequest{
+			Action:   etcdserverpb.AlarmRequest_DEACTIVATE,
+			MemberID: alarm.MemberID,
+			Alarm:    alarm.Alarm,
+		})
 		if err != nil {
 			return fmt.Errorf("clear the alarm of the store: %w", err)
 		}

@@ -67,8 +67,14 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, classify(cfg.Dir, err)
 	}
-	s := &Store{lock: lock, failure: newFailure(cfg.Dir), stopped: make(chan struct{}),
-		meter: &meter{wrote: wake.New()}, dir: cfg.Dir, log: cfg.Log}
+	s := &Store{
+		lock:    lock,
+		failure: newFailure(cfg.Dir),
+		stopped: make(chan struct{}),
+		meter:   &meter{wrote: wake.New()},
+		dir:     cfg.Dir,
+		log:     cfg.Log,
+	}
 	if err = s.open(ctx, cfg); err == nil && cfg.Quota > 0 {
 		err = s.startKeeping(ctx, cfg.Quota)
 	}

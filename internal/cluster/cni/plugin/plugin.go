@@ -104,11 +104,16 @@ func run(base string, getenv func(string) string, stdin io.Reader) (string, erro
 	}
 	args := parseArgs(getenv("CNI_ARGS"))
 	return ask(c.Socket, Request{
-		Command: command, ContainerID: getenv("CNI_CONTAINERID"), Netns: getenv("CNI_NETNS"), IfName: getenv("CNI_IFNAME"),
-		Node:        c.RuntimeConfig.Annotations[AnnotationNode],
-		HostNetwork: c.RuntimeConfig.Annotations[AnnotationHostNetwork] == "true",
-		PodName:     args["K8S_POD_NAME"], PodNamespace: args["K8S_POD_NAMESPACE"],
-		PodUID: args["K8S_POD_UID"], Ports: c.RuntimeConfig.Ports,
+		Command:      command,
+		ContainerID:  getenv("CNI_CONTAINERID"),
+		Netns:        getenv("CNI_NETNS"),
+		IfName:       getenv("CNI_IFNAME"),
+		Node:         c.RuntimeConfig.Annotations[AnnotationNode],
+		HostNetwork:  c.RuntimeConfig.Annotations[AnnotationHostNetwork] == "true",
+		PodName:      args["K8S_POD_NAME"],
+		PodNamespace: args["K8S_POD_NAMESPACE"],
+		PodUID:       args["K8S_POD_UID"],
+		Ports:        c.RuntimeConfig.Ports,
 	})
 }
 

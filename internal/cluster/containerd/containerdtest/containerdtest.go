@@ -123,9 +123,13 @@ func Prepare(t *testing.T) *Env {
 		t.Fatal(err)
 	}
 	config := containerd.Config{
-		Dir: filepath.Join(dir, "containerd"), RunDir: run,
-		CgroupRoot: "/minato-" + filepath.Base(run), PauseImage: images.PauseImage, MirrorURL: mirror.URL,
-		MirrorAuth: mirrorAuth, Log: log,
+		Dir:        filepath.Join(dir, "containerd"),
+		RunDir:     run,
+		CgroupRoot: "/minato-" + filepath.Base(run),
+		PauseImage: images.PauseImage,
+		MirrorURL:  mirror.URL,
+		MirrorAuth: mirrorAuth,
+		Log:        log,
 	}
 	t.Cleanup(func() {
 		if err := containerd.Delete(context.Background(), config); err != nil { // the test's own context has ended

@@ -70,9 +70,16 @@ func (p probe) send(ctx context.Context, h host) error {
 	roots.AppendCertsFromPEM(h.authorities)
 	// containerd needs neither TLS nor a valid certificate from a registry on this machine.
 	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
-	direct := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
-		TLSHandshakeTimeout: probeTimeout, TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: h.certificates,
-			InsecureSkipVerify: local || (h.SkipVerify != nil && *h.SkipVerify)}}
+	direct := &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		DisableKeepAlives:   true,
+		TLSHandshakeTimeout: probeTimeout,
+		TLSClientConfig: &tls.Config{
+			RootCAs:            roots,
+			Certificates:       h.certificates,
+			InsecureSkipVerify: local || (h.SkipVerify != nil && *h.SkipVerify),
+		},
+	}
 	inner := withHeader{direct, http.Header{}, u}
 	for key, list := range h.Header {
 		inner.header[key] = list

@@ -10,8 +10,11 @@ import (
 
 // render returns the files of containerd's folder for a registry.
 func (f *HostsDir) render(r registry) map[string][]byte {
-	mirror := host{url: f.MirrorURL, Capabilities: []string{"pull", "resolve"},
-		Header: map[string]values{"authorization": {f.MirrorAuth}}}
+	mirror := host{
+		url:          f.MirrorURL,
+		Capabilities: []string{"pull", "resolve"},
+		Header:       map[string]values{"authorization": {f.MirrorAuth}},
+	}
 	if r.err != nil {
 		r = registry{server: mirror}
 	}

@@ -124,8 +124,10 @@ func (l Limits) Max(other Limits) Limits {
 		return max(a, b)
 	}
 	return Limits{
-		CPUShares: max(l.CPUShares, other.CPUShares), CPUPeriod: other.CPUPeriod,
-		CPUQuota: higher(l.CPUQuota, other.CPUQuota), Memory: higher(l.Memory, other.Memory),
+		CPUShares: max(l.CPUShares, other.CPUShares),
+		CPUPeriod: other.CPUPeriod,
+		CPUQuota:  higher(l.CPUQuota, other.CPUQuota),
+		Memory:    higher(l.Memory, other.Memory),
 	}
 }
 

@@ -66,8 +66,9 @@ type container struct {
 // New returns an empty runtime. With the same seed, the same calls fail.
 func New(seed uint64) *Runtime {
 	return &Runtime{
-		random:    rand.New(rand.NewPCG(seed, seed)),
-		sandboxes: make(map[string]*sandbox), containers: make(map[string]*container),
+		random:     rand.New(rand.NewPCG(seed, seed)),
+		sandboxes:  make(map[string]*sandbox),
+		containers: make(map[string]*container),
 	}
 }
 
@@ -245,8 +246,13 @@ func (r *Runtime) PodSandboxStatus(_ context.Context, id string, _ bool) (respon
 			return notFound("sandbox", id)
 		}
 		response = &cri.PodSandboxStatusResponse{Status: &cri.PodSandboxStatus{
-			Id: id, Metadata: s.config.Metadata, State: s.state(), CreatedAt: s.created.UnixNano(),
-			Network: &cri.PodSandboxNetworkStatus{Ip: "10.0.0.1"}, Labels: s.config.Labels, Annotations: s.config.Annotations,
+			Id:          id,
+			Metadata:    s.config.Metadata,
+			State:       s.state(),
+			CreatedAt:   s.created.UnixNano(),
+			Network:     &cri.PodSandboxNetworkStatus{Ip: "10.0.0.1"},
+			Labels:      s.config.Labels,
+			Annotations: s.config.Annotations,
 			Linux: &cri.LinuxPodSandboxStatus{
 				Namespaces: &cri.Namespace{Options: s.config.Linux.SecurityContext.NamespaceOptions}},
 		}}
@@ -267,8 +273,13 @@ func (r *Runtime) ListPodSandbox(_ context.Context, filter *cri.PodSandboxFilter
 	err = r.call("ListPodSandbox", func() error {
 		for id, s := range r.sandboxes {
 			if selects(filter.GetLabelSelector(), s.config.Labels) {
-				list = append(list, &cri.PodSandbox{Id: id, Metadata: s.config.Metadata, State: s.state(),
-					CreatedAt: s.created.UnixNano(), Labels: s.config.Labels})
+				list = append(list, &cri.PodSandbox{
+					Id:        id,
+					Metadata:  s.config.Metadata,
+					State:     s.state(),
+					CreatedAt: s.created.UnixNano(),
+					Labels:    s.config.Labels,
+				})
 			}
 		}
 		return nil
@@ -380,8 +391,14 @@ func (r *Runtime) ListContainers(_ context.Context, filter *cri.ContainerFilter)
 		for id, c := range r.containers {
 			if selects(filter.GetLabelSelector(), c.config.Labels) &&
 				(filter.GetPodSandboxId() == "" || filter.GetPodSandboxId() == c.sandbox) {
-				list = append(list, &cri.Container{Id: id, PodSandboxId: c.sandbox, Metadata: c.config.Metadata, State: c.state,
-					CreatedAt: c.created.UnixNano(), Labels: c.config.Labels})
+				list = append(list, &cri.Container{
+					Id:           id,
+					PodSandboxId: c.sandbox,
+					Metadata:     c.config.Metadata,
+					State:        c.state,
+					CreatedAt:    c.created.UnixNano(),
+					Labels:       c.config.Labels,
+				})
 			}
 		}
 		return nil
@@ -398,8 +415,14 @@ func (r *Runtime) ContainerStatus(_ context.Context, id string, _ bool) (respons
 			return notFound("container", id)
 		}
 		s := &cri.ContainerStatus{
-			Id: id, Metadata: c.config.Metadata, State: c.state, CreatedAt: c.created.UnixNano(), Image: c.config.Image,
-			Labels: c.config.Labels, Annotations: c.config.Annotations, ExitCode: c.code,
+			Id:          id,
+			Metadata:    c.config.Metadata,
+			State:       c.state,
+			CreatedAt:   c.created.UnixNano(),
+			Image:       c.config.Image,
+			Labels:      c.config.Labels,
+			Annotations: c.config.Annotations,
+			ExitCode:    c.code,
 		}
 		if !c.started.IsZero() {
 			s.StartedAt = c.started.UnixNano()

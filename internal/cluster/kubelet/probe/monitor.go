@@ -69,11 +69,16 @@ func (m *Monitor) Watch(c Container) {
 	ctx, cancel := context.WithCancel(context.Background())
 	demanding, demanded := context.WithCancel(ctx)
 	started := c.Spec.StartupProbe == nil || c.WasStarted
-	w := &watch{Container: c, cancel: cancel, demanded: demanded, state: State{
-		Started: started,
-		Ready:   started && (c.Spec.ReadinessProbe == nil || c.WasReady),
-		Alive:   true,
-	}}
+	w := &watch{
+		Container: c,
+		cancel:    cancel,
+		demanded:  demanded,
+		state: State{
+			Started: started,
+			Ready:   started && (c.Spec.ReadinessProbe == nil || c.WasReady),
+			Alive:   true,
+		},
+	}
 	m.watched[c.ID] = w
 	if c.Spec.StartupProbe != nil || c.Spec.ReadinessProbe != nil || c.Spec.LivenessProbe != nil {
 		m.running.Go(func() { m.run(ctx, demanding, w) })

@@ -83,10 +83,13 @@ func (p Prober) http(ctx context.Context, spec *v1.Probe, c Container, timeout t
 		return probe.Unknown, "", err
 	}
 	client := http.Client{
-		Timeout: timeout, CheckRedirect: httpprobe.RedirectChecker(false),
+		Timeout:       timeout,
+		CheckRedirect: httpprobe.RedirectChecker(false),
 		Transport: &http.Transport{
-			DialContext: p.Dial, DisableKeepAlives: true, DisableCompression: true,
-			TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // as upstream: probes do not check identity
+			DialContext:        p.Dial,
+			DisableKeepAlives:  true,
+			DisableCompression: true,
+			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // as upstream: probes do not check identity
 		},
 	}
 	return httpprobe.DoHTTPProbe(request.WithContext(ctx), &client)

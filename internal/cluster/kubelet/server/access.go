@@ -42,15 +42,19 @@ func newAccess(node string, clients *x509.CertPool, api kubernetes.Interface) ac
 		// The durations are the kubelet's defaults.
 		backoff := webhook.DefaultRetryBackoffWithInitialDelay(500 * time.Millisecond)
 		tokens, _, err := authenticatorfactory.DelegatingAuthenticatorConfig{
-			TokenAccessReviewClient: api.AuthenticationV1(), TokenAccessReviewTimeout: 10 * time.Second,
-			WebhookRetryBackoff: &backoff, CacheTTL: 2 * time.Minute,
+			TokenAccessReviewClient:  api.AuthenticationV1(),
+			TokenAccessReviewTimeout: 10 * time.Second,
+			WebhookRetryBackoff:      &backoff,
+			CacheTTL:                 2 * time.Minute,
 		}.New()
 		if err != nil {
 			return reviews{}, fmt.Errorf("review tokens: %w", err)
 		}
 		permissions, err := authorizerfactory.DelegatingAuthorizerConfig{
-			SubjectAccessReviewClient: api.AuthorizationV1(), AllowCacheTTL: 5 * time.Minute, DenyCacheTTL: 30 * time.Second,
-			WebhookRetryBackoff: &backoff,
+			SubjectAccessReviewClient: api.AuthorizationV1(),
+			AllowCacheTTL:             5 * time.Minute,
+			DenyCacheTTL:              30 * time.Second,
+			WebhookRetryBackoff:       &backoff,
 		}.New()
 		if err != nil {
 			return reviews{}, fmt.Errorf("review permissions: %w", err)
@@ -116,8 +120,16 @@ func (a access) needed(client user.Info, r *http.Request) (all []authorizer.Attr
 		subresources = []string{"pods", "proxy"}
 	}
 	for _, subresource := range subresources {
-		all = append(all, authorizer.AttributesRecord{User: client, Verb: verb, APIVersion: "v1", Resource: "nodes",
-			Subresource: subresource, Name: a.node, ResourceRequest: true, Path: r.URL.Path})
+		all = append(all, authorizer.AttributesRecord{
+			User:            client,
+			Verb:            verb,
+			APIVersion:      "v1",
+			Resource:        "nodes",
+			Subresource:     subresource,
+			Name:            a.node,
+			ResourceRequest: true,
+			Path:            r.URL.Path,
+		})
 	}
 	return all
 }

@@ -25,7 +25,8 @@ import (
 // instances returns all instances of a container, the newest first.
 func (s Server) instances(ctx context.Context, pod *v1.Pod, container string) ([]*cri.Container, error) {
 	list, err := s.Runtime.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: map[string]string{
-		kubelettypes.KubernetesPodUIDLabel: string(pod.UID), kubelettypes.KubernetesContainerNameLabel: container,
+		kubelettypes.KubernetesPodUIDLabel:        string(pod.UID),
+		kubelettypes.KubernetesContainerNameLabel: container,
 	}})
 	slices.SortFunc(list, func(a, b *cri.Container) int { // not by time: the clock may have been set back
 		return cmp.Compare(b.GetMetadata().GetAttempt(), a.GetMetadata().GetAttempt())

@@ -71,9 +71,10 @@ func (s Server) Serve(ctx context.Context, listener net.Listener, certificate fu
 		BaseContext:       func(net.Listener) context.Context { return base },
 		TLSConfig: &tls.Config{
 			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate(), nil },
-			ClientCAs:      clients, ClientAuth: tls.VerifyClientCertIfGiven,
-			MinVersion: tls.VersionTLS12,
-			NextProtos: []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
+			ClientCAs:      clients,
+			ClientAuth:     tls.VerifyClientCertIfGiven,
+			MinVersion:     tls.VersionTLS12,
+			NextProtos:     []string{"http/1.1"}, // SPDY and WebSocket take over the connection; HTTP/2 does not allow that
 		},
 	}
 	// The grace period is for clients that have just connected. Long requests, such as following a log, end with base.
@@ -123,8 +124,12 @@ func (s Server) exec(w http.ResponseWriter, r *http.Request) {
 		}
 		q := r.URL.Query()
 		response, err := s.Runtime.Exec(ctx, &cri.ExecRequest{
-			ContainerId: c.Id, Cmd: q["command"], Tty: isTrue(q, v1.ExecTTYParam), Stdin: isTrue(q, v1.ExecStdinParam),
-			Stdout: isTrue(q, v1.ExecStdoutParam), Stderr: isTrue(q, v1.ExecStderrParam) && !isTrue(q, v1.ExecTTYParam),
+			ContainerId: c.Id,
+			Cmd:         q["command"],
+			Tty:         isTrue(q, v1.ExecTTYParam),
+			Stdin:       isTrue(q, v1.ExecStdinParam),
+			Stdout:      isTrue(q, v1.ExecStdoutParam),
+			Stderr:      isTrue(q, v1.ExecStderrParam) && !isTrue(q, v1.ExecTTYParam),
 		})
 		return response.GetUrl(), err
 	})
@@ -148,8 +153,11 @@ func (s Server) attach(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		tty := isTrue(q, v1.ExecTTYParam)
 		response, err := s.Runtime.Attach(ctx, &cri.AttachRequest{
-			ContainerId: c.Id, Tty: tty, Stdin: isTrue(q, v1.ExecStdinParam),
-			Stdout: isTrue(q, v1.ExecStdoutParam), Stderr: isTrue(q, v1.ExecStderrParam) && !tty,
+			ContainerId: c.Id,
+			Tty:         tty,
+			Stdin:       isTrue(q, v1.ExecStdinParam),
+			Stdout:      isTrue(q, v1.ExecStdoutParam),
+			Stderr:      isTrue(q, v1.ExecStderrParam) && !tty,
 		})
 		return response.GetUrl(), err
 	})

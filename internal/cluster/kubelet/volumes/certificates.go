@@ -28,8 +28,11 @@ func (v Volumes) credentialFiles(pod *v1.Pod, volume *v1.Volume, source int) (fi
 	spec := volume.Projected.Sources[source].PodCertificate
 	result := make(files)
 	key, chain, missing := v.Certificates.Credentials(pod, volume.Name, source)
-	contents := map[string][]byte{spec.KeyPath: key, spec.CertificateChainPath: chain,
-		spec.CredentialBundlePath: slices.Concat(key, chain)}
+	contents := map[string][]byte{
+		spec.KeyPath:              key,
+		spec.CertificateChainPath: chain,
+		spec.CredentialBundlePath: slices.Concat(key, chain),
+	}
 	delete(contents, "")
 	for path, content := range contents {
 		if missing != nil {

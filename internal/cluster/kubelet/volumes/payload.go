@@ -141,8 +141,12 @@ func privateFile(pod *v1.Pod, content []byte, mode int32) volumeutil.FileProject
 func (v Volumes) tokenFile(pod *v1.Pod, spec *v1.ServiceAccountTokenProjection, mode int32) (files, error) {
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 		ExpirationSeconds: spec.ExpirationSeconds,
-		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name,
-			UID: pod.UID},
+		BoundObjectRef: &authenticationv1.BoundObjectReference{
+			APIVersion: "v1",
+			Kind:       "Pod",
+			Name:       pod.Name,
+			UID:        pod.UID,
+		},
 	}}
 	if spec.Audience != "" {
 		request.Spec.Audiences = []string{spec.Audience}

@@ -182,11 +182,13 @@ func hostPath(spec *v1.HostPathVolumeSource) error {
 		return fmt.Errorf("hostPath type check failed: %w", err)
 	}
 	is := map[v1.HostPathType]bool{
-		v1.HostPathDirectoryOrCreate: fi.IsDir(), v1.HostPathDirectory: fi.IsDir(),
-		v1.HostPathFileOrCreate: fi.Mode().IsRegular(), v1.HostPathFile: fi.Mode().IsRegular(),
-		v1.HostPathSocket:   fi.Mode()&fs.ModeSocket != 0,
-		v1.HostPathCharDev:  fi.Mode()&fs.ModeCharDevice != 0,
-		v1.HostPathBlockDev: fi.Mode()&fs.ModeDevice != 0 && fi.Mode()&fs.ModeCharDevice == 0,
+		v1.HostPathDirectoryOrCreate: fi.IsDir(),
+		v1.HostPathDirectory:         fi.IsDir(),
+		v1.HostPathFileOrCreate:      fi.Mode().IsRegular(),
+		v1.HostPathFile:              fi.Mode().IsRegular(),
+		v1.HostPathSocket:            fi.Mode()&fs.ModeSocket != 0,
+		v1.HostPathCharDev:           fi.Mode()&fs.ModeCharDevice != 0,
+		v1.HostPathBlockDev:          fi.Mode()&fs.ModeDevice != 0 && fi.Mode()&fs.ModeCharDevice == 0,
 	}
 	if !is[*spec.Type] {
 		return fmt.Errorf("hostPath type check failed: %s is not a %s", spec.Path, *spec.Type)
@@ -225,8 +227,13 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 		}
 	}
 	host, _, err := paths.PrepareSafeSubpath(subpath.Subpath{ // on Linux, the cleanup function does nothing
-		VolumeMountIndex: index, Path: full, VolumeName: name, VolumePath: vol.Path, PodDir: v.PodDir(
-			pod.UID), ContainerName: container,
+		VolumeMountIndex: index,
+		Path:             full,
+		VolumeName:       name,
+		VolumePath:       vol.Path,
+		PodDir: v.PodDir(
+			pod.UID),
+		ContainerName: container,
 	})
 	if err != nil {
 		return "", fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q: %w", name, container, err)

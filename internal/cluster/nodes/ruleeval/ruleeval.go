@@ -40,8 +40,16 @@ type Link struct {
 
 // Reply returns the packets that answer p.
 func (p Packet) Reply() Packet {
-	r := Packet{Hook: p.Hook, In: p.Out, Out: p.In, Src: p.Dst, Dst: p.Src, Protocol: p.Protocol, established: true,
-		Translated: p.Translated}
+	r := Packet{
+		Hook:        p.Hook,
+		In:          p.Out,
+		Out:         p.In,
+		Src:         p.Dst,
+		Dst:         p.Src,
+		Protocol:    p.Protocol,
+		established: true,
+		Translated:  p.Translated,
+	}
 	if p.Hook == nfnl.Input {
 		r.Hook = nfnl.Output
 	}
@@ -80,8 +88,13 @@ type Evaluator struct {
 
 // NewEvaluator returns an evaluator for the table of a chain.
 func NewEvaluator(conn *nfnl.Conn, family nfnl.Family, ch nfnl.Chain, p Packet) *Evaluator {
-	return &Evaluator{Packet: p, ip: family, conn: conn, table: nfnl.Table{Family: ch.Family, Name: ch.Table},
-		done: map[string]Outcome{}}
+	return &Evaluator{
+		Packet: p,
+		ip:     family,
+		conn:   conn,
+		table:  nfnl.Table{Family: ch.Family, Name: ch.Table},
+		done:   map[string]Outcome{},
+	}
 }
 
 // Visited returns the outcome of each chain that the packet has passed.

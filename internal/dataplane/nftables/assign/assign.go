@@ -304,9 +304,12 @@ func (a *assignment) leave(key nftables.PoolKey, id uint32) {
 // holdAddrs collects the addresses of the plan. Without Reap, it keeps removed addresses too, so that their other ports
 // stay closed.
 func (a *assignment) holdAddrs() {
-	for set, addrs := range map[rules.SetName][]netip.Addr{rules.SetHairpin: a.plan.HairpinIPs,
-		rules.SetVIP: a.plan.ClusterIPs,
-		rules.SetLB:  a.plan.LoadBalancerIPs, rules.SetPassthrough: a.plan.PassthroughIPs} {
+	for set, addrs := range map[rules.SetName][]netip.Addr{
+		rules.SetHairpin:     a.plan.HairpinIPs,
+		rules.SetVIP:         a.plan.ClusterIPs,
+		rules.SetLB:          a.plan.LoadBalancerIPs,
+		rules.SetPassthrough: a.plan.PassthroughIPs,
+	} {
 		for _, addr := range addrs {
 			if addr.Is6() == a.previous.is6 {
 				a.of.addrs = append(a.of.addrs, address{set, addr})

@@ -128,10 +128,17 @@ func Open(cfg Config) (*Applier, error) {
 		cfg.Kernel, cfg.Conntrack = conn, conn
 		cfg.IPv4Only = cfg.IPv4Only || !netns.HasIPv6()
 	}
-	a := &Applier{cfg: cfg, own: own, kernel: &watched{Kernel: cfg.Kernel},
-		flows: conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log), metrics: newMetrics(),
-		except: services{}, dirty: services{}, gone: services{},
-		reread: map[model.ServiceName]*model.Service{}}
+	a := &Applier{
+		cfg:     cfg,
+		own:     own,
+		kernel:  &watched{Kernel: cfg.Kernel},
+		flows:   conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
+		metrics: newMetrics(),
+		except:  services{},
+		dirty:   services{},
+		gone:    services{},
+		reread:  map[model.ServiceName]*model.Service{},
+	}
 	if own {
 		a.limits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}

@@ -90,8 +90,11 @@ func (t *table) read() error {
 		}
 		err := t.each(set, restart, func(e rules.Element) { t.state.Apply(e, false) },
 			func(n nfnl.Element) {
-				foreign = append(foreign, nfnl.Element{Key: bytes.Clone(n.Key), KeyEnd: bytes.Clone(n.KeyEnd),
-					CatchAll: n.CatchAll})
+				foreign = append(foreign, nfnl.Element{
+					Key:      bytes.Clone(n.Key),
+					KeyEnd:   bytes.Clone(n.KeyEnd),
+					CatchAll: n.CatchAll,
+				})
 			})
 		if err != nil {
 			return err

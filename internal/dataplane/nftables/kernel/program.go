@@ -153,8 +153,14 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 
 // round brings some Services to their plans, and records what has to happen in the next round.
 func (a *Applier) round(ctx context.Context, next *model.Snapshot, names services, reap bool) (*round, error) {
-	r := &round{tables: a.tables, metrics: &a.metrics, batch: nfnl.NewBatch(), failed: failures{}, left: services{},
-		plan: func(n model.ServiceName) assign.Plan { return a.plan(next, n, reap) }}
+	r := &round{
+		tables:  a.tables,
+		metrics: &a.metrics,
+		batch:   nfnl.NewBatch(),
+		failed:  failures{},
+		left:    services{},
+		plan:    func(n model.ServiceName) assign.Plan { return a.plan(next, n, reap) },
+	}
 	err := r.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
 	a.lost = a.lost || err != nil
 	a.sweep = a.sweep || r.refused
@@ -175,11 +181,15 @@ func (a *Applier) plan(next *model.Snapshot, n model.ServiceName, reap bool) ass
 	plan := func(n model.ServiceName) *nftables.ServicePlan {
 		return nftables.PlanService(next.Service(n), next.Node, a.except[n])
 	}
-	return assign.Plan{Name: n, ServicePlan: plan(n), Reap: reap,
+	return assign.Plan{
+		Name:        n,
+		ServicePlan: plan(n),
+		Reap:        reap,
 		WantsFrontend: func(other model.ServiceName, k nftables.Key) bool {
 			_, _, wants := plan(other).Frontend(k)
 			return wants
-		}}
+		},
+	}
 }
 
 // sweepAll deletes the elements that belong to no Service.
@@ -197,12 +207,17 @@ func (a *Applier) sweepAll() error {
 
 // cleanFlows deletes the flows that no longer lead anywhere.
 func (a *Applier) cleanFlows(next *model.Snapshot) {
-	a.flows.Clean(conntrack.ProgrammedState{Snapshot: next, Excluded: a.except, Pending: a.dirty, FailedClosed: a.closed,
+	a.flows.Clean(conntrack.ProgrammedState{
+		Snapshot:     next,
+		Excluded:     a.except,
+		Pending:      a.dirty,
+		FailedClosed: a.closed,
 		HasFrontend: func(k nftables.Key) bool {
 			_, ok := a.lookup(k)
 			if !ok && slices.Contains(next.Node.Addrs, k.Addr) { // earlier versions had a NodePort at each address
 				_, ok = a.lookup(k.WithUnspecifiedAddr())
 			}
 			return ok
-		}})
+		},
+	})
 }

@@ -62,8 +62,11 @@ func ClassFromPlan(c nftables.Class) Class {
 	case model.Drop:
 		return DropClass
 	}
-	return Class{Slots: uint32(c.Slots), AffinitySeconds: uint32(math.Ceil(min(c.Affinity, longestAffinity).Seconds())),
-		Unserved: c.Unserved}
+	return Class{
+		Slots:           uint32(c.Slots),
+		AffinitySeconds: uint32(math.Ceil(min(c.Affinity, longestAffinity).Seconds())),
+		Unserved:        c.Unserved,
+	}
 }
 
 // ToPlan is the reverse of ClassOf.

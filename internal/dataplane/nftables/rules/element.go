@@ -184,9 +184,14 @@ func (f *Family) NodeElements(p nftables.NodePlan, serviceCIDRs []netip.Prefix) 
 	outside := number(number(nil, 0), uint32(model.Outside))
 	scope := []nfnl.Element{{CatchAll: true, Data: outside}}
 	scope = append(scope, f.intervals(p.InsideCIDRs, inside)...)
-	out := map[SetName][]nfnl.Element{SetScope: scope, SetLink: linkScopes(p.PodInterfaces), SetNode: nil,
+	out := map[SetName][]nfnl.Element{
+		SetScope:         scope,
+		SetLink:          linkScopes(p.PodInterfaces),
+		SetNode:          nil,
 		SetCombinedScope: {{CatchAll: true, Data: inside}, {Key: outside, Data: outside}},
-		SetServiceCIDRs:  f.intervals(serviceCIDRs, nil), SetNodePorts: f.intervals(p.NodePortCIDRs, nil)}
+		SetServiceCIDRs:  f.intervals(serviceCIDRs, nil),
+		SetNodePorts:     f.intervals(p.NodePortCIDRs, nil),
+	}
 	source := p.Source4
 	if f.Is6 {
 		source = p.Source6

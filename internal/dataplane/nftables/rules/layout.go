@@ -71,10 +71,27 @@ type Family struct {
 
 // IPv4 and IPv6 are the families that a node can have.
 var (
-	IPv4 = &Family{ID: nfnl.IPv4, addrType: nfnl.TypeAddr4, addrLen: 4, words: 1, saddr: 12, daddr: 16,
-		icmp: unix.IPPROTO_ICMP, echoRequest: 8}
-	IPv6 = &Family{ID: nfnl.IPv6, Is6: true, addrType: nfnl.TypeAddr6, addrLen: 16, words: 4, saddr: 8, daddr: 24,
-		icmp: unix.IPPROTO_ICMPV6, echoRequest: 128}
+	IPv4 = &Family{
+		ID:          nfnl.IPv4,
+		addrType:    nfnl.TypeAddr4,
+		addrLen:     4,
+		words:       1,
+		saddr:       12,
+		daddr:       16,
+		icmp:        unix.IPPROTO_ICMP,
+		echoRequest: 8,
+	}
+	IPv6 = &Family{
+		ID:          nfnl.IPv6,
+		Is6:         true,
+		addrType:    nfnl.TypeAddr6,
+		addrLen:     16,
+		words:       4,
+		saddr:       8,
+		daddr:       24,
+		icmp:        unix.IPPROTO_ICMPV6,
+		echoRequest: 128,
+	}
 )
 
 // sets returns the sets of the table, in an order in which they can be created.
@@ -84,20 +101,44 @@ func (r Table) sets() []nfnl.Set {
 	key := nfnl.Concat(mark, f.addrType, nfnl.TypeProto, nfnl.TypePort)
 	pair := nfnl.Concat(mark, mark)
 	sets := []nfnl.Set{
-		{Name: SetScope, Flags: nfnl.Map | nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen, DataType: pair,
-			DataLen: 8},
-		{Name: SetLink, Flags: nfnl.Map | nfnl.Interval, KeyType: nfnl.TypeIfName, KeyLen: nfnl.InterfaceNameSize,
-			DataType: mark, DataLen: 4},
+		{
+			Name:     SetScope,
+			Flags:    nfnl.Map | nfnl.Interval,
+			KeyType:  f.addrType,
+			KeyLen:   f.addrLen,
+			DataType: pair,
+			DataLen:  8,
+		},
+		{
+			Name:     SetLink,
+			Flags:    nfnl.Map | nfnl.Interval,
+			KeyType:  nfnl.TypeIfName,
+			KeyLen:   nfnl.InterfaceNameSize,
+			DataType: mark,
+			DataLen:  4,
+		},
 		{Name: SetCombinedScope, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
 		{Name: SetNodePorts, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
 		{Name: SetNode, Flags: nfnl.Map, KeyType: mark, KeyLen: 4, DataType: f.addrType, DataLen: f.addrLen},
 		{Name: SetServiceCIDRs, Flags: nfnl.Interval, KeyType: f.addrType, KeyLen: f.addrLen},
-		{Name: SetService, Flags: nfnl.Map, KeyType: key, KeyLen: f.addrLen + 12,
-			DataType: nfnl.Concat(mark, mark, mark, mark), DataLen: 16},
+		{
+			Name:     SetService,
+			Flags:    nfnl.Map,
+			KeyType:  key,
+			KeyLen:   f.addrLen + 12,
+			DataType: nfnl.Concat(mark, mark, mark, mark),
+			DataLen:  16,
+		},
 		{Name: SetClass, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: nfnl.TypeVerdict},
 		{Name: SetSlot, Flags: nfnl.Map, KeyType: pair, KeyLen: 8, DataType: pair, DataLen: 8},
-		{Name: SetEndpoint, Flags: nfnl.Map, KeyType: mark, KeyLen: 4,
-			DataType: nfnl.Concat(f.addrType, nfnl.TypePort), DataLen: f.addrLen + 4},
+		{
+			Name:     SetEndpoint,
+			Flags:    nfnl.Map,
+			KeyType:  mark,
+			KeyLen:   4,
+			DataType: nfnl.Concat(f.addrType, nfnl.TypePort),
+			DataLen:  f.addrLen + 4,
+		},
 		{
 			Name:             SetAffinity,
 			Flags:            nfnl.Map | nfnl.Timeout | nfnl.Dynamic,
@@ -108,8 +149,13 @@ func (r Table) sets() []nfnl.Set {
 			Size:             uint32(r.MaxAffinityClients),
 			DefaultTimeoutMS: 10800 * 1000,
 		},
-		{Name: SetSourceRanges, Flags: nfnl.Interval | nfnl.Concatenated, KeyType: nfnl.Concat(mark, f.addrType),
-			KeyLen: f.addrLen + 4, FieldLens: [4]uint32{4, f.addrLen}},
+		{
+			Name:      SetSourceRanges,
+			Flags:     nfnl.Interval | nfnl.Concatenated,
+			KeyType:   nfnl.Concat(mark, f.addrType),
+			KeyLen:    f.addrLen + 4,
+			FieldLens: [4]uint32{4, f.addrLen},
+		},
 		{Name: SetMasquerade, KeyType: key, KeyLen: f.addrLen + 12},
 		{Name: SetHairpin, KeyType: nfnl.Concat(f.addrType, f.addrType), KeyLen: 2 * f.addrLen},
 		{Name: SetVIP, KeyType: f.addrType, KeyLen: f.addrLen},
@@ -155,8 +201,12 @@ func (r *reader) port() uint16     { return binary.BigEndian.Uint16(r.take(4)) }
 func (r *reader) addr() netip.Addr { a, _ := netip.AddrFromSlice(r.take(int(r.f.addrLen))); return a }
 
 func (r *reader) frontend() nftables.Key {
-	return nftables.Key{Scope: model.Scope(r.number()), Addr: r.addr(), Protocol: model.Protocol(r.take(4)[0]),
-		Port: r.port()}
+	return nftables.Key{
+		Scope:    model.Scope(r.number()),
+		Addr:     r.addr(),
+		Protocol: model.Protocol(r.take(4)[0]),
+		Port:     r.port(),
+	}
 }
 
 // bounds returns the first and the last address of a prefix.

@@ -53,9 +53,15 @@ func decodeDenial(node string, d netpol.Direction, e nfnl.Element) netpol.Denial
 	length := (len(e.Key) - 8) / 2
 	from, _ := netip.AddrFromSlice(e.Key[:length])
 	to, _ := netip.AddrFromSlice(e.Key[length : 2*length])
-	return netpol.Denial{Node: node, Direction: d, From: from, Protocol: model.Protocol(e.Key[2*length]),
-		To: netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*length+4:])), Packets: e.Packets,
-		TTLSeconds: int(e.ExpiresMS / 1000)}
+	return netpol.Denial{
+		Node:       node,
+		Direction:  d,
+		From:       from,
+		Protocol:   model.Protocol(e.Key[2*length]),
+		To:         netip.AddrPortFrom(to, binary.BigEndian.Uint16(e.Key[2*length+4:])),
+		Packets:    e.Packets,
+		TTLSeconds: int(e.ExpiresMS / 1000),
+	}
 }
 
 func (a *Applier) describe(d *netpol.Denial) {

@@ -71,8 +71,14 @@ func (n *node) flows(yield func(flow)) error {
 	for _, family := range n.Families {
 		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, family.icmp()} {
 			err := n.conn.Flows(nfnl.FamilyOf(family.ClusterDNS), protocol, func(tracked nfnl.Flow) {
-				f := flow{Flow: tracked, node: n, pods: family.PodCIDR, from: tracked.Src.Addr(), to: tracked.ReplySrc,
-					ofNode: slices.Contains(own, tracked.Src.Addr())}
+				f := flow{
+					Flow:   tracked,
+					node:   n,
+					pods:   family.PodCIDR,
+					from:   tracked.Src.Addr(),
+					to:     tracked.ReplySrc,
+					ofNode: slices.Contains(own, tracked.Src.Addr()),
+				}
 				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
 					f.to = tracked.Dst
 				}

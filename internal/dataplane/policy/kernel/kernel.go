@@ -56,8 +56,12 @@ type Applier struct {
 
 // Open changes nothing yet, so the tables of an earlier process stay in force until the first Update.
 func Open(cfg Config) (*Applier, error) {
-	a := &Applier{cfg: cfg, policies: map[model.ObjectName]*model.NetworkPolicy{},
-		members: map[netip.Addr]*policy.Member{}, tooLarge: map[model.ObjectName]string{}}
+	a := &Applier{
+		cfg:      cfg,
+		policies: map[model.ObjectName]*model.NetworkPolicy{},
+		members:  map[netip.Addr]*policy.Member{},
+		tooLarge: map[model.ObjectName]string{},
+	}
 	for _, n := range cfg.Nodes {
 		conn, err := nfnl.Open(n.Netns)
 		if err != nil {

@@ -86,17 +86,28 @@ func (l layout) sets() []nfnl.Set {
 	port := nfnl.Concat(mark, nfnl.TypeProto, nfnl.TypePort)
 	all := []nfnl.Set{
 		{Name: string(policy.SetPod), Flags: nfnl.Map, KeyType: addr, KeyLen: length, DataType: three, DataLen: 12},
-		{Name: string(policy.SetPeer), Flags: nfnl.Map, KeyType: nfnl.Concat(addr, mark), KeyLen: length + 4, DataType: two,
-			DataLen: 8},
+		{
+			Name:     string(policy.SetPeer),
+			Flags:    nfnl.Map,
+			KeyType:  nfnl.Concat(addr, mark),
+			KeyLen:   length + 4,
+			DataType: two,
+			DataLen:  8,
+		},
 		{Name: string(policy.SetGrant), Flags: nfnl.Map, KeyType: three, KeyLen: 12, DataType: two, DataLen: 8},
 		{Name: string(policy.SetPort), KeyType: port, KeyLen: 12},
 		{Name: string(policy.SetPortPage), KeyType: port, KeyLen: 12},
 		{Name: setSelf, KeyType: nfnl.Concat(addr, addr), KeyLen: 2 * length},
 	}
 	for _, d := range netpol.Directions() {
-		all = append(all, nfnl.Set{Name: denied(d), Flags: nfnl.Dynamic | nfnl.Timeout, Size: MaxDenials,
-			KeyType: nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort), KeyLen: 2*length + 8,
-			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds())})
+		all = append(all, nfnl.Set{
+			Name:             denied(d),
+			Flags:            nfnl.Dynamic | nfnl.Timeout,
+			Size:             MaxDenials,
+			KeyType:          nfnl.Concat(addr, addr, nfnl.TypeProto, nfnl.TypePort),
+			KeyLen:           2*length + 8,
+			DefaultTimeoutMS: uint64(DenialTTL.Milliseconds()),
+		})
 	}
 	for i := range all {
 		all[i].Family, all[i].Table = l.id(), l.name

@@ -53,9 +53,16 @@ func (d Diagnostic) String() string {
 
 // NewWarning returns a Problem with a Code.
 func (d *Document) NewWarning(code model.Code, field, reason string) Diagnostic {
-	return Diagnostic{Position: d.Locate(field), Reason: reason, Warning: true, Code: code,
-		Object: model.ObjectRef{Kind: d.Header().Kind,
-			ObjectName: model.ObjectName{Namespace: d.Namespace(), Name: d.Header().Metadata.Name}}}
+	return Diagnostic{
+		Position: d.Locate(field),
+		Reason:   reason,
+		Warning:  true,
+		Code:     code,
+		Object: model.ObjectRef{
+			Kind:       d.Header().Kind,
+			ObjectName: model.ObjectName{Namespace: d.Namespace(), Name: d.Header().Metadata.Name},
+		},
+	}
 }
 
 // position returns a line of the document as a line of its file.

@@ -61,8 +61,13 @@ func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progre
 	if err != nil {
 		return nil, fmt.Errorf("--helm needs Helm 3.16 or later: %w", err)
 	}
-	r := &Renderer{ctx: ctx, program: program, kubeVersion: kubeVersion,
-		slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)), timeout: maxTime}
+	r := &Renderer{
+		ctx:         ctx,
+		program:     program,
+		kubeVersion: kubeVersion,
+		slots:       make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)),
+		timeout:     maxTime,
+	}
 	if r.store, err = newStore(ctx, hosts, progress); err != nil {
 		return nil, err
 	}

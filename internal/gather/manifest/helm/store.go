@@ -46,8 +46,11 @@ func newStore(ctx context.Context, hosts []string, progress io.Writer) (*store, 
 	if err != nil {
 		return nil, fmt.Errorf("find a folder for downloaded charts: %w", err)
 	}
-	return &store{client: newClient(ctx, hosts), folder: filepath.Join(cache, "minato", "charts"),
-		progress: log.New(progress, "", 0)}, nil
+	return &store{
+		client:   newClient(ctx, hosts),
+		folder:   filepath.Join(cache, "minato", "charts"),
+		progress: log.New(progress, "", 0),
+	}, nil
 }
 
 var errNoDownloads = errors.New("--helm-download fetches it")

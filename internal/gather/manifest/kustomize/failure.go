@@ -121,8 +121,11 @@ func (b *build) failure(err error) document.Diagnostic {
 	at := b.locateFailure(message)
 	reason := b.causesIn(message)
 	if b.partial && !certain.MatchString(reason) {
-		return document.Diagnostic{Position: at, Warning: true,
-			Reason: "kustomize cannot render it without the parts that minato leaves out: " + reason}
+		return document.Diagnostic{
+			Position: at,
+			Warning:  true,
+			Reason:   "kustomize cannot render it without the parts that minato leaves out: " + reason,
+		}
 	}
 	return document.Diagnostic{Position: at, Reason: "kustomize cannot render it: " + reason}
 }

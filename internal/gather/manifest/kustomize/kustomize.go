@@ -141,9 +141,16 @@ func Render(t Target) Result {
 }
 
 func newBuild(t Target, forgiving bool) *build {
-	return &build{FileSystem: filesys.MakeFsOnDisk(), Target: t, top: cmp.Or(document.GitRoot(t.Dir), t.RootDir),
-		forgiving: forgiving, served: map[string][]byte{}, opaque: map[string]bool{},
-		written: map[string][]*document.Document{}, gaps: map[string]UnrenderedSource{}}
+	return &build{
+		FileSystem: filesys.MakeFsOnDisk(),
+		Target:     t,
+		top:        cmp.Or(document.GitRoot(t.Dir), t.RootDir),
+		forgiving:  forgiving,
+		served:     map[string][]byte{},
+		opaque:     map[string]bool{},
+		written:    map[string][]*document.Document{},
+		gaps:       map[string]UnrenderedSource{},
+	}
 }
 
 func (b *build) run() (objects resmap.ResMap, err error) {

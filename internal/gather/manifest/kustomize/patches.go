@@ -81,8 +81,12 @@ func (c *cleaner) patch(field string, p Patch) (all []Patch) {
 		// A patch with a target may find nothing.
 		if h := d.Header(); c.forgiving && p.Target == nil && h.Kind != "" {
 			value, _ := d.JSON()
-			all = append(all, Patch{Patch: string(value), Options: p.Options, Target: &types.Selector{
-				ResId: resid.ResId{Gvk: resid.Gvk{Kind: h.Kind}, Name: regexp.QuoteMeta(h.Metadata.Name)}}})
+			all = append(all, Patch{
+				Patch:   string(value),
+				Options: p.Options,
+				Target: &types.Selector{
+					ResId: resid.ResId{Gvk: resid.Gvk{Kind: h.Kind}, Name: regexp.QuoteMeta(h.Metadata.Name)}},
+			})
 		}
 	}
 	if len(all) == 0 {

@@ -140,8 +140,11 @@ func (s argoSource) edit(k *kustomize.Kustomization) {
 	k.Components, k.CommonAnnotations = append(k.Components, own.Components...), merged(k.CommonAnnotations,
 		own.CommonAnnotations)
 	if len(own.CommonLabels) > 0 {
-		k.Labels = append(k.Labels, kustomize.Label{Pairs: own.CommonLabels, IncludeSelectors: !own.LabelWithoutSelector,
-			IncludeTemplates: own.LabelIncludeTemplates})
+		k.Labels = append(k.Labels, kustomize.Label{
+			Pairs:            own.CommonLabels,
+			IncludeSelectors: !own.LabelWithoutSelector,
+			IncludeTemplates: own.LabelIncludeTemplates,
+		})
 	}
 }
 

@@ -24,44 +24,48 @@ type argoHelm struct {
 
 // release returns the chart of a source, which is the field of an Application. folder is empty for a remote chart.
 func (s argoSource) release(application []byte, field, folder string, at *place) *release {
-	return &release{at: at, folder: folder, complete: func(rel *helm.Release, all *deployment) {
-		h := s.Helm
-		rel.Chart = helm.Chart{Dir: folder, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
-		if !strings.Contains(s.RepoURL, "://") {
-			rel.Chart.Repository = "oci://" + s.RepoURL
-		} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
-			rel.Chart.Name = ""
-		}
-		rel.Settings = h.Parameters
-		rel.KubeVersion = h.KubeVersion
-		rel.APIVersions = h.APIVersions
-		rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
-		for _, entry := range h.ValueFiles {
-			switch file := valuesFile(entry, folder, at); {
-			case file != "" && all.addValues(rel, at.bound(), file), entry == "values.yaml": // the chart's own
-			case file == "" || document.IsFile(file) || (entry[0] == '$' && !isOwnSource(application, entry, at)):
-				rel.AddMissingValuesFile(entry)
-			case !h.IgnoreMissingValueFiles:
-				rel.Failf("there is no file %s", all.name(file))
+	return &release{
+		at:     at,
+		folder: folder,
+		complete: func(rel *helm.Release, all *deployment) {
+			h := s.Helm
+			rel.Chart = helm.Chart{Dir: folder, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
+			if !strings.Contains(s.RepoURL, "://") {
+				rel.Chart.Repository = "oci://" + s.RepoURL
+			} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
+				rel.Chart.Name = ""
 			}
-		}
-		for _, p := range h.FileParameters {
-			rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
-		}
-		// An ApplicationSet has the Application as its template.
-		written, prefix := rel.Source, map[bool]string{true: "spec.template."}[rel.Source.Header().Kind != "Application"]
-		filled := document.NewRendered(application, "", "", func(f string) document.Position {
-			return written.Locate(prefix + f)
-		})
-		if field := field + ".helm.values"; filled.Field(field+"Object") != nil {
-			rel.AddValuesField(filled, field+"Object")
-		} else {
-			rel.AddValuesField(filled, field)
-		}
-		if prefix != "" && placeholder.Match(filled.Field(field)) {
-			rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
-		}
-	}}
+			rel.Settings = h.Parameters
+			rel.KubeVersion = h.KubeVersion
+			rel.APIVersions = h.APIVersions
+			rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
+			for _, entry := range h.ValueFiles {
+				switch file := valuesFile(entry, folder, at); {
+				case file != "" && all.addValues(rel, at.bound(), file), entry == "values.yaml": // the chart's own
+				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isOwnSource(application, entry, at)):
+					rel.AddMissingValuesFile(entry)
+				case !h.IgnoreMissingValueFiles:
+					rel.Failf("there is no file %s", all.name(file))
+				}
+			}
+			for _, p := range h.FileParameters {
+				rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
+			}
+			// An ApplicationSet has the Application as its template.
+			written, prefix := rel.Source, map[bool]string{true: "spec.template."}[rel.Source.Header().Kind != "Application"]
+			filled := document.NewRendered(application, "", "", func(f string) document.Position {
+				return written.Locate(prefix + f)
+			})
+			if field := field + ".helm.values"; filled.Field(field+"Object") != nil {
+				rel.AddValuesField(filled, field+"Object")
+			} else {
+				rel.AddValuesField(filled, field)
+			}
+			if prefix != "" && placeholder.Match(filled.Field(field)) {
+				rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
+			}
+		},
+	}
 }
 
 // valuesFile returns the path of an entry of valueFiles, or "" if that is not known, or not in this repository.

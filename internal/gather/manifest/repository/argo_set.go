@@ -91,8 +91,13 @@ func (s argoSet) generate(written []byte, at *place) (all []parameters) {
 	case g.Clusters != nil: // one stands for all with these labels
 		labels := g.Clusters.Selector.MatchLabels
 		name := cmp.Or(normalize(k8slabels.Set(labels).String()), ownClusterName)
-		return []parameters{{"name": name, "nameNormalized": name, "server": name, "values": g.Clusters.Values,
-			"metadata": parameters{"labels": labels}}}
+		return []parameters{{
+			"name":           name,
+			"nameNormalized": name,
+			"server":         name,
+			"values":         g.Clusters.Values,
+			"metadata":       parameters{"labels": labels},
+		}}
 	case g.Matrix != nil:
 		for _, first := range selected(s.generate(g.Matrix.Generators[0], at), g.Matrix.Generators[0]) {
 			inner := s.fill(g.Matrix.Generators[1], first)
@@ -127,8 +132,11 @@ func selected(all []parameters, generator []byte) []parameters {
 		selector = append(selector, model.Requirement{Key: key, Values: []string{value}})
 	}
 	for _, e := range written.MatchExpressions {
-		selector = append(selector, model.Requirement{Key: e.Key, Values: e.Values,
-			Not: e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist})
+		selector = append(selector, model.Requirement{
+			Key:    e.Key,
+			Values: e.Values,
+			Not:    e.Operator == metav1.LabelSelectorOpNotIn || e.Operator == metav1.LabelSelectorOpDoesNotExist,
+		})
 	}
 	if bytes.Contains(generator, []byte(`"clusters":`)) { // the files do not tell their names and labels
 		return all
@@ -217,8 +225,14 @@ func normalize(name string) string {
 
 func (s argoSet) ofPath(folder, file string) parameters {
 	segments := strings.Split(folder, "/")
-	p := parameters{"path": folder, "basename": path.Base(folder), "basenameNormalized": normalize(path.Base(folder)),
-		"filename": file, "filenameNormalized": normalize(file), "segments": segments}
+	p := parameters{
+		"path":               folder,
+		"basename":           path.Base(folder),
+		"basenameNormalized": normalize(path.Base(folder)),
+		"filename":           file,
+		"filenameNormalized": normalize(file),
+		"segments":           segments,
+	}
 	if s.GoTemplate {
 		return parameters{"path": p}
 	}
@@ -283,7 +297,11 @@ func short(text string) string { return text[:min(len(text), 1024)] }
 // execute knows the functions that paths and names commonly use. Those of Argo CD could also read the environment.
 func execute(text string, p parameters) string {
 	t, err := template.New("").Funcs(template.FuncMap{
-		"normalize": normalize, "lower": strings.ToLower, "base": path.Base, "dir": path.Dir, "trim": strings.TrimSpace,
+		"normalize":  normalize,
+		"lower":      strings.ToLower,
+		"base":       path.Base,
+		"dir":        path.Dir,
+		"trim":       strings.TrimSpace,
 		"trimPrefix": func(prefix, s string) string { return strings.TrimPrefix(s, prefix) },
 		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
 		"replace":    func(old, with, s string) string { return strings.ReplaceAll(short(s), old, short(with)) },

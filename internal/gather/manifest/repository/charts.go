@@ -28,8 +28,12 @@ func (d *deployment) renderCharts(depth int) {
 	d.releases = nil
 	var waits []func() helm.Result
 	for _, by := range waiting {
-		rel := helm.Release{Title: by.Name, Source: by.written, Name: by.Release,
-			Namespace: cmp.Or(by.Namespace, d.namespace)}
+		rel := helm.Release{
+			Title:     by.Name,
+			Source:    by.written,
+			Name:      by.Release,
+			Namespace: cmp.Or(by.Namespace, d.namespace),
+		}
 		by.chart.complete(&rel, d)
 		if rel.Chart.Dir != "" {
 			rel.SetChartDir(by.chart.at.bound(), rel.Chart.Dir, d.name)
@@ -74,8 +78,11 @@ func (d *deployment) postRender(result *helm.Result, by deployer, patches []kust
 	})
 	result.Documents = patched.Documents
 	if patched.Failed { // kustomize's message may quote a Secret
-		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{Position: at, Warning: true,
-			Reason: by.Name + ": its postRenderers do not apply to the output of its chart"})
+		result.Complete, result.Problems = false, append(result.Problems, document.Diagnostic{
+			Position: at,
+			Warning:  true,
+			Reason:   by.Name + ": its postRenderers do not apply to the output of its chart",
+		})
 	}
 }
 
@@ -95,15 +102,23 @@ func (d *deployment) addChart(file string) {
 		if problem == nil && (meta.Name == "" || meta.Type == "library") {
 			continue
 		}
-		d.follow(deployer{written: written, UnrenderedSource: UnrenderedSource{Name: "the folder " + d.name(folder),
-			Release: normalize(cmp.Or(meta.Name, "chart"))},
-			chart: &release{at: &place{d.survey, file}, complete: func(rel *helm.Release, _ *deployment) {
-				for _, values := range d.namedValues() {
-					d.addValues(rel, "", values)
-				}
-				rel.Chart.Dir = folder
-				rel.ValuesGuessed = len(rel.Values) == 0
-			}}})
+		d.follow(deployer{
+			written: written,
+			UnrenderedSource: UnrenderedSource{
+				Name:    "the folder " + d.name(folder),
+				Release: normalize(cmp.Or(meta.Name, "chart")),
+			},
+			chart: &release{
+				at: &place{d.survey, file},
+				complete: func(rel *helm.Release, _ *deployment) {
+					for _, values := range d.namedValues() {
+						d.addValues(rel, "", values)
+					}
+					rel.Chart.Dir = folder
+					rel.ValuesGuessed = len(rel.Values) == 0
+				},
+			},
+		})
 	}
 }
 

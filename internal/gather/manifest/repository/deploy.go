@@ -117,8 +117,14 @@ type deployment struct {
 }
 
 func newDeployment(s *survey, e entry) *deployment {
-	return &deployment{survey: s, entry: e, clusters: map[string]*Root{}, seen: map[string]bool{}, settings: settings{},
-		deployedObjects: settings{}}
+	return &deployment{
+		survey:          s,
+		entry:           e,
+		clusters:        map[string]*Root{},
+		seen:            map[string]bool{},
+		settings:        settings{},
+		deployedObjects: settings{},
+	}
 }
 
 // deploy returns a root for each cluster that an entry deploys to.
@@ -228,8 +234,10 @@ func (d *deployment) follow(next deployer) {
 	switch {
 	case len(d.seen) > maxDeployers:
 		root := d.root("")
-		root.Problems = append(root.Problems, document.Diagnostic{Position: next.written.Locate(""),
-			Reason: fmt.Sprintf("its root has more than the limit of %d Kustomizations and Applications", maxDeployers)})
+		root.Problems = append(root.Problems, document.Diagnostic{
+			Position: next.written.Locate(""),
+			Reason:   fmt.Sprintf("its root has more than the limit of %d Kustomizations and Applications", maxDeployers),
+		})
 	case next.chart != nil && d.helm != nil:
 		d.releases = append(d.releases, next)
 	case next.folder == "":

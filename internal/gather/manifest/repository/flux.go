@@ -69,7 +69,10 @@ func fluxKustomization(d *document.Document, at *place) deployer {
 	if spec.PostBuild != nil {
 		spec.PostBuild.namespace = d.Namespace()
 	}
-	return deployer{folder: folder, cluster: spec.cluster(), variables: spec.PostBuild,
+	return deployer{
+		folder:           folder,
+		cluster:          spec.cluster(),
+		variables:        spec.PostBuild,
 		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
 		edit: func(k *kustomize.Kustomization) {
 			k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
@@ -84,7 +87,8 @@ func fluxKustomization(d *document.Document, at *place) deployer {
 				k.Labels = append(k.Labels, kustomize.Label{Pairs: common.Labels})
 				k.CommonAnnotations = merged(k.CommonAnnotations, common.Annotations)
 			}
-		}}
+		},
+	}
 }
 
 type artifactGenerator struct {

@@ -54,25 +54,32 @@ func helmRelease(d *document.Document, at *place) deployer {
 	value, _ := d.JSON()
 	common := specOf[fluxSpec](d)
 	spec := specOf[fluxRelease](d)
-	chart := &release{at: at, complete: func(rel *helm.Release, all *deployment) {
-		if d.Header().Kind == "HelmChart" {
-			specOf[k3sChart](d).complete(rel)
-			return
-		}
-		if common.ReleaseName == "" && common.TargetNamespace != "" {
-			rel.Name = shortened(common.TargetNamespace + "-" + rel.Name)
-		}
-		rel.Err = spec.findChart(rel, all, at)
-		spec.addValues(rel, all)
-	}}
+	chart := &release{
+		at: at,
+		complete: func(rel *helm.Release, all *deployment) {
+			if d.Header().Kind == "HelmChart" {
+				specOf[k3sChart](d).complete(rel)
+				return
+			}
+			if common.ReleaseName == "" && common.TargetNamespace != "" {
+				rel.Name = shortened(common.TargetNamespace + "-" + rel.Name)
+			}
+			rel.Err = spec.findChart(rel, all, at)
+			spec.addValues(rel, all)
+		},
+	}
 	for _, p := range spec.PostRenderers {
 		chart.patches = append(chart.patches, p.Kustomize.patches())
 	}
 	return deployer{
 		cluster: common.cluster(),
 		chart:   chart,
-		UnrenderedSource: UnrenderedSource{Namespace: cmp.Or(common.TargetNamespace,
-			d.Namespace()), Release: cmp.Or(common.ReleaseName, d.Header().Metadata.Name), Values: value},
+		UnrenderedSource: UnrenderedSource{
+			Namespace: cmp.Or(common.TargetNamespace,
+				d.Namespace()),
+			Release: cmp.Or(common.ReleaseName, d.Header().Metadata.Name),
+			Values:  value,
+		},
 	}
 }
 
@@ -153,8 +160,10 @@ func (s fluxRelease) addValues(rel *helm.Release, all *deployment) {
 			bare := strings.Trim(value, `"'`)
 			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath, Value: bare, ForceString: bare != value})
 		case from.TargetPath != "":
-			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath,
-				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalize(from.ValuesKey), "-", "_")) + "}"})
+			rel.Settings = append(rel.Settings, helm.Setting{
+				Name:  from.TargetPath,
+				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalize(from.ValuesKey), "-", "_")) + "}",
+			})
 		case known:
 			all.addConfigMap(rel, source, field)
 		default:

@@ -52,8 +52,11 @@ func (r *Repository) addPlain(s *survey, index int) {
 func (r *Repository) unused(s *survey, file string) []*document.Document {
 	documents := s.documents(file)
 	remark := func(reason string) {
-		r.Problems = append(r.Problems, document.Diagnostic{Position: document.Position{File: s.name(file)}, Warning: true,
-			Reason: reason})
+		r.Problems = append(r.Problems, document.Diagnostic{
+			Position: document.Position{File: s.name(file)},
+			Warning:  true,
+			Reason:   reason,
+		})
 	}
 	switch _, isKustomization := s.outlines[file]; {
 	case isKustomization:

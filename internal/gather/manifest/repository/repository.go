@@ -81,8 +81,11 @@ func Read(in Input) (*Repository, error) {
 		for _, chart := range s.charts {
 			folders = append(folders, s.name(filepath.Dir(chart.files[0])))
 		}
-		r.Problems = append(r.Problems, document.Diagnostic{Position: document.Position{File: plural.List(folders, 3)},
-			Warning: true, Reason: "charts are rendered only with --helm"})
+		r.Problems = append(r.Problems, document.Diagnostic{
+			Position: document.Position{File: plural.List(folders, 3)},
+			Warning:  true,
+			Reason:   "charts are rendered only with --helm",
+		})
 	}
 	return r, nil
 }

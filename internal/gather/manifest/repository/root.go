@@ -71,8 +71,11 @@ func (r *Root) leaveOut(d deployer) {
 		r.Problems = append(r.Problems, helm.Release{Title: d.Name, Source: d.written}.UnrenderedProblem())
 		return
 	}
-	r.Problems = append(r.Problems, document.Diagnostic{Position: d.written.Locate(""), Warning: true,
-		Reason: d.Name + ": it deploys something that is not in the files, or that minato cannot render"})
+	r.Problems = append(r.Problems, document.Diagnostic{
+		Position: d.written.Locate(""),
+		Warning:  true,
+		Reason:   d.Name + ": it deploys something that is not in the files, or that minato cannot render",
+	})
 }
 
 func (r *Root) include(other *Root) {

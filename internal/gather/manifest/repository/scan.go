@@ -52,9 +52,17 @@ type folder struct {
 }
 
 func newSurvey(in Input) (*survey, error) {
-	s := &survey{named: map[string]bool{}, outlines: map[string]kustomize.Outline{}, deployed: map[string]bool{},
-		read: map[string][]*document.Document{}, deployedBy: map[string]string{}, listed: map[string]bool{},
-		cwd: realPath("."), helm: in.Helm, namespace: cmp.Or(in.Namespace, "default")}
+	s := &survey{
+		named:      map[string]bool{},
+		outlines:   map[string]kustomize.Outline{},
+		deployed:   map[string]bool{},
+		read:       map[string][]*document.Document{},
+		deployedBy: map[string]string{},
+		listed:     map[string]bool{},
+		cwd:        realPath("."),
+		helm:       in.Helm,
+		namespace:  cmp.Or(in.Namespace, "default"),
+	}
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
 	all := slices.Clone(in.Paths)
 	for _, typed := range in.Kustomizations {
@@ -120,8 +128,11 @@ func (s *survey) addStream(name string, r io.Reader) error {
 func (s *survey) keep(file, name string, text []byte, err error) error {
 	s.read[file] = nil
 	if bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
-		s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: !s.named[file],
-			Reason: "git-crypt has encrypted it"})
+		s.problems = append(s.problems, document.Diagnostic{
+			Position: document.Position{File: name},
+			Warning:  !s.named[file],
+			Reason:   "git-crypt has encrypted it",
+		})
 		return nil
 	} else if errors.Is(err, document.ErrNotText) {
 		s.problems = append(s.problems, document.Diagnostic{
@@ -211,8 +222,11 @@ func (s *survey) documents(file string) []*document.Document {
 		name := s.name(file)
 		s.read[file] = nil
 		if !document.IsSafeToRead(document.GitRoot(file), file) {
-			s.problems = append(s.problems, document.Diagnostic{Position: document.Position{File: name}, Warning: true,
-				Reason: "it leads out of the repository, so it is left out"})
+			s.problems = append(s.problems, document.Diagnostic{
+				Position: document.Position{File: name},
+				Warning:  true,
+				Reason:   "it leads out of the repository, so it is left out",
+			})
 			return nil
 		}
 		text, err := document.ReadFile(name, file)
@@ -250,8 +264,12 @@ func (s *survey) entries() (all []entry) {
 			plain := entry{path: i}
 			for _, file := range f.files {
 				if outline, is := s.outlines[file]; is && (p.only || !outline.IsComponent) {
-					all = append(all, entry{files: []string{file}, kustomization: true, path: i,
-						included: !p.only && included[f.path]})
+					all = append(all, entry{
+						files:         []string{file},
+						kustomization: true,
+						path:          i,
+						included:      !p.only && included[f.path],
+					})
 				} else if own := s.sourcesIn(file); len(own) > 0 {
 					sources = append(sources, own...)
 					if !included[file] {

@@ -77,10 +77,20 @@ func report(all []outcome, r *check.Report) {
 		if o.finding.Code == "" {
 			continue
 		}
-		f := check.Entry{Severity: check.Doubtful, Code: o.finding.Code, Kind: o.Kind, Namespace: o.Namespace,
-			Name: o.Name, Field: o.SettingRef.Field, Setting: o.Setting, Advice: o.advice, Cause: o.finding.Cause, Call: o.Call,
+		f := check.Entry{
+			Severity:  check.Doubtful,
+			Code:      o.finding.Code,
+			Kind:      o.Kind,
+			Namespace: o.Namespace,
+			Name:      o.Name,
+			Field:     o.SettingRef.Field,
+			Setting:   o.Setting,
+			Advice:    o.advice,
+			Cause:     o.finding.Cause,
+			Call:      o.Call,
 			Reason: fmt.Sprintf("%s%s names %s: %s", o.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", o.ConfigMap), o.To,
-				o.finding.Text)}
+				o.finding.Text),
+		}
 		if shared {
 			f.Kind = "ConfigMap"
 			f.Name = o.ConfigMap

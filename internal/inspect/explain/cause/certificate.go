@@ -39,15 +39,19 @@ func (in Ingresses) DiagnoseCertificate(host string, t *table.TLS, byDefault *mo
 	case (t == nil || t.Secret == "") && passthroughCure(i) != "":
 		d = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughCure(i)}
 	case t == nil:
-		d = model.Finding{Text: "no Ingress has TLS for " + host,
-			Fix: "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it"}
+		d = model.Finding{
+			Text: "no Ingress has TLS for " + host,
+			Fix:  "add " + host + " to spec.tls of the Ingress, with a Secret that has a certificate for it",
+		}
 		if i != nil && len(i.TLS) > 0 && len(i.TLS[0].Hosts) > 0 {
 			d.Text = fmt.Sprintf("spec.tls of Ingress %s names %s, not %s", i.Name,
 				explain.JoinFirst(i.TLS[0].Hosts, ", "), host)
 		}
 	case t.Secret == "":
-		d = model.Finding{Text: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
-			Fix: "set secretName to a Secret with a certificate for " + host}
+		d = model.Finding{
+			Text: fmt.Sprintf("spec.tls of %s names no Secret", t.Source),
+			Fix:  "set secretName to a Secret with a certificate for " + host,
+		}
 		d = cmp.Or(in.splitEntry(t, host), d)
 	default:
 		d = in.unusableSecret(t, host)
@@ -74,16 +78,19 @@ func (in Ingresses) splitEntry(t *table.TLS, host string) (d model.Finding) {
 func wrongSecret(name string, c *model.Certificate, host string) model.Finding {
 	return model.Finding{
 		Text: fmt.Sprintf("the certificate in Secret %s is for %s, not for %s", name, explain.SummarizeList(c.Names), host),
-		Fix:  "put a certificate for " + host + " into that Secret"}
+		Fix:  "put a certificate for " + host + " into that Secret",
+	}
 }
 
 // unusableSecret says why the Secret that an Ingress names gives no certificate for a host.
 func (in Ingresses) unusableSecret(t *table.TLS, host string) model.Finding {
 	name := explain.ParseObjectName(t.Secret)
-	d := model.Finding{Code: model.CertificateMissing,
+	d := model.Finding{
+		Code: model.CertificateMissing,
 		Text: fmt.Sprintf("Secret %s is missing, or has no usable certificate", name),
 		Fix: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,
-			name.Namespace)}
+			name.Namespace),
+	}
 	if i := in.Snapshot.Ingress(t.Source.ObjectName); i != nil {
 		at := slices.IndexFunc(i.TLS, func(e model.IngressTLS) bool { return e.Secret == name.Name && e.Certificate != nil })
 		if at >= 0 {

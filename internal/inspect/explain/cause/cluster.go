@@ -36,8 +36,12 @@ func New(w explain.World) *Cluster {
 	w.Nodes, w.LANClient = cmp.Or[explain.NodeSource](w.Nodes, explain.NopSource{}),
 		cmp.Or[explain.LANClient](w.LANClient, explain.NopSource{})
 	w.Workloads = cmp.Or[explain.WorkloadSource](w.Workloads, explain.NopSource{})
-	return &Cluster{World: &w, plans: map[string]*route.Plan{}, podsOf: map[*model.Service]selection{},
-		endpoints: map[*model.Service]Endpoints{}}
+	return &Cluster{
+		World:     &w,
+		plans:     map[string]*route.Plan{},
+		podsOf:    map[*model.Service]selection{},
+		endpoints: map[*model.Service]Endpoints{},
+	}
 }
 
 // SelectedPods returns the pods that a Service selects, as far as they are known.

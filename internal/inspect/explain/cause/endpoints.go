@@ -57,12 +57,23 @@ func unmaintained(s *model.Service, sl *model.BackendSlice) string {
 
 // DescribeBackend describes an endpoint that is reached at an address.
 func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.Backend {
-	return explain.Backend{Addr: a, Pod: b.Pod, Node: b.NodeName, Condition: b.Condition(), Slice: e[b],
-		Verdict: explain.Delivered}
+	return explain.Backend{
+		Addr:      a,
+		Pod:       b.Pod,
+		Node:      b.NodeName,
+		Condition: b.Condition(),
+		Slice:     e[b],
+		Verdict:   explain.Delivered,
+	}
 }
 
 // DescribeExcluded describes an endpoint that is not used.
 func (e Endpoints) DescribeExcluded(l model.ExcludedBackend) explain.ExcludedBackend {
-	return explain.ExcludedBackend{Addr: l.Backend.Addr, Pod: l.Backend.Pod, Node: l.Backend.NodeName, Slice: e[l.Backend],
-		Reason: l.Reason.String()}
+	return explain.ExcludedBackend{
+		Addr:   l.Backend.Addr,
+		Pod:    l.Backend.Pod,
+		Node:   l.Backend.NodeName,
+		Slice:  e[l.Backend],
+		Reason: l.Reason.String(),
+	}
 }

@@ -160,8 +160,13 @@ func passthroughCure(i *model.Ingress) string {
 
 // controllerLabels are parts of the selectors with which well-known controllers are installed, by a part of
 // spec.controller.
-var controllerLabels = map[string]string{"ingress-nginx": "=ingress-nginx", "nginx.org": "=nginx-ingress",
-	"traefik": "=traefik", "haproxy": "haproxy", "minato": "=minato-ingress"}
+var controllerLabels = map[string]string{
+	"ingress-nginx": "=ingress-nginx",
+	"nginx.org":     "=nginx-ingress",
+	"traefik":       "=traefik",
+	"haproxy":       "haproxy",
+	"minato":        "=minato-ingress",
+}
 
 // IsControllerService reports whether a Service is the one in front of the controller of an Ingress.
 func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool {

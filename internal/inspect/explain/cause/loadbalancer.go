@@ -164,8 +164,13 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 		for _, p := range lb.Snapshot.LoadBalancing.Peers {
 			if slices.Contains(e.Peers, p.Name) {
 				s := known[[2]string{e.Node, p.Name}]
-				entry.Sessions = append(entry.Sessions, explain.Session{Node: e.Node, Peer: p.Name, Address: p.Session.Remote(),
-					State: cmp.Or(s.State, explain.SessionUnknown), Reason: s.Reason})
+				entry.Sessions = append(entry.Sessions, explain.Session{
+					Node:    e.Node,
+					Peer:    p.Name,
+					Address: p.Session.Remote(),
+					State:   cmp.Or(s.State, explain.SessionUnknown),
+					Reason:  s.Reason,
+				})
 			}
 		}
 		r.Entries = append(r.Entries, entry)

@@ -49,8 +49,10 @@ func (c *Cluster) InspectPodPort(p *model.Pod, at netip.AddrPort, protocol model
 		if usual == port || (usual == 80 && port == 443) {
 			return PortState{}
 		}
-		return PortState{doubt: fmt.Sprintf("the image %s listens at port %d, not %d", p.StockImage, usual, port),
-			ports: []uint16{usual}}
+		return PortState{
+			doubt: fmt.Sprintf("the image %s listens at port %d, not %d", p.StockImage, usual, port),
+			ports: []uint16{usual},
+		}
 	}
 	var l PortState
 	var own []model.Port
@@ -96,8 +98,12 @@ func unprobed(s *model.Service, p *model.Pod, port uint16) (l PortState) {
 		return l
 	}
 	alone := len(p.Containers) == 1 && len(s.Ports) == 1 && slices.Contains(webPorts, probed)
-	return PortState{Unprobed: true, WeakDoubt: !alone || (!main && len(p.Ports) > 0), ports: []uint16{probed},
-		doubt: fmt.Sprintf("the probes go to port %d, and the targetPort is %d", probed, port)}
+	return PortState{
+		Unprobed:  true,
+		WeakDoubt: !alone || (!main && len(p.Ports) > 0),
+		ports:     []uint16{probed},
+		doubt:     fmt.Sprintf("the probes go to port %d, and the targetPort is %d", probed, port),
+	}
 }
 
 // among looks for the socket that gets a connection. The other ports of a whole node would be no hint.

@@ -17,8 +17,8 @@ type expectation struct {
 	certain bool // the port takes nothing else
 }
 
-// DiagnoseProtocol says so if a backend's port expects another protocol than a hop sends; the cause is empty otherwise. s and
-// p may be nil.
+// DiagnoseProtocol says so if a backend's port expects another protocol than a hop sends; the cause is empty otherwise.
+// s and p may be nil.
 func DiagnoseProtocol(h explain.Hop, s *model.Service, p *model.Pod, port uint16) (d model.Finding, certain bool) {
 	ports := portsTo(s, port)
 	all := slices.Concat(ofProgram(p, port), declared(ports))
@@ -93,8 +93,15 @@ func ofProgram(p *model.Pod, port uint16) (all []expectation) {
 	return all
 }
 
-var appProtocols = map[string]explain.AppProtocol{"https": explain.TLS, "tls": explain.TLS, "kubernetes.io/wss": explain.TLS,
-	"http": explain.PlainHTTP, "kubernetes.io/ws": explain.PlainHTTP, "kubernetes.io/h2c": explain.H2C, "grpc": explain.H2C}
+var appProtocols = map[string]explain.AppProtocol{
+	"https":             explain.TLS,
+	"tls":               explain.TLS,
+	"kubernetes.io/wss": explain.TLS,
+	"http":              explain.PlainHTTP,
+	"kubernetes.io/ws":  explain.PlainHTTP,
+	"kubernetes.io/h2c": explain.H2C,
+	"grpc":              explain.H2C,
+}
 
 // declared returns what the appProtocols say. gRPC may come with TLS, so only the others are certain, if all agree.
 func declared(ports []model.Port) (all []expectation) {
@@ -123,7 +130,10 @@ func byConvention(ports []model.Port, p *model.Pod, port uint16) (all []expectat
 	}
 	for _, p := range ports {
 		if w := cmp.Or(names[p.Name], numbers[p.Port]); w != "" {
-			all = append(all, expectation{wire: w, sign: "the Service's port is " + explain.FormatContainerPorts([]model.Port{p})})
+			all = append(all, expectation{
+				wire: w,
+				sign: "the Service's port is " + explain.FormatContainerPorts([]model.Port{p}),
+			})
 		}
 	}
 	return all
@@ -140,8 +150,8 @@ func UpstreamProtocol(u model.Upstream) explain.AppProtocol {
 	return explain.PlainHTTP
 }
 
-// BackendHop describes how the controller of an Ingress connects to its backends. It is the zero value for a controller with
-// other rules than those of ingress-nginx.
+// BackendHop describes how the controller of an Ingress connects to its backends. It is the zero value for a controller
+// with other rules than those of ingress-nginx.
 func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 	known, likely := in.IsNginxCompatible(i)
 	if !likely && (i.HasNginxOrgAnnotations || in.IngressClasses[i.Class].Controller != "") {
@@ -149,12 +159,17 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 	}
 	// Another controller may follow an annotation that minato cannot.
 	unread := in.APIOnly && (len(i.Findings) > 0 || i.Passthrough)
-	return explain.Hop{Sender: explain.SenderIngress, Protocol: UpstreamProtocol(u), Object: "Ingress " + i.Name.String(),
-		Uncertain: !known || unread, TLSAdvice: passthroughCure(i)}
+	return explain.Hop{
+		Sender:    explain.SenderIngress,
+		Protocol:  UpstreamProtocol(u),
+		Object:    "Ingress " + i.Name.String(),
+		Uncertain: !known || unread,
+		TLSAdvice: passthroughCure(i),
+	}
 }
 
-// IsNginxCompatible reports whether the controller of an Ingress reads it as ingress-nginx does. That is likely if it is known,
-// or if a class that explain has not seen has the usual name.
+// IsNginxCompatible reports whether the controller of an Ingress reads it as ingress-nginx does. That is likely if it
+// is known, or if a class that explain has not seen has the usual name.
 func (in Ingresses) IsNginxCompatible(i *model.Ingress) (known, likely bool) {
 	controller := in.IngressClasses[i.Class].Controller
 	known = !in.APIOnly || strings.Contains(controller, "ingress-nginx") || strings.Contains(controller, "minato")

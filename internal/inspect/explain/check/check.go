@@ -29,9 +29,14 @@ type checker struct {
 // Run looks at every Service, Ingress, Gateway and route of a namespace; "" stands for all. It has no client in mind,
 // and the work for each object does not grow with the number of the others.
 func Run(w explain.World, namespace string) Report {
-	c := &checker{Cluster: cause.New(w), report: Report{Namespace: namespace, Findings: []Entry{}},
-		broken: map[model.ServiceName]string{},
-		listed: map[string]bool{}, fronts: map[string]bool{}, reported: map[facts.ThirdPartyProblem]bool{}}
+	c := &checker{
+		Cluster:  cause.New(w),
+		report:   Report{Namespace: namespace, Findings: []Entry{}},
+		broken:   map[model.ServiceName]string{},
+		listed:   map[string]bool{},
+		fronts:   map[string]bool{},
+		reported: map[facts.ThirdPartyProblem]bool{},
+	}
 	c.Brief = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
@@ -73,8 +78,16 @@ func (c *checker) found(code model.Code, severity Severity, kind string, name mo
 	if severity == Note {
 		all = &c.report.Notes
 	}
-	*all = append(*all, Entry{Code: code, Severity: severity, Kind: kind, Namespace: name.Namespace, Name: name.Name,
-		Field: field, Reason: model.FormatText("%s", redact.Text(reason)), Advice: redact.Texts(advice)})
+	*all = append(*all, Entry{
+		Code:      code,
+		Severity:  severity,
+		Kind:      kind,
+		Namespace: name.Namespace,
+		Name:      name.Name,
+		Field:     field,
+		Reason:    model.FormatText("%s", redact.Text(reason)),
+		Advice:    redact.Texts(advice),
+	})
 	if kind == "Service" {
 		(*all)[len(*all)-1].Cause = explain.ServiceRef(name)
 	}

@@ -18,8 +18,10 @@ func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 		if c := f.Call; c != nil {
 			written += "," + annotation(model.ObjectRef{Kind: "Pod", ObjectName: c.Pod})
 			if c.ConfigMap != "" {
-				written += "," + annotation(model.ObjectRef{Kind: "ConfigMap",
-					ObjectName: model.ObjectName{Namespace: c.Namespace, Name: c.ConfigMap}})
+				written += "," + annotation(model.ObjectRef{
+					Kind:       "ConfigMap",
+					ObjectName: model.ObjectName{Namespace: c.Namespace, Name: c.ConfigMap},
+				})
 			}
 		}
 		codes := strings.FieldsFunc(written, func(c rune) bool { return c == ',' || c <= ' ' })

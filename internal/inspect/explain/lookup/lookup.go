@@ -280,8 +280,10 @@ func (l *lookup) notOurs(res resolver) {
 // IntendedService returns the Service that a name stands for in an ordinary pod of the question's namespace, or that it
 // lies below; nil if there is none.
 func IntendedService(w *explain.World, to explain.Destination) *model.Service {
-	usual := resolver{search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
-		ndots: defaultNdots}
+	usual := resolver{
+		search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
+		ndots:  defaultNdots,
+	}
 	for _, name := range usual.searched(to.Name) {
 		_, parent, _ := strings.Cut(name, ".")
 		if s := w.ServiceByFQDN(parent); s != nil && s.Headless {

@@ -55,8 +55,11 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 	r := resolver{cluster: true, ndots: defaultNdots}
 	switch {
 	case policy == "None":
-		r = resolver{ndots: 1, why: "dnsPolicy None: dnsConfig alone counts",
-			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers"}
+		r = resolver{
+			ndots:  1,
+			why:    "dnsPolicy None: dnsConfig alone counts",
+			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers",
+		}
 		if s := w.Snapshot.Service(w.DNSService); s != nil {
 			r.cluster = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)
@@ -65,11 +68,19 @@ func resolverOf(w *explain.World, o explain.Origin) resolver {
 			})
 		}
 	case policy == "Default":
-		r = resolver{ndots: 1, search: w.NodeSearchPath, why: "dnsPolicy Default: as the node",
-			advice: "set dnsPolicy: ClusterFirst"}
+		r = resolver{
+			ndots:  1,
+			search: w.NodeSearchPath,
+			why:    "dnsPolicy Default: as the node",
+			advice: "set dnsPolicy: ClusterFirst",
+		}
 	case pod.HostNetwork && policy != "ClusterFirstWithHostNet":
-		r = resolver{ndots: 1, search: w.NodeSearchPath, why: "hostNetwork, and dnsPolicy " + policy + ": as the node",
-			advice: "set dnsPolicy: ClusterFirstWithHostNet"}
+		r = resolver{
+			ndots:  1,
+			search: w.NodeSearchPath,
+			why:    "hostNetwork, and dnsPolicy " + policy + ": as the node",
+			advice: "set dnsPolicy: ClusterFirstWithHostNet",
+		}
 	default:
 		r.search = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
 			w.NodeSearchPath...)

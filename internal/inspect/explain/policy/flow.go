@@ -235,9 +235,12 @@ func (d *denial) diagnosis() model.Finding {
 		allowed = fmt.Sprintf("%s is allowed only %s", j.direction, explain.JoinFirst(rules, ", or "))
 	}
 	subject, _ := j.direction.Endpoints(j.connection(d.protocol))
-	return model.Finding{Code: d.mistake.Code, Text: d.by + ": " + cmp.Or(d.mistake.Text, allowed),
+	return model.Finding{
+		Code:  d.mistake.Code,
+		Text:  d.by + ": " + cmp.Or(d.mistake.Text, allowed),
 		Fix:   cmp.Or(d.mistake.Fix, fmt.Sprintf("allow this %s at port %d", j.direction, j.port)),
-		Cause: model.ObjectRef{Kind: "Pod", ObjectName: model.ObjectName{Namespace: subject.Pod.Namespace}}}
+		Cause: model.ObjectRef{Kind: "Pod", ObjectName: model.ObjectName{Namespace: subject.Pod.Namespace}},
+	}
 }
 
 // judge records the decisions about a flow. It returns nil unless one of them denies the connection.
@@ -343,7 +346,8 @@ func (w flow) hints(j judgement) (hints []string, mistake model.Finding) {
 	case w.toAPI && to.Pod == nil:
 		return hints, model.Finding{
 			Text: notTheAPI,
-			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port)}
+			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", j.port),
+		}
 	}
 	if found.Text != "" {
 		hints = append(hints, found.Text)
@@ -357,10 +361,21 @@ func (p *policyCheck) record(step string, j judgement, protocol model.Protocol) 
 	if len(j.Policies) == 0 || p.Brief {
 		return
 	}
-	d := explain.PolicyDecision{Step: step, Direction: string(j.direction), From: j.from.name, Port: j.port,
-		Protocol: protocol.String(), Policies: policyNames(j.Policies), PoliciesText: named(j.Policies), Doubts: j.doubts,
-		Verdict: map[netpol.Tristate]string{netpol.Yes: explain.PolicyAllowed, netpol.No: explain.PolicyDenied,
-			netpol.Unknown: explain.PolicyUnknown}[j.Allowed]}
+	d := explain.PolicyDecision{
+		Step:         step,
+		Direction:    string(j.direction),
+		From:         j.from.name,
+		Port:         j.port,
+		Protocol:     protocol.String(),
+		Policies:     policyNames(j.Policies),
+		PoliciesText: named(j.Policies),
+		Doubts:       j.doubts,
+		Verdict: map[netpol.Tristate]string{
+			netpol.Yes:     explain.PolicyAllowed,
+			netpol.No:      explain.PolicyDenied,
+			netpol.Unknown: explain.PolicyUnknown,
+		}[j.Allowed],
+	}
 	key := fmt.Sprintf("%#v", d)
 	i, ok := p.index[key]
 	if !ok {

@@ -17,8 +17,11 @@ func (f *Evaluator) standIn(s netpol.VirtualPod) *netpol.Pod {
 }
 
 func (f *Evaluator) ownDNS(a netip.Addr) party {
-	return party{Endpoint: netpol.Endpoint{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)}, name: "the cluster's DNS",
-		standIn: true}
+	return party{
+		Endpoint: netpol.Endpoint{Pod: f.standIn(netpol.DNSPod()), Addrs: single(a)},
+		name:     "the cluster's DNS",
+		standIn:  true,
+	}
 }
 
 // isOwnDNS reports whether the nodes of `minato up` answer at an address.

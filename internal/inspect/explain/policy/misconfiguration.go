@@ -81,9 +81,11 @@ func (f *Evaluator) someNamespaceHas(g netpol.MisnamedLabel) bool {
 }
 
 func lacksLabel(g netpol.MisnamedLabel) model.Finding {
-	return model.Finding{Code: model.NamespaceLabelMissing,
+	return model.Finding{
+		Code: model.NamespaceLabelMissing,
 		Text: fmt.Sprintf("a rule asks for the label %s=%s, which namespace %[2]s lacks", g.Label, g.Namespace),
-		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NamespaceNameLabel, g.Label)}
+		Fix:  fmt.Sprintf("write %s in place of %s in its namespaceSelector", netpol.NamespaceNameLabel, g.Label),
+	}
 }
 
 // missingLabel names the label that alone keeps a rule from allowing a denied connection.
@@ -128,8 +130,10 @@ func (j judgement) wrongKey(protocol model.Protocol) (d model.Finding) {
 		pod.Labels.Known, peer.Pod = maps.Clone(has), &pod
 		pod.Labels.Known[r.Key] = has[keys[i]]
 		if netpol.Decide(j.policies, j.direction, c).Allowed == netpol.Yes {
-			return model.Finding{Code: model.PolicyMismatch,
-				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i])}
+			return model.Finding{
+				Code: model.PolicyMismatch,
+				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s", r.Key, has[keys[i]], who.name, keys[i]),
+			}
 		}
 	}
 	return d
@@ -187,8 +191,10 @@ func (f *Evaluator) dnsServers() (all []view) {
 		f.preload(s)
 		for b := range s.AllBackends() {
 			if b.Protocol == model.UDP {
-				all = append(all, view{to: f.server(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
-					port: b.Addr.Port()})
+				all = append(all, view{
+					to:   f.server(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
+					port: b.Addr.Port(),
+				})
 			}
 		}
 	}

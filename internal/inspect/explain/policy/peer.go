@@ -367,8 +367,12 @@ func (p party) mesh() string {
 		return ""
 	}
 	if p.pod != nil {
-		sidecars := map[string]string{"istio-proxy": "Istio", "linkerd-proxy": "Linkerd", "kuma-sidecar": "Kuma",
-			"consul-dataplane": "Consul"}
+		sidecars := map[string]string{
+			"istio-proxy":      "Istio",
+			"linkerd-proxy":    "Linkerd",
+			"kuma-sidecar":     "Kuma",
+			"consul-dataplane": "Consul",
+		}
 		for _, c := range p.pod.Containers {
 			if name := sidecars[c]; name != "" {
 				return name

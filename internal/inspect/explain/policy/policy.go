@@ -39,8 +39,15 @@ type TraceFunc func(netip.AddrPort, model.Protocol) (*explain.Result, error)
 // Apply applies the NetworkPolicies to the queries for DNS, to the connection, and to the hop from the Ingress proxy.
 // The verdict changes only if the cluster enforces them. The backends are pods of services, whose entries may be nil.
 func Apply(f *Evaluator, r *explain.Result, to explain.Destination, services []*model.Service, follow TraceFunc) {
-	p := policyCheck{Cluster: f.world, Evaluator: f, r: r, protocol: to.Protocol, port: explain.ParsePort(to.Port),
-		follow: follow, index: map[string]int{}}
+	p := policyCheck{
+		Cluster:   f.world,
+		Evaluator: f,
+		r:         r,
+		protocol:  to.Protocol,
+		port:      explain.ParsePort(to.Port),
+		follow:    follow,
+		index:     map[string]int{},
+	}
 	p.fix.Evaluator = f
 	p.denials = sync.OnceValue(func() []netpol.Denial {
 		all, _ := p.Denials()

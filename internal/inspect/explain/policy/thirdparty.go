@@ -64,8 +64,15 @@ func (p party) end(other party) netpol.Endpoint {
 	api := max(p.Entities.APIServer, netpol.FromBool(p.api))
 	switch {
 	case p.anybody:
-		e = netpol.Entities{World: unknown, Cluster: unknown, Host: unknown, RemoteNode: unknown, Node: unknown,
-			APIServer: unknown, Ingress: unknown}
+		e = netpol.Entities{
+			World:      unknown,
+			Cluster:    unknown,
+			Host:       unknown,
+			RemoteNode: unknown,
+			Node:       unknown,
+			APIServer:  unknown,
+			Ingress:    unknown,
+		}
 	case p.Entities.Ingress == netpol.Yes:
 		e.Ingress = netpol.Yes
 	case p.Pod != nil:

@@ -98,7 +98,8 @@ func (p *policyCheck) noteAssumption(j judgement, protocol model.Protocol) {
 	_, peer := j.peer(&c)
 	note := map[netpol.AddrClass]string{
 		netpol.Private: "assuming that pods have private addresses, in 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16",
-		netpol.Public:  "assuming that " + peer.Name + " has a public address"}[peer.AssumedRange]
+		netpol.Public:  "assuming that " + peer.Name + " has a public address",
+	}[peer.AssumedRange]
 	peer.AssumedRange = netpol.Anywhere
 	if note != "" && netpol.Decide(j.policies, j.direction, c).Allowed != j.Allowed && !slices.Contains(p.r.Notes, note) {
 		p.r.Notef("%s", note)

@@ -76,9 +76,11 @@ func (t *trace) admitted(rule *table.Rule) {
 	if len(a.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(a.Deny, denied[0].Addr())) {
 		lists = "the allowlist admits only " + explain.Join(a.Allow)
 	}
-	d := model.Finding{Code: model.SourceDenied,
+	d := model.Finding{
+		Code: model.SourceDenied,
 		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, lists),
-		Fix:  "allow that address in the annotations of " + rule.Source.String()}
+		Fix:  "allow that address in the annotations of " + rule.Source.String(),
+	}
 	if len(a.Allow)+len(a.Deny) == 0 {
 		lists = ""
 	}

@@ -25,8 +25,14 @@ func NewTracer(w explain.World) Tracer {
 // Trace explains a connection from a pod, to a destination with a name or an address.
 func (all Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, error) {
 	r := explain.Result{From: explain.PodOrigin(from), Protocol: to.Protocol.String()}
-	t := &trace{Cluster: all.Cluster, facts: all.facts, to: to, r: &r, followed: map[hop]outcome{},
-		from: client{Origin: r.From, world: all.Cluster, indirect: true}}
+	t := &trace{
+		Cluster:  all.Cluster,
+		facts:    all.facts,
+		to:       to,
+		r:        &r,
+		followed: map[hop]outcome{},
+		from:     client{Origin: r.From, world: all.Cluster, indirect: true},
+	}
 	var err error
 	if to.Name != "" {
 		err = t.name()

@@ -119,9 +119,18 @@ func (t *trace) applyPolicies() {
 // describeClient records what a real client would ask for, so that a probe can do the same.
 func (t *trace) describeClient() {
 	r := t.r
-	r.Target = explain.ClientTarget{Name: t.to.Name, Port: t.to.Port, URL: t.to.URL, AlternateNodePort: t.shortcut(),
-		LastHop: t.hop, IsInstance: !t.APIOnly, IsInCluster: t.staysInside, SignInLoop: t.signInLoop, H2C: t.h2c,
-		Forbidden: t.forbidden}
+	r.Target = explain.ClientTarget{
+		Name:              t.to.Name,
+		Port:              t.to.Port,
+		URL:               t.to.URL,
+		AlternateNodePort: t.shortcut(),
+		LastHop:           t.hop,
+		IsInstance:        !t.APIOnly,
+		IsInCluster:       t.staysInside,
+		SignInLoop:        t.signInLoop,
+		H2C:               t.h2c,
+		Forbidden:         t.forbidden,
+	}
 	if t.to.URL != nil {
 		r.Target.RedirectURL, r.Target.IsKnownHost = explain.ResolveRedirect(t.to.URL, t.location), t.knows
 		r.Target.TLSRedirectIngress = func() string {

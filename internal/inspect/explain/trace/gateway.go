@@ -154,8 +154,10 @@ func (p passage) certificate() {
 		case i >= 0:
 			p.trace.certificate = p.DiagnoseExpiry(p.l.Certificates[i], "the certificate of "+p.l.Ref.String())
 		case p.to.Name != "": // the question may have no host, or an address
-			p.trace.certificate = model.Finding{Text: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
-				Fix: fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host)}
+			p.trace.certificate = model.Finding{
+				Text: fmt.Sprintf("%s has only %s", p.l.Ref, q.Certificate),
+				Fix:  fmt.Sprintf("add a Secret with a certificate for %s to tls.certificateRefs of the listener", q.Host),
+			}
 		}
 	}
 }
@@ -219,8 +221,12 @@ func (p passage) divide(e route.GatewayExplanation, node string) {
 	var first string
 	var root model.Finding
 	for _, s := range e.Shares {
-		share := explain.BackendShare{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
-			Invalid: s.Problem}
+		share := explain.BackendShare{
+			Backend:     route.BackendName(s.RouteBackend),
+			Weight:      s.Weight,
+			Probability: s.Fraction,
+			Invalid:     s.Problem,
+		}
 		if why := p.api.UnknownBackendReason(p.api.IsManaged(p.g), s.RouteBackend); why != "" {
 			elsewhere = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
@@ -329,8 +335,12 @@ func (p passage) forwarded(e route.GatewayExplanation) {
 		p.r.Notef("not used: %s", other)
 	}
 	for _, s := range e.Shares {
-		share := explain.BackendShare{Backend: route.BackendName(s.RouteBackend), Weight: s.Weight, Probability: s.Fraction,
-			Invalid: s.Problem}
+		share := explain.BackendShare{
+			Backend:     route.BackendName(s.RouteBackend),
+			Weight:      s.Weight,
+			Probability: s.Fraction,
+			Invalid:     s.Problem,
+		}
 		if s.Pool == nil {
 			var advice []string
 			share.Problem, advice = p.api.DiagnoseBackend(e.Rule.Source, s.RouteBackend)

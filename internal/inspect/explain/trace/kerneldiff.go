@@ -60,8 +60,11 @@ func differences(
 		all[i] = "that of " + node + " " + d
 	}
 	r.KernelDifferences = append(r.KernelDifferences, plural.Truncate(all, explain.MaxLines)...)
-	verdicts := map[model.Verdict]explain.Verdict{model.Forward: explain.Delivered, model.Reject: explain.Refused,
-		model.Drop: explain.Dropped}
+	verdicts := map[model.Verdict]explain.Verdict{
+		model.Forward: explain.Delivered,
+		model.Reject:  explain.Refused,
+		model.Drop:    explain.Dropped,
+	}
 	switch {
 	case !held.Found:
 		r.Drop(model.KernelDiffers, "the kernel of %s lacks this address, so nothing is translated", node)
@@ -80,8 +83,13 @@ func affinity(r *explain.Result, s *model.Service, client netip.Addr, pin explai
 	case i >= 0:
 		r.Pinned = &pin
 		for _, c := range slices.Delete(slices.Clone(r.Backends), i, i+1) {
-			r.Excluded = append(r.Excluded, explain.ExcludedBackend{Addr: c.Addr, Pod: c.Pod, Node: c.Node, Slice: c.Slice,
-				Reason: "session affinity keeps the client at " + pin.Backend.String()})
+			r.Excluded = append(r.Excluded, explain.ExcludedBackend{
+				Addr:   c.Addr,
+				Pod:    c.Pod,
+				Node:   c.Node,
+				Slice:  c.Slice,
+				Reason: "session affinity keeps the client at " + pin.Backend.String(),
+			})
 		}
 		r.Backends = r.Backends[i : i+1]
 		r.EqualizeProbabilities()

@@ -84,7 +84,11 @@ func (t *trace) hostPort(n *model.Node) bool {
 				continue
 			}
 			t.direct(netip.AddrPortFrom(p.AddrOfFamily(a.Addr().Is6()), h.PodPort), &model.Backend{
-				Addr: a, NodeName: n.Name, Pod: p.Namespace + "/" + p.Name, Ready: true, Serving: true,
+				Addr:     a,
+				NodeName: n.Name,
+				Pod:      p.Namespace + "/" + p.Name,
+				Ready:    true,
+				Serving:  true,
 			})
 			if c := &t.r.Backends[0]; c.Addr.Addr() == t.from.own(a.Addr().Is6()) {
 				c.Source = n.Addr(a.Addr().Is6()).String()

@@ -79,14 +79,18 @@ func (t *trace) ofService(s *model.Service) bool {
 // advisePort lists the ports, and recognizes two common mistakes: the wrong protocol, and the pods' port.
 func advisePort(r *explain.Result, s *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.FormatPorts(s))
-	d := model.Finding{Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
-		Fix: fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port)}
+	d := model.Finding{
+		Text: fmt.Sprintf("Service %s has only %s", s.Name, explain.FormatPorts(s)),
+		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
+	}
 	r.Object = explain.ServiceRef(s.Name)
 	defer func() { r.SetRootCause(d) }()
 	for _, p := range s.Ports {
 		if p.NodePort == port {
-			d = model.Finding{Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
-				Fix: fmt.Sprintf("connect to port %d", p.Port)}
+			d = model.Finding{
+				Text: fmt.Sprintf("%d is its NodePort, which answers only at the addresses of nodes", port),
+				Fix:  fmt.Sprintf("connect to port %d", p.Port),
+			}
 			r.Advise("%s: here the port is %d", d.Text, p.Port)
 			return
 		}
@@ -258,9 +262,11 @@ func (t *trace) adviseNodePorts(port uint16) {
 					t.r.Advise("Service %s has port %d and NodePort %d/%s", s.Name, p.Port, p.NodePort, p.Protocol)
 					t.unallocated(s)
 					if p.Port == port && p.NodePort != port && !t.r.Addr.Addr().IsLoopback() {
-						t.r.SetRootCause(model.Finding{Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
+						t.r.SetRootCause(model.Finding{
+							Fix: fmt.Sprintf("connect to port %d of a node", p.NodePort),
 							Text: fmt.Sprintf("port %d of Service %s is only at %s; the nodes have its NodePort %d", port, s.Name,
-								ownAddresses(s), p.NodePort)})
+								ownAddresses(s), p.NodePort),
+						})
 					}
 				}
 			}

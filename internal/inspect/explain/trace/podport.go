@@ -53,8 +53,11 @@ func (t *trace) checkPrograms() {
 func (ps *programs) checkPart(of part, all []explain.Backend) {
 	service := of.service
 	backends := all[of.from:of.to]
-	l := cause.PortCheck{Service: service, RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
-		Protocol: ps.protocol}
+	l := cause.PortCheck{
+		Service:          service,
+		RequestedService: ps.Snapshot.Service(explain.ParseObjectName(ps.r.Service)),
+		Protocol:         ps.protocol,
+	}
 	pods := ps.PodLookup(cmp.Or(service, l.RequestedService))
 	machines := 0
 	seen, _ := ps.Nodes.CanReadSockets()

@@ -166,7 +166,8 @@ func (t *trace) meantElsewhere(e route.Explanation) (d model.Finding) {
 		at := cmp.Or(strings.Join(t.Gateways().Addresses(all[0]), " or "), "the address of the Gateway")
 		return model.Finding{
 			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, all[0].Ref),
-			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at)}
+			Fix:  fmt.Sprintf("point %s at %s, or create an Ingress for it", host, at),
+		}
 	}
 	for i := range t.Snapshot.Ingresses() {
 		if i.Name.Namespace == t.to.Namespace {

@@ -145,7 +145,8 @@ func (t *trace) loop(chain []string, last *trace) {
 	d := model.Finding{
 		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
 			explain.ShortenURL(chain[len(chain)-1])),
-		Fix: "let the redirect lead to a host or a path that another rule serves"}
+		Fix: "let the redirect lead to a host or a path that another rule serves",
+	}
 	switch g := last.r.Gateway; {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
 		d.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))

@@ -47,9 +47,14 @@ type trace struct {
 
 // next follows a further connection to an address.
 func (t *trace) next(from client, to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
-	next := &trace{Cluster: t.Cluster, from: from, r: &explain.Result{From: from.Origin, Protocol: p.String()},
-		to: explain.Destination{Addr: to.Addr(), Port: fmt.Sprint(to.Port()), Protocol: p}, hops: t.hops + 1,
-		followed: t.followed}
+	next := &trace{
+		Cluster:  t.Cluster,
+		from:     from,
+		r:        &explain.Result{From: from.Origin, Protocol: p.String()},
+		to:       explain.Destination{Addr: to.Addr(), Port: fmt.Sprint(to.Port()), Protocol: p},
+		hops:     t.hops + 1,
+		followed: t.followed,
+	}
 	return next.r, next.address(to.Addr())
 }
 

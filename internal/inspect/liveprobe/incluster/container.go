@@ -38,12 +38,18 @@ func (p *prober) container(argv []string) corev1.Container {
 		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
 	}
 	return corev1.Container{
-		Name: "minato-probe-" + rand.String(5), Image: p.image(), ImagePullPolicy: corev1.PullIfNotPresent, Command: argv,
+		Name:            "minato-probe-" + rand.String(5),
+		Image:           p.image(),
+		ImagePullPolicy: corev1.PullIfNotPresent,
+		Command:         argv,
 		SecurityContext: &corev1.SecurityContext{
-			RunAsNonRoot: new(true), RunAsUser: new(int64(65532)), RunAsGroup: new(int64(65532)),
-			AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true),
-			Capabilities:   &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
-			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
+			RunAsNonRoot:             new(true),
+			RunAsUser:                new(int64(65532)),
+			RunAsGroup:               new(int64(65532)),
+			AllowPrivilegeEscalation: new(false),
+			ReadOnlyRootFilesystem:   new(true),
+			Capabilities:             &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
+			SeccompProfile:           &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
 		},
 	}
 }
@@ -51,21 +57,32 @@ func (p *prober) container(argv []string) corev1.Container {
 // temporaryPod returns a pod that stands for any pod of a namespace, or for a node.
 func (p *prober) temporaryPod(argv []string) *corev1.Pod {
 	c := p.container(argv)
-	small := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("200m"),
-		corev1.ResourceMemory: resource.MustParse("64Mi")}
+	small := corev1.ResourceList{
+		corev1.ResourceCPU:    resource.MustParse("200m"),
+		corev1.ResourceMemory: resource.MustParse("64Mi"),
+	}
 	// A ResourceQuota demands both. Requests of zero fit on a full node.
-	c.Resources = corev1.ResourceRequirements{Limits: small,
-		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}}}
+	c.Resources = corev1.ResourceRequirements{
+		Limits:   small,
+		Requests: corev1.ResourceList{corev1.ResourceCPU: {}, corev1.ResourceMemory: {}},
+	}
 	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Name: c.Name, Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
+		ObjectMeta: metav1.ObjectMeta{
+			Name:      c.Name,
+			Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
 			// With a sidecar, the pod would never end.
 			Labels:      map[string]string{"minato.io/probe": "true", "sidecar.istio.io/inject": "false"},
-			Annotations: map[string]string{"linkerd.io/inject": "disabled"}},
+			Annotations: map[string]string{"linkerd.io/inject": "disabled"},
+		},
 		Spec: corev1.PodSpec{
-			NodeName: p.from.Node, Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-			RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{c},
-			AutomountServiceAccountToken: new(false), EnableServiceLinks: new(false),
-			TerminationGracePeriodSeconds: new(int64(1)), ActiveDeadlineSeconds: new(int64(runLimit.Seconds())),
+			NodeName:                      p.from.Node,
+			Tolerations:                   []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			RestartPolicy:                 corev1.RestartPolicyNever,
+			Containers:                    []corev1.Container{c},
+			AutomountServiceAccountToken:  new(false),
+			EnableServiceLinks:            new(false),
+			TerminationGracePeriodSeconds: new(int64(1)),
+			ActiveDeadlineSeconds:         new(int64(runLimit.Seconds())),
 		},
 	}
 	if p.from.Kind == "node" {
@@ -148,8 +165,13 @@ func (p *prober) allowed(ctx context.Context, pod *corev1.Pod, rights ...string)
 		kind, subresource, _ := strings.Cut(path, "/")
 		review, err := p.api.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx,
 			&authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{
-				ResourceAttributes: &authorizationv1.ResourceAttributes{Namespace: pod.Namespace, Name: pod.Name, Verb: verb,
-					Resource: kind, Subresource: subresource}}}, metav1.CreateOptions{})
+				ResourceAttributes: &authorizationv1.ResourceAttributes{
+					Namespace:   pod.Namespace,
+					Name:        pod.Name,
+					Verb:        verb,
+					Resource:    kind,
+					Subresource: subresource,
+				}}}, metav1.CreateOptions{})
 		if err == nil && !review.Status.Allowed {
 			missing = append(missing, right)
 		}

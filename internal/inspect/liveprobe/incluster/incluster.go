@@ -191,6 +191,12 @@ func (p *prober) exec(ctx context.Context, pod *corev1.Pod, argv ...string) (str
 	if i < 0 {
 		return "", errors.New("no container runs")
 	}
-	return podexec.Command{API: p.api, REST: p.rest, Namespace: pod.Namespace, Pod: pod.Name,
-		Container: pod.Status.ContainerStatuses[i].Name, Argv: argv}.Output(ctx, nil, maxOutput)
+	return podexec.Command{
+		API:       p.api,
+		REST:      p.rest,
+		Namespace: pod.Namespace,
+		Pod:       pod.Name,
+		Container: pod.Status.ContainerStatuses[i].Name,
+		Argv:      argv,
+	}.Output(ctx, nil, maxOutput)
 }

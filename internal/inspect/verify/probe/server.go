@@ -63,7 +63,9 @@ func Serve(ctx context.Context, pod string, ports []string) error {
 
 func serveHTTP(ctx context.Context, l net.Listener, pod string) error {
 	s := &http.Server{
-		ReadTimeout: 10 * time.Second, WriteTimeout: 10 * time.Second, MaxHeaderBytes: 8 << 10,
+		ReadTimeout:    10 * time.Second,
+		WriteTimeout:   10 * time.Second,
+		MaxHeaderBytes: 8 << 10,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			peer, _ := netip.ParseAddrPort(r.RemoteAddr)
 			source := peer.Addr()

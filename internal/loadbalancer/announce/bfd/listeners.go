@@ -66,8 +66,14 @@ func (p *Listeners) StartSession(cfg Config, failed func(error)) (*Session, erro
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
 	}
-	s := &Session{cfg: cfg, out: out, in: make(chan packet.BFDHeader, 8), failed: failed, stop: make(chan StopMode),
-		done: make(chan struct{})}
+	s := &Session{
+		cfg:    cfg,
+		out:    out,
+		in:     make(chan packet.BFDHeader, 8),
+		failed: failed,
+		stop:   make(chan StopMode),
+		done:   make(chan struct{}),
+	}
 	at := place{netip.AddrPortFrom(cfg.Local, cfg.Port()), cfg.Device}
 	if err := p.add(at, s); err != nil {
 		out.Close()

@@ -31,8 +31,12 @@ type machine struct {
 }
 
 func newMachine(profile model.BFDProfile, discriminator uint32) *machine {
-	return &machine{profile: profile, discriminator: discriminator, state: packet.StateDown,
-		remote: packet.BFDHeader{RequiredMinRxInterval: 1}}
+	return &machine{
+		profile:       profile,
+		discriminator: discriminator,
+		state:         packet.StateDown,
+		remote:        packet.BFDHeader{RequiredMinRxInterval: 1},
+	}
 }
 
 func microseconds(n uint32) time.Duration { return time.Duration(n) * time.Microsecond }
@@ -61,11 +65,18 @@ func (m *machine) detectionTime() time.Duration {
 
 func (m *machine) packet(final bool) packet.BFDHeader {
 	m.spoken = true
-	return packet.BFDHeader{Version: 1, Diagnostic: m.diagnostic, State: m.state, Poll: m.polling && !final, Final: final,
-		DetectTimeMultiplier: m.profile.Multiplier,
-		MyDiscriminator:      m.discriminator, YourDiscriminator: m.remote.MyDiscriminator,
+	return packet.BFDHeader{
+		Version:               1,
+		Diagnostic:            m.diagnostic,
+		State:                 m.state,
+		Poll:                  m.polling && !final,
+		Final:                 final,
+		DetectTimeMultiplier:  m.profile.Multiplier,
+		MyDiscriminator:       m.discriminator,
+		YourDiscriminator:     m.remote.MyDiscriminator,
 		DesiredMinTxInterval:  uint32(m.desiredInterval().Microseconds()),
-		RequiredMinRxInterval: uint32(m.profile.Receive.Microseconds())}
+		RequiredMinRxInterval: uint32(m.profile.Receive.Microseconds()),
+	}
 }
 
 // resume takes over the session that the peer still has with an earlier process, if p belongs to one.

@@ -75,8 +75,12 @@ func negotiate(s *model.BGPSession, p path, theirs *packet.BGPOpen) (*terms, err
 	case s.PeerASN == 0 && (asn == s.LocalASN || asn == 0):
 		return nil, wrongASN("dynamicASN is external, and the node has %d", s.LocalASN)
 	}
-	t := &terms{path: p, asn: s.LocalASN, internal: s.IsIBGP(),
-		hold: time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second}
+	t := &terms{
+		path:     p,
+		asn:      s.LocalASN,
+		internal: s.IsIBGP(),
+		hold:     time.Duration(min(seconds(s.Hold), theirs.HoldTime)) * time.Second,
+	}
 	t.setKeepalive(s.Keepalive)
 	var families []packet.Family
 	for _, c := range capabilities(theirs) {

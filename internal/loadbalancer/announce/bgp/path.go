@@ -150,8 +150,11 @@ func (p *path) readAddrs(all []netlink.Addr, own []netip.Addr) {
 // peers without ebgpMultiHop, and routers with TTL security accept nothing else.
 func (p path) dial(ctx context.Context, cfg *Config, s *model.BGPSession) (conn net.Conn, err error) {
 	to := netip.AddrPortFrom(p.remote, s.Port)
-	dialer := net.Dialer{Timeout: dialTimeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
-		Control: bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) })}
+	dialer := net.Dialer{
+		Timeout:   dialTimeout,
+		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(p.local, 0)),
+		Control:   bfd.SocketControl(p.device, p.remote.Is6(), func(fd int) error { return sign(fd, p.remote, s.Password) }),
+	}
 	dialer.SetMultipathTCP(false) // it has no signatures
 	err = cfg.Netns.Do(func() error {
 		conn, err = dialer.DialContext(ctx, "tcp", to.String())

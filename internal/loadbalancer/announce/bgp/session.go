@@ -57,11 +57,25 @@ type session struct {
 
 func newSession(cfg *Config, ports *bfd.Listeners, peer model.BGPPeer) *session {
 	ctx, stop := context.WithCancelCause(context.Background())
-	s := &session{cfg: cfg, name: peer.Name, settings: peer.Session, table: newTable(), ctx: ctx, peer: peer,
-		edited: wake.New(),
-		stop:   func(how ending) { stop(how) }, done: make(chan struct{}), fail: func(error) {},
-		status: status.BGPSession{Node: cfg.Node, Peer: peer.Name, Address: peer.Session.Remote(), Since: time.Now(),
-			Reason: notConnected}}
+	s := &session{
+		cfg:      cfg,
+		name:     peer.Name,
+		settings: peer.Session,
+		table:    newTable(),
+		ctx:      ctx,
+		peer:     peer,
+		edited:   wake.New(),
+		stop:     func(how ending) { stop(how) },
+		done:     make(chan struct{}),
+		fail:     func(error) {},
+		status: status.BGPSession{
+			Node:    cfg.Node,
+			Peer:    peer.Name,
+			Address: peer.Session.Remote(),
+			Since:   time.Now(),
+			Reason:  notConnected,
+		},
+	}
 	s.detector = detector{ports: ports, profile: peer.BFD, failed: s.bfdFailed}
 	return s
 }
@@ -156,8 +170,12 @@ func (s *session) connect(restarted bool) (established time.Time, err error) {
 		return established, err
 	}
 	// As in FRR, ebgpMultiHop counts even if the peer is in the node's network. Both sides must choose the same port.
-	s.detector.setPath(bfd.Config{Local: p.local, Remote: p.remote, Device: p.device,
-		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.direct))})
+	s.detector.setPath(bfd.Config{
+		Local:    p.local,
+		Remote:   p.remote,
+		Device:   p.device,
+		MultiHop: s.settings.Interface == "" && (s.settings.MultiHop || (s.settings.IsIBGP() && !p.direct)),
+	})
 	conn, err := p.dial(s.ctx, s.cfg, &s.settings)
 	if err != nil {
 		return established, err

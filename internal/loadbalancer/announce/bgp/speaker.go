@@ -84,8 +84,14 @@ func New(cfg Config) *Speaker {
 	if cfg.OnSessionChange == nil {
 		cfg.OnSessionChange = func(model.ConfigObject, status.BGPSession) {}
 	}
-	s := &Speaker{cfg: cfg, ports: bfd.Listeners{Netns: cfg.Netns}, ended: make(chan struct{}), plan: &announce.Plan{},
-		waiting: map[netip.Addr]bool{}, sessions: map[string]*session{}}
+	s := &Speaker{
+		cfg:      cfg,
+		ports:    bfd.Listeners{Netns: cfg.Netns},
+		ended:    make(chan struct{}),
+		plan:     &announce.Plan{},
+		waiting:  map[netip.Addr]bool{},
+		sessions: map[string]*session{},
+	}
 	s.routes = newRoutes(func(r announce.Route, count int) {
 		if session := s.sessions[r.Peer]; session != nil {
 			session.table.count(r, count)

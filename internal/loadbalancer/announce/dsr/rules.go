@@ -67,12 +67,17 @@ func (r rules) kinds() []kind {
 	}
 	return []kind{
 		{chain: "segments", match: nfnl.MatchProtocol(unix.IPPROTO_TCP), port: 2, client: h.LoadSource, opensWithSYN: true},
-		{chain: "errors", port: ports, clientPort: ports + 2, match: append(nfnl.MatchProtocol(icmp),
-			nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
-			nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
+		{
+			chain:      "errors",
+			port:       ports,
+			clientPort: ports + 2,
+			match: append(nfnl.MatchProtocol(icmp),
+				nfnl.Payload(nfnl.TransportHeader, 0, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{tooBig}),
+				nfnl.Payload(nfnl.TransportHeader, protocol, 1, reg), nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP})),
 			client: func(dst nfnl.Reg) nfnl.Expr {
 				return nfnl.Payload(nfnl.TransportHeader, quoted+h.Destination, h.AddrLen, dst)
-			}},
+			},
+		},
 	}
 }
 
@@ -111,8 +116,13 @@ func (r rules) all() (all []nfnl.Rule) {
 	for _, k := range r.kinds() {
 		chain := "prerouting"
 		add := func(comment string, parts ...[]nfnl.Expr) {
-			all = append(all, nfnl.Rule{Family: r.family, Table: tableName, Chain: chain, Comment: comment,
-				Exprs: slices.Concat(parts...)})
+			all = append(all, nfnl.Rule{
+				Family:  r.family,
+				Table:   tableName,
+				Chain:   chain,
+				Comment: comment,
+				Exprs:   slices.Concat(parts...),
+			})
 		}
 		in := func(set string) []nfnl.Expr { return append(r.frontend(k), nfnl.Lookup(set, reg)) }
 		add("unknown to conntrack", state(nfnl.CtStateNew|nfnl.CtStateInvalid), k.match, in(setPorts), []nfnl.Expr{
@@ -157,20 +167,39 @@ func (r rules) remove(b *nfnl.Batch) {
 func (r rules) install(b *nfnl.Batch) {
 	f, h := r.family, r.family.Header()
 	b.AddTable(nfnl.Table{Family: f, Name: tableName, Comment: r.stamp()})
-	set := nfnl.Set{Family: f, Table: tableName, Name: setPorts, KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
-		KeyLen: h.AddrLen + 4}
+	set := nfnl.Set{
+		Family:  f,
+		Table:   tableName,
+		Name:    setPorts,
+		KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort),
+		KeyLen:  h.AddrLen + 4,
+	}
 	b.AddSet(set)
 	set.Name = setUnsettled
 	set.Flags = nfnl.Timeout
 	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())
 	b.AddSet(set)
 	for _, name := range hopSets {
-		b.AddSet(nfnl.Set{Family: f, Table: tableName, Name: name, Flags: nfnl.Map, KeyLen: h.AddrLen + 8,
-			KeyType: nfnl.Concat(h.AddrType, nfnl.TypePort, nfnl.TypeMark), DataType: h.AddrType, DataLen: h.AddrLen})
+		b.AddSet(nfnl.Set{
+			Family:   f,
+			Table:    tableName,
+			Name:     name,
+			Flags:    nfnl.Map,
+			KeyLen:   h.AddrLen + 8,
+			KeyType:  nfnl.Concat(h.AddrType, nfnl.TypePort, nfnl.TypeMark),
+			DataType: h.AddrType,
+			DataLen:  h.AddrLen,
+		})
 	}
 	const beforeRelay = nfnl.PriorityMangle - 10
-	b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: "prerouting", Type: "filter", Hook: nfnl.Prerouting,
-		Priority: beforeRelay})
+	b.AddChain(nfnl.Chain{
+		Family:   f,
+		Table:    tableName,
+		Name:     "prerouting",
+		Type:     "filter",
+		Hook:     nfnl.Prerouting,
+		Priority: beforeRelay,
+	})
 	for _, k := range r.kinds() {
 		b.AddChain(nfnl.Chain{Family: f, Table: tableName, Name: k.chain})
 	}

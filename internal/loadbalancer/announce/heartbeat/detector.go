@@ -149,8 +149,10 @@ func (h *hearing) judge(now time.Time, members []Member) Membership {
 	}
 	states[h.self] = h.own
 	delete(states, h.witness)
-	v := Membership{WitnessReachable: h.witness == "" || now.Sub(h.last[h.witness].at) <= parting,
-		SuspectsLocalFault: silent > 0 && now.Sub(h.doubted) <= patience/2}
+	v := Membership{
+		WitnessReachable:   h.witness == "" || now.Sub(h.last[h.witness].at) <= parting,
+		SuspectsLocalFault: silent > 0 && now.Sub(h.doubted) <= patience/2,
+	}
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		v.Peers = append(v.Peers, model.Peer{NodeName: name, State: states[name]})
 	}

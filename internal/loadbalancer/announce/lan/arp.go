@@ -58,8 +58,12 @@ func (l arpLink) Announce(a netip.Addr) error {
 // Probe asks who has an address, without claiming it (RFC 5227, 2.1.1): no cache changes, and a machine with the
 // address answers.
 func (l arpLink) Probe(a netip.Addr) error {
-	return l.Send(Broadcast, arpPacket{op: arpRequest, sender: l.MAC, senderIP: netip.IPv4Unspecified(),
-		targetIP: a}.bytes())
+	return l.Send(Broadcast, arpPacket{
+		op:       arpRequest,
+		sender:   l.MAC,
+		senderIP: netip.IPv4Unspecified(),
+		targetIP: a,
+	}.bytes())
 }
 
 // arpPacket is an ARP packet for IPv4 over Ethernet.
@@ -85,9 +89,11 @@ func parseARP(b []byte) (p arpPacket, ok bool) {
 		return arpPacket{}, false
 	}
 	return arpPacket{
-		op:     binary.BigEndian.Uint16(b[6:]),
-		sender: MAC(b[8:14]), senderIP: netip.AddrFrom4([4]byte(b[14:18])),
-		target: MAC(b[18:24]), targetIP: netip.AddrFrom4([4]byte(b[24:28])),
+		op:       binary.BigEndian.Uint16(b[6:]),
+		sender:   MAC(b[8:14]),
+		senderIP: netip.AddrFrom4([4]byte(b[14:18])),
+		target:   MAC(b[18:24]),
+		targetIP: netip.AddrFrom4([4]byte(b[24:28])),
 	}, true
 }
 

@@ -134,8 +134,13 @@ func New(cfg Config) *Speaker {
 	if cfg.HasSuccessor == nil {
 		cfg.HasSuccessor = func() bool { return false }
 	}
-	return &Speaker{cfg: cfg, wake: wake.New(), plan: &announce.Plan{}, waiting: map[netip.Addr]bool{},
-		addrs: map[netip.Addr]*announced{}}
+	return &Speaker{
+		cfg:     cfg,
+		wake:    wake.New(),
+		plan:    &announce.Plan{},
+		waiting: map[netip.Addr]bool{},
+		addrs:   map[netip.Addr]*announced{},
+	}
 }
 
 // Name is the component's name on the status board.

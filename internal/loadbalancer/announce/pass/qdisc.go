@@ -38,8 +38,14 @@ func (p *Path) cureQueues(links []lan.Link) (obstacle string, err error) {
 
 	err = p.ensureTable(nfnl.Netdev, stamp, rules, func(b *nfnl.Batch) {
 		for _, link := range paced {
-			b.AddChain(nfnl.Chain{Family: nfnl.Netdev, Table: tableName, Name: egressChain(link), Type: "filter",
-				Hook: nfnl.Egress, Device: link.Name})
+			b.AddChain(nfnl.Chain{
+				Family: nfnl.Netdev,
+				Table:  tableName,
+				Name:   egressChain(link),
+				Type:   "filter",
+				Hook:   nfnl.Egress,
+				Device: link.Name,
+			})
 		}
 	})
 	if nfnl.IsUnsupported(err) {
@@ -73,8 +79,12 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 		}
 
 		for _, mark := range []TTLMark{DSRMark(), RelayMark()} {
-			rules = append(rules, nfnl.Rule{Family: nfnl.Netdev, Table: tableName, Chain: egressChain(link),
-				Exprs: slices.Concat(ofFamily, TTL{f.Header()}.MatchMark(mark), resend)})
+			rules = append(rules, nfnl.Rule{
+				Family: nfnl.Netdev,
+				Table:  tableName,
+				Chain:  egressChain(link),
+				Exprs:  slices.Concat(ofFamily, TTL{f.Header()}.MatchMark(mark), resend),
+			})
 		}
 	}
 	return rules

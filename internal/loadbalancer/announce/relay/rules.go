@@ -85,8 +85,13 @@ func rules(f nfnl.Family, link string) (all []nfnl.Rule) {
 	ttl := pass.TTL{Header: f.Header()}
 	key, node := nfnl.R(0), nfnl.R(10)
 	add := func(chain, comment string, parts ...[]nfnl.Expr) {
-		all = append(all, nfnl.Rule{Family: f, Table: tableName, Chain: chain, Comment: comment,
-			Exprs: slices.Concat(parts...)})
+		all = append(all, nfnl.Rule{
+			Family:  f,
+			Table:   tableName,
+			Chain:   chain,
+			Comment: comment,
+			Exprs:   slices.Concat(parts...),
+		})
 	}
 
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}

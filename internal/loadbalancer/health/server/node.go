@@ -77,12 +77,18 @@ type figures struct {
 
 func newFigures(p *apply.Progress) figures {
 	answers := func(path string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "kubeproxy", Name: "proxy_" + path + "_total",
-			Help: "Answers of /" + path + ", by status."}, []string{"code"})
+		return prometheus.NewCounterVec(prometheus.CounterOpts{
+			Namespace: "kubeproxy",
+			Name:      "proxy_" + path + "_total",
+			Help:      "Answers of /" + path + ", by status.",
+		}, []string{"code"})
 	}
 	return figures{answers("healthz"), answers("livez"),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: "kubeproxy",
-			Name: "sync_proxy_rules_last_queued_timestamp_seconds", Help: "When something was last there to be programmed."},
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Namespace: "kubeproxy",
+			Name:      "sync_proxy_rules_last_queued_timestamp_seconds",
+			Help:      "When something was last there to be programmed.",
+		},
 			func() float64 {
 				if at := p.QueuedAt(); !at.IsZero() {
 					return float64(at.UnixNano()) / 1e9
@@ -102,8 +108,10 @@ func (s *Server) metrics() http.Handler {
 	r.MustRegister(s.figures.healthz, s.figures.livez, s.figures.queued)
 	r.MustRegister(s.cfg.Collectors...)
 	mux := http.NewServeMux()
-	mux.Handle("/metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError,
-		MaxRequestsInFlight: mostScrapes}))
+	mux.Handle("/metrics", promhttp.HandlerFor(r, promhttp.HandlerOpts{
+		ErrorHandling:       promhttp.ContinueOnError,
+		MaxRequestsInFlight: mostScrapes,
+	}))
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	mux.HandleFunc("/proxyMode", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "nftables") })
 	return mux

@@ -97,8 +97,13 @@ func New(cfg Config) *Server {
 	if cfg.MetricsAddrs == nil {
 		cfg.MetricsAddrs = withLoopback(cfg.Addrs)
 	}
-	return &Server{cfg: cfg, figures: newFigures(cfg.Progress), addrs: withLoopback(cfg.Addrs),
-		ports: map[model.ServiceName]*port{}, vacancies: newVacancies()}
+	return &Server{
+		cfg:       cfg,
+		figures:   newFigures(cfg.Progress),
+		addrs:     withLoopback(cfg.Addrs),
+		ports:     map[model.ServiceName]*port{},
+		vacancies: newVacancies(),
+	}
 }
 
 // Name is the name of the component in the status.
@@ -262,9 +267,14 @@ func (s *Server) listen(ctx context.Context, addrs []netip.Addr, number uint16) 
 }
 
 func newHTTP(h http.Handler) *http.Server {
-	return &http.Server{Handler: h, MaxHeaderBytes: 1 << 16,
-		ReadHeaderTimeout: 5 * time.Second, WriteTimeout: time.Minute, IdleTimeout: time.Minute,
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)} // do not log probes that disconnect
+	return &http.Server{
+		Handler:           h,
+		MaxHeaderBytes:    1 << 16,
+		ReadHeaderTimeout: 5 * time.Second,
+		WriteTimeout:      time.Minute,
+		IdleTimeout:       time.Minute,
+		ErrorLog:          slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+	} // do not log probes that disconnect
 }
 
 func (s *Server) close(name model.ServiceName) {

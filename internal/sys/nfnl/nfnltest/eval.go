@@ -163,8 +163,12 @@ func (m *machine) meta(a func(uint16) []byte) {
 		m.p.Mark = binary.NativeEndian.Uint32(m.value(src, 4))
 		return
 	}
-	v, ok := map[nfnl.MetaKey][]byte{nfnl.MetaL4Proto: {m.p.Protocol}, nfnl.MetaMark: nfnl.NativeU32(m.p.Mark),
-		nfnl.MetaIIFName: nfnl.InterfaceName(m.p.In), nfnl.MetaOIFName: nfnl.InterfaceName(m.p.Out)}[key]
+	v, ok := map[nfnl.MetaKey][]byte{
+		nfnl.MetaL4Proto: {m.p.Protocol},
+		nfnl.MetaMark:    nfnl.NativeU32(m.p.Mark),
+		nfnl.MetaIIFName: nfnl.InterfaceName(m.p.In),
+		nfnl.MetaOIFName: nfnl.InterfaceName(m.p.Out),
+	}[key]
 	if !ok {
 		panic(fmt.Sprintf("nfnltest: meta key %d", key))
 	}
